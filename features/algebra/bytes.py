@@ -49,10 +49,10 @@ class BinaryWriter:
 
     def integers(self, *numbers: int) -> None:
         """Writes several integers."""
-        parts = self._parts
+        buffer = self._parts
         for number in numbers:
             if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
-                parts.append(number + _INLINE_BIAS)
+                buffer.append(number + _INLINE_BIAS)
             else:
                 self.whole(number)
 
@@ -117,13 +117,13 @@ class BinaryReader:
         """Reads a variable-length integer."""
         offset = self._offset
         try:
-            first = self._data[offset]
+            tag = self._data[offset]
         except IndexError:
             raise damaged_partial_error() from None
         self._offset = offset = offset + 1
-        if first < _SIZE_TAG_BASE:
-            return first - _INLINE_BIAS
-        size = first - _SIZE_TAG_BASE if first < _LONG_SIZE_TAG else self.whole()
+        if tag < _SIZE_TAG_BASE:
+            return tag - _INLINE_BIAS
+        size = tag - _SIZE_TAG_BASE if tag < _LONG_SIZE_TAG else self.whole()
         offset = self._offset
         end = offset + size
         if size < 1 or end > len(self._data):
@@ -135,13 +135,13 @@ class BinaryReader:
         """Reads ``count`` integers."""
         data, offset, numbers = self._data, self._offset, []
         for _ in range(count):
-            first = data[offset] if offset < len(data) else _SIZE_TAG_BASE
+            tag = data[offset] if offset < len(data) else _SIZE_TAG_BASE
             offset += 1
-            if first < _SIZE_TAG_BASE:
-                numbers.append(first - _INLINE_BIAS)
+            if tag < _SIZE_TAG_BASE:
+                numbers.append(tag - _INLINE_BIAS)
                 continue
-            end = offset + first - _SIZE_TAG_BASE
-            if offset < end <= len(data) and first < _LONG_SIZE_TAG:
+            end = offset + tag - _SIZE_TAG_BASE
+            if offset < end <= len(data) and tag < _LONG_SIZE_TAG:
                 numbers.append(int.from_bytes(data[offset:end], "little", signed=True))
                 offset = end
             else:  # very large, or damaged
@@ -156,11 +156,11 @@ class BinaryReader:
         offset = self._offset
         if self._data[offset + _TIMES.size : offset + _TIMES.size + 2] == b"nf":
             try:
-                time, available, value = _PLAIN_EVENT.unpack_from(self._data, offset)
+                event_time, available_at, value = _PLAIN_EVENT.unpack_from(self._data, offset)
             except struct.error:
                 raise damaged_partial_error() from None
             self._offset = offset + _PLAIN_EVENT.size
-            return time, available, None, value
+            return event_time, available_at, None, value
         return (*self.times(), self.value(), self.value())
 
     def time(self) -> int:

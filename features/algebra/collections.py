@@ -43,19 +43,25 @@ class BoundedMap(Algebra):
         """Returns a copy with ``value`` added to ``entry``. A None value only creates the entry."""
         if partial == OVERFLOW:
             return OVERFLOW
-        existing = partial.get(entry)
-        inner = self._inner.empty() if existing is None else existing
-        inner = inner if value is None else self._inner.add(inner, value, order)
-        return self._checked({**partial, entry: inner})
+        current_partial = partial.get(entry)
+        entry_partial = self._inner.empty() if current_partial is None else current_partial
+        entry_partial = (
+            entry_partial if value is None else self._inner.add(entry_partial, value, order)
+        )
+        return self._checked({**partial, entry: entry_partial})
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         if OVERFLOW in (a, b):
             return OVERFLOW
-        merged = dict(a)
-        for entry, inner in b.items():
-            existing = merged.get(entry)
-            merged[entry] = inner if existing is None else self._inner.merge(existing, inner)
-        return self._checked(merged)
+        merged_entries = dict(a)
+        for entry, entry_partial in b.items():
+            current_partial = merged_entries.get(entry)
+            merged_entries[entry] = (
+                entry_partial
+                if current_partial is None
+                else self._inner.merge(current_partial, entry_partial)
+            )
+        return self._checked(merged_entries)
 
     def entries(self, partial: Partial) -> dict[Any, Any]:
         """Returns the sorted entries. Raises ValueStateError if the size limit was exceeded."""
@@ -70,9 +76,9 @@ class BoundedMap(Algebra):
             return
         entries = self.entries(partial)
         out.whole(len(entries))
-        for entry, inner in entries.items():
+        for entry, entry_partial in entries.items():
             out.value(entry)
-            self._inner.write(inner, out)
+            self._inner.write(entry_partial, out)
 
     def read(self, data: BinaryReader) -> Partial:
         size = data.whole()
@@ -123,18 +129,18 @@ class Quantiles(Algebra):
         return {**partial, bucket: partial.get(bucket, 0) + 1}
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        merged = dict(a)
+        merged_counts = dict(a)
         for bucket, count in b.items():
-            merged[bucket] = merged.get(bucket, 0) + count
-        return merged
+            merged_counts[bucket] = merged_counts.get(bucket, 0) + count
+        return merged_counts
 
     def finish(self, partial: Partial) -> list[float] | None:
         """Returns each quantile as the midpoint of the bucket that contains its nearest rank."""
         if not partial:
             return None
-        ordered = sorted(partial.items())
+        sorted_buckets = sorted(partial.items())
         total = sum(partial.values())
-        return [_value_at_rank(ordered, nearest_rank(q, total)) for q in self._quantiles]
+        return [_value_at_rank(sorted_buckets, nearest_rank(q, total)) for q in self._quantiles]
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.whole(len(partial))
@@ -161,9 +167,14 @@ class Grouped(BoundedMap):
     def finish(self, partial: Partial) -> dict[str, Any] | None:
         """Returns the non-null results by group. An empty result is None, or {} for counts."""
         entries = self.entries(partial)
-        results = {value_text(g): self._inner.finish(inner) for g, inner in entries.items()}
-        non_null = {g: results[g] for g in sorted(results) if results[g] is not None}
-        return non_null if non_null or self._is_count else None
+        results = {
+            value_text(group): self._inner.finish(entry_partial)
+            for group, entry_partial in entries.items()
+        }
+        non_null_results = {
+            group: results[group] for group in sorted(results) if results[group] is not None
+        }
+        return non_null_results if non_null_results or self._is_count else None
 
 
 def nan_to_none(value: Any) -> Any:
@@ -212,8 +223,8 @@ def bucket_midpoint(bucket: int) -> float:
     if abs(bucket) == _INFINITY_BUCKET:
         return math.copysign(math.inf, bucket)
     exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, _BUCKETS_PER_OCTAVE)
-    middle = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
-    return math.copysign(_ldexp_or_inf(middle, exponent), bucket)
+    midpoint = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
+    return math.copysign(_ldexp_or_inf(midpoint, exponent), bucket)
 
 
 def _ldexp_or_inf(fraction: float, exponent: int) -> float:
@@ -229,9 +240,9 @@ def nearest_rank(quantile: float, total: int) -> int:
 
 
 def _value_at_rank(buckets: list[tuple[int, int]], rank: int) -> float:
-    cumulative = 0
+    cumulative_count = 0
     for bucket, count in buckets:
-        cumulative += count
-        if cumulative >= rank:
+        cumulative_count += count
+        if cumulative_count >= rank:
             return bucket_midpoint(bucket)
     return bucket_midpoint(buckets[-1][0])

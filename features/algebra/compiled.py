@@ -72,19 +72,21 @@ class CompiledAggregation:
 
     def take(self, columns: Mapping[str, pa.Array], size: int) -> AggregationInput:
         """Computes the aggregation's input from the columns of ``size`` events."""
-        q = pa.nulls(size)  # aggregations cannot read q, and an array of nulls takes no memory
-        is_selected, failed = np.ones(size, dtype=bool), None
+        query_times = pa.nulls(
+            size
+        )  # aggregations cannot read q, and an array of nulls takes no memory
+        is_selected, error_mask = np.ones(size, dtype=bool), None
         if self._condition is not None:
-            condition = self._condition(columns, q)
-            failed = condition.errors
+            condition = self._condition(columns, query_times)
+            error_mask = condition.errors
             is_selected = condition.values.fill_null(False).to_numpy(zero_copy_only=False)
         groups = None if self.spec.group is None else columns[self.spec.group]
         if groups is not None:
             is_selected = is_selected & groups.is_valid().to_numpy(zero_copy_only=False)
-        values, failed = self._compute_values(columns, q, is_selected, failed)
-        if failed is not None:
-            is_selected = is_selected | failed
-        return AggregationInput(is_selected, values, failed, groups, self._signs(columns))
+        values, error_mask = self._compute_values(columns, query_times, is_selected, error_mask)
+        if error_mask is not None:
+            is_selected = is_selected | error_mask
+        return AggregationInput(is_selected, values, error_mask, groups, self._signs(columns))
 
     def _signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
@@ -93,17 +95,21 @@ class CompiledAggregation:
         return np.where(is_retraction, -1, 1)
 
     def _compute_values(
-        self, columns: Mapping[str, pa.Array], q: pa.Array, is_selected: Any, failed: Any
+        self,
+        columns: Mapping[str, pa.Array],
+        query_times: pa.Array,
+        is_selected: Any,
+        error_mask: Any,
     ) -> tuple[pa.Array | None, Any]:
         if self._value is None:
-            return None, failed
-        column = self._value(columns, q)
+            return None, error_mask
+        column = self._value(columns, query_times)
         if column.errors is not None:
             errors = column.errors & is_selected
-            failed = errors if failed is None else failed | errors
-        if failed is not None and not failed.any():
-            failed = None
-        return column.values, failed
+            error_mask = errors if error_mask is None else error_mask | errors
+        if error_mask is not None and not error_mask.any():
+            error_mask = None
+        return column.values, error_mask
 
 
 def compile_aggregation(
@@ -119,15 +125,17 @@ def compile_aggregation(
     """
     dtype = value_dtype(spec, schema)
     is_fallible = any(can_fail(annotate_types(e, schema)) for e in spec.expressions())
-    inner = _base_algebra(spec, dtype)
-    algebra: Algebra = inner if spec.group is None else Grouped(inner, spec.kind in COUNTS)
+    base_algebra = _base_algebra(spec, dtype)
+    algebra: Algebra = (
+        base_algebra if spec.group is None else Grouped(base_algebra, spec.kind in COUNTS)
+    )
     algebra = algebra if before_image is None else _Reversible(algebra)
     return CompiledAggregation(
         name=name,
         spec=spec,
         dtype=dtype,
         algebra=_Fallible(algebra) if is_fallible else algebra,
-        inner=inner,
+        inner=base_algebra,
         window=spec.window,
         hop=None if spec.window is None else hop_of(spec.window, view_hop),
         is_count=spec.kind in COUNTS,
@@ -149,10 +157,12 @@ def plain_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
         groups = to_plain_list(inputs.groups, "")
         values = list(zip(groups, values, strict=True))
     if inputs.signs is not None:
-        signed = zip(values, inputs.signs.tolist(), strict=True)
-        values = [None if value is None else (value, sign) for value, sign in signed]
+        signed_values = zip(values, inputs.signs.tolist(), strict=True)
+        values = [None if value is None else (value, sign) for value, sign in signed_values]
     is_selected = inputs.chosen.tolist()
-    values = [value if c else None for value, c in zip(values, is_selected, strict=True)]
+    values = [
+        value if include else None for value, include in zip(values, is_selected, strict=True)
+    ]
     if inputs.failed is not None:
         for i in np.flatnonzero(inputs.failed):
             values[i] = FAILED
@@ -221,10 +231,10 @@ class _Fallible(Algebra):
         return 0, self._inner.empty()
 
     def add(self, partial: Partial, value: Any, order: Order) -> Partial:
-        failures, inner = partial
+        failure_count, inner_partial = partial
         if value is FAILED:
-            return failures + 1, inner
-        return failures, self._inner.add(inner, value, order)
+            return failure_count + 1, inner_partial
+        return failure_count, self._inner.add(inner_partial, value, order)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         return a[0] + b[0], self._inner.merge(a[1], b[1])
@@ -280,16 +290,16 @@ class Slots(tuple[CompiledAggregation, ...]):
 
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
         """Creates the ordered collection and assigns each aggregation to a storage group."""
-        new = super().__new__(cls, slots)
-        new.groups = _group_aggregations(new)
+        instance = super().__new__(cls, slots)
+        instance.groups = _group_aggregations(instance)
         locations = {
             index: (group_index, member_index)
-            for group_index, group in enumerate(new.groups)
+            for group_index, group in enumerate(instance.groups)
             for member_index, index in enumerate(group.members)
         }
-        new.header = struct.Struct(f"<BH{len(new.groups) + 1}I")
-        new.places = tuple(locations[index] for index in range(len(new)))
-        return new
+        instance.header = struct.Struct(f"<BH{len(instance.groups) + 1}I")
+        instance.places = tuple(locations[index] for index in range(len(instance)))
+        return instance
 
 
 def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:

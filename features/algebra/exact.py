@@ -43,22 +43,22 @@ def normalize(mantissa: int, exponent: int) -> ScaledInt:
     """Returns the canonical form of ``mantissa · 2**exponent``."""
     if mantissa == 0:
         return ZERO
-    zeros = (mantissa & -mantissa).bit_length() - 1
-    return ScaledInt(mantissa >> zeros, exponent + zeros)
+    trailing_zeros = (mantissa & -mantissa).bit_length() - 1
+    return ScaledInt(mantissa >> trailing_zeros, exponent + trailing_zeros)
 
 
 def add_scaled(a: ScaledInt, b: ScaledInt) -> ScaledInt:
     """Adds two scaled integers exactly."""
-    (left, low), (right, exponent) = a, b
+    (left, min_exponent), (right, exponent) = a, b
     if not left:
         return b
     if not right:
         return a
-    if low > exponent:
-        left, low = left << (low - exponent), exponent
+    if min_exponent > exponent:
+        left, min_exponent = left << (min_exponent - exponent), exponent
     else:
-        right <<= exponent - low
-    return normalize(left + right, low)
+        right <<= exponent - min_exponent
+    return normalize(left + right, min_exponent)
 
 
 def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], int]:
@@ -81,8 +81,10 @@ def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], 
     if int(exponents[integers != 0].max()) - min_exponent <= _MANTISSA_BITS:
         return np.ldexp(values, -min_exponent).astype(np.int64), min_exponent
     shifts = np.where(integers == 0, 0, exponent - min_exponent)
-    odd = integers >> trailing_zeros
-    return [m << s for m, s in zip(odd.tolist(), shifts.tolist(), strict=True)], min_exponent
+    odd_mantissas = integers >> trailing_zeros
+    return [
+        m << s for m, s in zip(odd_mantissas.tolist(), shifts.tolist(), strict=True)
+    ], min_exponent
 
 
 def total(values: Floats) -> ScaledInt:
@@ -95,10 +97,10 @@ def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
     """Returns the exact sum. Arrays are summed in chunks of 512 to avoid int64 overflow."""
     if isinstance(multiples, list):
         return sum(multiples)
-    parts: Iterable[int] = (
+    chunk_sums: Iterable[int] = (
         int(multiples[i : i + 512].sum()) for i in range(0, len(multiples), 512)
     )
-    return sum(parts)
+    return sum(chunk_sums)
 
 
 def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:

@@ -21,8 +21,8 @@ def fact_id(view: FeatureView) -> tuple[str, ...]:
     is_multi_row = any(a.condition is not None or a.group is not None or a.k for a in aggregations)
     if not view.source.has_facts or is_multi_row:
         return ()
-    sequence = () if view.source.sequence is None else (view.source.sequence,)
-    return tuple(dict.fromkeys((*view.entity.keys, VALID_FROM_COLUMN, *sequence)))
+    sequence_columns = () if view.source.sequence is None else (view.source.sequence,)
+    return tuple(dict.fromkeys((*view.entity.keys, VALID_FROM_COLUMN, *sequence_columns)))
 
 
 def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
@@ -34,17 +34,21 @@ def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
     if not names or not events.num_rows:
         return events
     codes = id_codes(composite_ids([*typed_columns(events, source, names).values()]))
-    duplicates = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
-    if not len(duplicates):
+    duplicate_rows = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
+    if not len(duplicate_rows):
         return events
     column_names = set(events.column_names)
     tie_breakers = [name for name in source.deciding_columns(column_names) if name in column_names]
     values = typed_columns(
-        events.select(tie_breakers).take(pa.array(duplicates)), source, tie_breakers
+        events.select(tie_breakers).take(pa.array(duplicate_rows)), source, tie_breakers
     )
-    content = pa.table({"": codes[duplicates], **{n: sortable(v) for n, v in values.items()}})
-    by_content = pc.sort_indices(content, [(name, "descending") for name in content.column_names])
-    order = duplicates[by_content.to_numpy()]
+    sort_table = pa.table(
+        {"": codes[duplicate_rows], **{n: sortable(v) for n, v in values.items()}}
+    )
+    sort_indices = pc.sort_indices(
+        sort_table, [(name, "descending") for name in sort_table.column_names]
+    )
+    order = duplicate_rows[sort_indices.to_numpy()]
     is_selected = np.ones(events.num_rows, dtype=bool)
     is_selected[order[1:]] = codes[order[1:]] != codes[order[:-1]]
     return events.filter(pa.array(is_selected))

@@ -65,7 +65,7 @@ def finisher_for(slot: CompiledAggregation) -> Finisher:
     if isinstance(algebra, FloatSum):
         return _float_sum_finisher(algebra, is_mean=kind == "mean")
     if isinstance(algebra, MinMax):
-        return _min_max_finisher(algebra, is_greatest=kind == "max")
+        return _min_max_finisher(algebra, is_max=kind == "max")
     if isinstance(algebra, FirstLast) and slot.spec.k is None:
         return _first_last_finisher(algebra, is_last=kind == "last")
     return _generic_finisher(algebra)
@@ -73,13 +73,13 @@ def finisher_for(slot: CompiledAggregation) -> Finisher:
 
 def _generic_finisher(algebra: Algebra) -> Finisher:
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
-        merged = None
+        merged_partial = None
         for i, data in enumerate(buffers):
-            source = BinaryReader(data, offsets[i])
-            partial = algebra.read(source)
-            merged = partial if i == 0 else algebra.merge(merged, partial)
-            offsets[i] = source.offset
-        return finish_partial(algebra, merged)
+            reader = BinaryReader(data, offsets[i])
+            partial = algebra.read(reader)
+            merged_partial = partial if i == 0 else algebra.merge(merged_partial, partial)
+            offsets[i] = reader.offset
+        return finish_partial(algebra, merged_partial)
 
     return finish
 
@@ -112,7 +112,7 @@ def _int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
 
 
 def _read_count_and_sum(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
-    counts = total = 0
+    total_count = total = 0
     for i, data in enumerate(buffers):
         offset = offsets[i]
         count = data[offset] - _ZERO
@@ -124,9 +124,9 @@ def _read_count_and_sum(buffers: list[bytes], offsets: list[int]) -> tuple[int, 
         if subtotal >= _INLINE_LIMIT:
             subtotal, offset = _read_large_int(data, offset - 1)
         offsets[i] = offset
-        counts += count
+        total_count += count
         total += subtotal
-    return counts, total
+    return total_count, total
 
 
 def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
@@ -134,7 +134,7 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
-        counts = total = min_exponent = 0
+        total_count = total = min_exponent = 0
         for i, data in enumerate(buffers):
             offset = offsets[i]
             count = data[offset] - _ZERO
@@ -156,24 +156,24 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
             offsets[i] = offset + 1
-            counts += count
+            total_count += count
             if exponent >= min_exponent:
                 total += mantissa << (exponent - min_exponent)
             else:
                 total, min_exponent = (total << (min_exponent - exponent)) + mantissa, exponent
-        if not counts:
+        if not total_count:
             return _EMPTY
-        return exact.ratio(total, counts if is_mean else 1, min_exponent), "value"
+        return exact.ratio(total, total_count if is_mean else 1, min_exponent), "value"
 
     return finish
 
 
-def _min_max_finisher(algebra: MinMax, *, is_greatest: bool) -> Finisher:
+def _min_max_finisher(algebra: MinMax, *, is_max: bool) -> Finisher:
     fallback = _generic_finisher(algebra)
 
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         start_offsets = offsets.copy()
-        best = None
+        best_value = None
         for i, data in enumerate(buffers):
             offset = offsets[i]
             kind = data[offset]
@@ -186,10 +186,10 @@ def _min_max_finisher(algebra: MinMax, *, is_greatest: bool) -> Finisher:
             (value,) = _float_at(data, offset + 1)
             offsets[i] = offset + 9
             if value != value:
-                best = math.nan
-            elif best is None or (value > best if is_greatest else value < best):
-                best = value
-        return _EMPTY if best is None else (best, "value")
+                best_value = math.nan
+            elif best_value is None or (value > best_value if is_max else value < best_value):
+                best_value = value
+        return _EMPTY if best_value is None else (best_value, "value")
 
     return finish
 
@@ -232,9 +232,9 @@ class GroupReader:
     The cells must not contain future events.
     """
 
-    def __init__(self, slots: Slots, number: int, indexes: Sequence[int]) -> None:
-        group = slots.groups[number]
-        self.number = number
+    def __init__(self, slots: Slots, group_index: int, indexes: Sequence[int]) -> None:
+        group = slots.groups[group_index]
+        self.number = group_index
         self.window, self.hop = group.window or 0, group.hop or 1
         self.members = [group.members[index] for index in indexes]
         self._indexes = indexes
@@ -266,11 +266,11 @@ class GroupReader:
         if not buffers:
             return self._empty_values, FOREVER
         try:
-            newest = () if ttl is None else self._latest_event_times(buffers, offsets)
+            latest_times = () if ttl is None else self._latest_event_times(buffers, offsets)
             values = self._finish_all(buffers, [offset + self._times.size for offset in offsets])
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
-        return (values, FOREVER) if ttl is None else self._apply_ttl(values, newest, q, ttl)
+        return (values, FOREVER) if ttl is None else self._apply_ttl(values, latest_times, q, ttl)
 
     def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
         if not buffers:
@@ -282,14 +282,14 @@ class GroupReader:
         return values if self._reads_all else [values[index] for index in self._indexes]
 
     def _apply_ttl(
-        self, values: list[ValueAndState], newest: Sequence[int], query_time: int, ttl: int
+        self, values: list[ValueAndState], latest_times: Sequence[int], query_time: int, ttl: int
     ) -> tuple[list[ValueAndState], int]:
         """Marks the expired values. Returns all values and the time (µs) of the next expiry."""
-        oldest = min(newest)
-        if oldest != NEVER and query_time - oldest <= ttl:
-            return values, oldest + ttl + 1
+        oldest_time = min(latest_times)
+        if oldest_time != NEVER and query_time - oldest_time <= ttl:
+            return values, oldest_time + ttl + 1
         results, next_expiry = [], FOREVER
-        for value, time in zip(values, newest, strict=True):
+        for value, time in zip(values, latest_times, strict=True):
             if time != NEVER and query_time - time > ttl:
                 value = EXPIRED
             elif time != NEVER:
@@ -298,6 +298,6 @@ class GroupReader:
         return results, next_expiry
 
     def _latest_event_times(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
-        times = [self._times.unpack_from(*at) for at in zip(buffers, offsets, strict=True)]
-        newest = times[0] if len(times) == 1 else tuple(map(max, *times))
-        return newest if self._reads_all else [newest[index] for index in self._indexes]
+        times = [self._times.unpack_from(*pair) for pair in zip(buffers, offsets, strict=True)]
+        latest_times = times[0] if len(times) == 1 else tuple(map(max, *times))
+        return latest_times if self._reads_all else [latest_times[index] for index in self._indexes]

@@ -69,9 +69,9 @@ class HyperLogLog(Algebra):
 
 def register_and_rank(value: Any) -> tuple[int, int]:
     """Hashes a value to a register and a rank; rank n ≥ 1 has probability 2⁻ⁿ."""
-    out = BinaryWriter()
-    out.value(nan_to_none(value))
-    digest = int.from_bytes(blake2b(out.done(), digest_size=8).digest(), "big")
+    writer = BinaryWriter()
+    writer.value(nan_to_none(value))
+    digest = int.from_bytes(blake2b(writer.done(), digest_size=8).digest(), "big")
     rank_bits = digest & ((1 << _RANK_BITS) - 1)
     return digest >> _RANK_BITS, _RANK_BITS - rank_bits.bit_length() + 1
 
@@ -91,22 +91,22 @@ def estimate_cardinalities(counts: NDArray[np.int64]) -> NDArray[np.int64]:
 
 def _sigma(x: Floats) -> Floats:
     """Computes Ertl's σ(x) = x + Σ 2ᵏ⁻¹ x^(2ᵏ), k ≥ 1, to convergence. σ(1) is infinite."""
-    total, power, previous = x.copy(), 1.0, np.full_like(x, -1.0)
+    total, power, previous_total = x.copy(), 1.0, np.full_like(x, -1.0)
     total[x == 1.0] = np.inf
-    while not np.array_equal(total, previous):
-        x, previous = x * x, total
+    while not np.array_equal(total, previous_total):
+        x, previous_total = x * x, total
         total, power = total + x * power, power * 2.0
     return total
 
 
 def _tau(x: Floats) -> Floats:
     """Computes Ertl's τ(x) = (1 − x − Σ 2⁻ᵏ (1 − x^(2⁻ᵏ))²) / 3, k ≥ 1, to convergence."""
-    edge = (x == 0.0) | (x == 1.0)
-    total, power, previous = 1.0 - x, 1.0, np.full_like(x, -1.0)
-    while not np.array_equal(total, previous):
-        x, previous, power = np.sqrt(x), total, power * 0.5
+    is_boundary = (x == 0.0) | (x == 1.0)
+    total, power, previous_total = 1.0 - x, 1.0, np.full_like(x, -1.0)
+    while not np.array_equal(total, previous_total):
+        x, previous_total, power = np.sqrt(x), total, power * 0.5
         total = total - (1.0 - x) * (1.0 - x) * power
-    return np.where(edge, 0.0, total / 3.0)
+    return np.where(is_boundary, 0.0, total / 3.0)
 
 
 def _unpack(partial: bytes) -> Registers:
@@ -129,8 +129,8 @@ def _pack(registers: Registers) -> bytes:
 
 def _validate(partial: bytes) -> bytes:
     if len(partial) != REGISTERS:
-        pairs, remainder = divmod(len(partial), _PAIR.itemsize)
-        if remainder or pairs > _MAX_SPARSE_REGISTERS:
+        pair_count, remainder = divmod(len(partial), _PAIR.itemsize)
+        if remainder or pair_count > _MAX_SPARSE_REGISTERS:
             raise damaged_partial_error()
         if (np.frombuffer(partial, dtype=_PAIR)["register"] >= REGISTERS).any():
             raise damaged_partial_error()

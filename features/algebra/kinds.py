@@ -124,9 +124,9 @@ class FloatSum(Algebra):
         count, total, non_finite = partial
         if count == 0:
             return None
-        special = exact.non_finite_sum(non_finite)
-        if special is not None:
-            return special
+        non_finite_total = exact.non_finite_sum(non_finite)
+        if non_finite_total is not None:
+            return non_finite_total
         return exact.ratio(total.mantissa, count if self._mean else 1, total.exponent)
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
@@ -134,8 +134,8 @@ class FloatSum(Algebra):
         out.integers(count, *total, *encode_non_finite(non_finite))
 
     def read(self, data: BinaryReader) -> Partial:
-        count, mantissa, exponent, special = data.integers(4)
-        return count, ScaledInt(mantissa, exponent), read_non_finite(data, special)
+        count, mantissa, exponent, non_finite_marker = data.integers(4)
+        return count, ScaledInt(mantissa, exponent), read_non_finite(data, non_finite_marker)
 
 
 class Variance(Algebra):
@@ -183,8 +183,13 @@ class Variance(Algebra):
         out.integers(count, *total, *squares, *encode_non_finite(non_finite))
 
     def read(self, data: BinaryReader) -> Partial:
-        count, *sums, special = data.integers(6)
-        return count, ScaledInt(*sums[:2]), ScaledInt(*sums[2:]), read_non_finite(data, special)
+        count, *sums, non_finite_marker = data.integers(6)
+        return (
+            count,
+            ScaledInt(*sums[:2]),
+            ScaledInt(*sums[2:]),
+            read_non_finite(data, non_finite_marker),
+        )
 
 
 class MinMax(Algebra):
@@ -258,8 +263,8 @@ class FirstLast(Algebra):
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.whole(len(partial))
-        for time, available, sequence, value in partial:
-            out.times(time, available)
+        for event_time, available_at, sequence, value in partial:
+            out.times(event_time, available_at)
             out.value(sequence)
             out.value(value)
 
@@ -324,16 +329,16 @@ def value_key(value: Any) -> tuple[bool, Any]:
 
 def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
     """Returns a sort key of event time, available time, sequence (nulls first) and value."""
-    time, available, sequence, value = event
+    event_time, available_at, sequence, value = event
     sequence_key = (False, 0) if sequence is None else (True, sequence)
-    return time, available, sequence_key, value_key(value)
+    return event_time, available_at, sequence_key, value_key(value)
 
 
-def encode_non_finite(value: NonFiniteCounts) -> tuple[int, ...]:
+def encode_non_finite(counts: NonFiniteCounts) -> tuple[int, ...]:
     """Encodes NaN and infinity counts: 0 if there are none, otherwise 1 and the three counts."""
-    return (0,) if value is ALL_FINITE or value == ALL_FINITE else (1, *value)
+    return (0,) if counts is ALL_FINITE or counts == ALL_FINITE else (1, *counts)
 
 
-def read_non_finite(data: BinaryReader, marker: int) -> NonFiniteCounts:
+def read_non_finite(reader: BinaryReader, marker: int) -> NonFiniteCounts:
     """Reads the NaN and infinity counts, which are only stored if ``marker`` is not 0."""
-    return NonFiniteCounts(*data.integers(3)) if marker else ALL_FINITE
+    return NonFiniteCounts(*reader.integers(3)) if marker else ALL_FINITE

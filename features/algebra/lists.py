@@ -28,18 +28,19 @@ _STRING_TAG, _NULL_TAG, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
 def pack_lists(lists: pa.Array) -> list[bytes | None]:
     """Encodes each list as order-preserving bytes. Null lists become None."""
     sizes = pc.list_value_length(lists).fill_null(0).to_numpy(zero_copy_only=False)
-    ends = np.concatenate([[0], np.cumsum(sizes, dtype=np.int64)])
+    offsets = np.concatenate([[0], np.cumsum(sizes, dtype=np.int64)])
     items = lists.flatten()
     if pa.types.is_string(items.type):
         strings = [_pack_string(text) for text in items.to_pylist()]
-        encodings = [b"".join(strings[start:end]) for start, end in pairwise(ends.tolist())]
+        encodings = [b"".join(strings[start:end]) for start, end in pairwise(offsets.tolist())]
     else:
         numbers = _pack_floats(items) if pa.types.is_floating(items.type) else _pack_ints(items)
         data, width = numbers.tobytes(), numbers.itemsize
-        encodings = [data[start:end] for start, end in pairwise((ends * width).tolist())]
-    valid = lists.is_valid().to_pylist()
+        encodings = [data[start:end] for start, end in pairwise((offsets * width).tolist())]
+    validity = lists.is_valid().to_pylist()
     return [
-        encoding if is_valid else None for encoding, is_valid in zip(encodings, valid, strict=True)
+        encoding if is_valid else None
+        for encoding, is_valid in zip(encodings, validity, strict=True)
     ]
 
 
@@ -62,9 +63,10 @@ def _pack_string(text: str | None) -> bytes:
 
 
 def _unpack_strings(data: bytes) -> list[Any]:
-    texts = data.split(_END)[:-1]
+    encoded_strings = data.split(_END)[:-1]
     return [
-        None if text == _NULL_TAG else text[1:].replace(_ZERO, b"\0").decode() for text in texts
+        None if text == _NULL_TAG else text[1:].replace(_ZERO, b"\0").decode()
+        for text in encoded_strings
     ]
 
 
@@ -104,8 +106,8 @@ def _unpack_ints(data: bytes) -> list[Any]:
     encodings = np.frombuffer(data, _NULLABLE_INT)
     numbers = (encodings["number"].astype(np.uint64) ^ _SIGN).view(np.int64).tolist()
     return [
-        number if valid else None
-        for number, valid in zip(numbers, encodings["valid"].tolist(), strict=True)
+        number if is_valid else None
+        for number, is_valid in zip(numbers, encodings["valid"].tolist(), strict=True)
     ]
 
 

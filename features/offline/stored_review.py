@@ -43,24 +43,28 @@ def stored_remarks(
 
     ``snapshots`` selects the snapshots to check and defaults to the latest.
     """
-    by_source: dict[str, list[FeatureView]] = {}
+    views_by_source: dict[str, list[FeatureView]] = {}
     for view in views:
-        for consumer in (view, *(joined.view for joined in view.source.joined_views)):
-            readers = by_source.setdefault(consumer.source.name, [])
-            readers += [consumer] * (consumer not in readers)
-    for readers in by_source.values():
-        source = readers[0].source
+        for consumer in (view, *(role.view for role in view.source.joined_views)):
+            source_views = views_by_source.setdefault(consumer.source.name, [])
+            source_views += [consumer] * (consumer not in source_views)
+    for source_views in views_by_source.values():
+        source = source_views[0].source
         snapshot = (snapshots or {}).get(source.table)
         try:
-            gaps = (text for view in readers for text in missing_history(view, lake, snapshot))
-            yield from dict.fromkeys(gaps)
-            yield from _joined_error_remarks(source, readers, lake, snapshots)
+            gap_remarks = (
+                remark for view in source_views for remark in missing_history(view, lake, snapshot)
+            )
+            yield from dict.fromkeys(gap_remarks)
+            yield from _joined_error_remarks(source, source_views, lake, snapshots)
             read = partial(_read, source, lake, snapshot)
-            yield from _conflict_remarks(read, source, readers)
-            yield from before_image_remarks(read, source, readers)
-            yield from dict.fromkeys(text for v in readers for text in tie_remarks(read, source, v))
+            yield from _conflict_remarks(read, source, source_views)
+            yield from before_image_remarks(read, source, source_views)
+            yield from dict.fromkeys(
+                remark for v in source_views for remark in tie_remarks(read, source, v)
+            )
             if source.at is not None:
-                yield from _external_remarks(read, source, readers)
+                yield from _external_remarks(read, source, source_views)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # An external table may have changed since, or have bad rows that were not needed.
             yield f"source {source.name} could not be checked: {error.what}"
@@ -72,10 +76,11 @@ def _external_remarks(
     """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
     yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
     yield from key_remarks(read, source, views, source.table)
-    if not source.id_columns and (copies := count_copies(read, source)):
+    if not source.id_columns and (duplicates := count_copies(read, source)):
         yield (
-            f"{source.table} has {rows_text(copies)} identical to another row in all columns of "
-            f"{source.name}, and all copies are counted. Remove any duplicates from that table, "
+            f"{source.table} has {rows_text(duplicates)} identical to another row in all "
+            f"columns of {source.name}, and all copies are counted. "
+            f"Remove any duplicates from that table, "
             "or declare the id columns with event_id= in the source"
         )
 
@@ -94,25 +99,31 @@ def _joined_error_remarks(
     plan = join_plan(source, {name for view in views for name in view.columns_read()})
     if plan is None:
         return
-    causes = {ref: each for view in plan.views for ref, each in view_causes(view).items()}
-    fallible = join_plan(source, [out.column for out in plan.outputs if causes[out.ref]])
-    if fallible is None:
+    causes = {
+        ref: feature_causes
+        for view in plan.views
+        for ref, feature_causes in view_causes(view).items()
+    }
+    fallible_plan = join_plan(
+        source, [output.column for output in plan.outputs if causes[output.ref]]
+    )
+    if fallible_plan is None:
         return
     table = events_of(source, lake, snapshots)
     assert isinstance(table, JoinedEvents)
     snapshot = (snapshots or {}).get(source.table)
-    bad_values, rows = table.count_bad_values(
-        table.latest() if snapshot is None else snapshot, fallible
+    bad_values, row_count = table.count_bad_values(
+        table.latest() if snapshot is None else snapshot, fallible_plan
     )
     errors = {
-        out.ref: bad_values.errors[out.ref]
-        for out in fallible.outputs
-        if bad_values.errors[out.ref]
+        output.ref: bad_values.errors[output.ref]
+        for output in fallible_plan.outputs
+        if bad_values.errors[output.ref]
     }
     yield from error_remarks(
         causes,
         errors,
-        f"{rows_text(rows)} of {source.table}",
+        f"{rows_text(row_count)} of {source.table}",
         effect=f"Features that read {source.name} treat these values as null",
     )
 
@@ -121,13 +132,17 @@ def _conflict_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """Warns if rows with the same event id differ in a column used by the views."""
-    ignored = {*source.id_columns, *source.joined, *({source.available_at} - {source.event_time})}
-    columns = {name for view in views for name in view.columns_read()} - ignored
-    compared = [name for name in source.given_columns if name in columns]
-    if not (source.id_columns and compared):
+    ignored_columns = {
+        *source.id_columns,
+        *source.joined,
+        *({source.available_at} - {source.event_time}),
+    }
+    columns = {name for view in views for name in view.columns_read()} - ignored_columns
+    value_columns = [name for name in source.given_columns if name in columns]
+    if not (source.id_columns and value_columns):
         return
     conflicts = find_conflicts(
-        partial(read_on_time_rows, read, source), source, source.id_columns, compared
+        partial(read_on_time_rows, read, source), source, source.id_columns, value_columns
     )
     if conflicts.ids:
         remedy = (
@@ -160,9 +175,9 @@ def before_image_remarks(
 
 def _matched_columns(view: FeatureView) -> list[str]:
     """Returns the columns used to match a before-image to the row that it retracts."""
-    parts = view.aggregations.values()
-    has_window = any(part.window is not None for part in parts)
-    values = sorted({name for part in parts for name in part.columns()})
+    aggregations = view.aggregations.values()
+    has_window = any(aggregation.window is not None for aggregation in aggregations)
+    values = sorted({name for aggregation in aggregations for name in aggregation.columns()})
     names = dict.fromkeys([*view.entity.keys, *[view.source.event_time] * has_window, *values])
     return [name for name in names if name != view.source.before_image]
 
@@ -174,41 +189,43 @@ def count_unmatched_before_images(
 
     Memory usage is proportional to the number of rows that match a before-image.
     """
-    flag = str(source.before_image)
+    flag_column = str(source.before_image)
 
-    def pieces() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
-        for piece in read_on_time_rows(read, source, [*columns, *source.id_columns, flag]):
-            rows = piece.filter(pa.array(non_null_mask(piece, keys)))
+    def iter_hashed_batches() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
+        for batch in read_on_time_rows(read, source, [*columns, *source.id_columns, flag_column]):
+            rows = batch.filter(pa.array(non_null_mask(batch, keys)))
             if rows.num_rows:
-                is_image = rows[flag].fill_null(False).to_numpy()
-                yield rows, column_digests(rows, source, columns), is_image
+                is_before_image = rows[flag_column].fill_null(False).to_numpy()
+                yield rows, column_digests(rows, source, columns), is_before_image
 
-    images, has_images = NumberSet(), False
-    for _, contents, is_image in pieces():
-        images.add(contents[is_image])
-        has_images |= bool(is_image.any())
+    image_hashes, has_images = NumberSet(), False
+    for _, row_hashes, is_before_image in iter_hashed_batches():
+        image_hashes.add(row_hashes[is_before_image])
+        has_images |= bool(is_before_image.any())
     if not has_images:
         return 0
     parts = []
-    for rows, contents, is_image in pieces():
+    for rows, row_hashes, is_before_image in iter_hashed_batches():
         times = np.maximum(micros(rows[source.available_at]), micros(rows[source.event_time]))
-        ids = np.zeros_like(contents)
+        ids = np.zeros_like(row_hashes)
         if source.id_columns:
             has_id = non_null_mask(rows, source.id_columns)
             ids[has_id] = column_digests(rows, source, source.id_columns)[has_id]
-        is_relevant = images.has(contents)
-        parts.append([values[is_relevant] for values in (contents, times, is_image, ids)])
-    contents, times, is_image, ids = map(np.concatenate, zip(*parts, strict=True))
-    order = np.lexsort((is_image, times, contents))
+        is_relevant = image_hashes.has(row_hashes)
+        parts.append([values[is_relevant] for values in (row_hashes, times, is_before_image, ids)])
+    row_hashes, times, is_before_image, ids = map(np.concatenate, zip(*parts, strict=True))
+    order = np.lexsort((is_before_image, times, row_hashes))
     is_unique = ids[order] == 0
     is_unique[np.unique(ids[order], return_index=True)[1]] = True
-    return _count_unmatched_retractions(contents[order[is_unique]], is_image[order[is_unique]])
+    return _count_unmatched_retractions(
+        row_hashes[order[is_unique]], is_before_image[order[is_unique]]
+    )
 
 
-def _count_unmatched_retractions(contents: Numbers, is_image: Mask) -> int:
+def _count_unmatched_retractions(row_hashes: Numbers, is_before_image: Mask) -> int:
     """Counts the retractions that have no earlier insert, within each group of identical rows."""
-    steps = np.where(is_image, -1, 1)
-    balance = np.cumsum(steps)
-    starts = np.unique(contents, return_index=True)[1]
-    lowest = np.minimum.reduceat(balance, starts) - (balance - steps)[starts]
-    return int(np.maximum(-lowest, 0).sum())
+    deltas = np.where(is_before_image, -1, 1)
+    balance = np.cumsum(deltas)
+    group_starts = np.unique(row_hashes, return_index=True)[1]
+    min_balances = np.minimum.reduceat(balance, group_starts) - (balance - deltas)[group_starts]
+    return int(np.maximum(-min_balances, 0).sum())

@@ -54,26 +54,26 @@ def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
 
 
 def join_constant_remarks(
-    plan: ServicePlan, joined: Path, lake: Lake, snapshots: Mapping[str, int]
+    plan: ServicePlan, result_path: Path, lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
     """Warns about filter constants in a join plan that match no value in the data.
 
-    ``joined`` is the path of the join's result file.
+    ``result_path`` is the path of the join's result file.
     """
     check = ConstantCheck(lake, snapshots)
-    check.add_plan(plan, joined)
+    check.add_plan(plan, result_path)
     return check.remarks()
 
 
 def rule_constant_remarks(
-    source: Source, load: LoadReader, violated_rules: Collection[str], lake: Lake
+    source: Source, read_load: LoadReader, violated_rules: Collection[str], lake: Lake
 ) -> list[str]:
     """Reports likely typos in a source's rules, skipping the rules in ``violated_rules``."""
     if not isinstance(source.expect, Expect):
         return []
     check, scope = (
         ConstantCheck(lake, {}),
-        NameScope(ColumnReader("this load", source.columns, load)),
+        NameScope(ColumnReader("this load", source.columns, read_load)),
     )
     for name, rule in source.expect.rows.items():
         # A list of allowed values with a typo rejects rows, which is reported anyway.
@@ -112,7 +112,7 @@ class ConstantCheck:
                 key = (
                     op,
                     constants,
-                    *((structural_key(each.expr), each.table) for each in origins),
+                    *((structural_key(origin.expr), origin.table) for origin in origins),
                 )
                 search = ConstantSearch(op, origins, dict.fromkeys(constants))
                 condition = _Condition(_describe(subject), constants, search, [])
@@ -127,21 +127,23 @@ class ConstantCheck:
         outputs: dict[str, list[ValueOrigin]] = {}
         for view in views:
             source = view.view.source
-            joined = join_plan(source, view.source_columns)
+            upstream_plan = join_plan(source, view.source_columns)
             table = ColumnReader(source.table, source.columns, partial(self._read, source))
             table = self._tables.setdefault(source, table)
-            scope = NameScope(table, self.add_views(joined.views if joined else ()))
+            scope = NameScope(table, self.add_views(upstream_plan.views if upstream_plan else ()))
             features: list[tuple[str, Feature]] = [*view.aggregations.items(), *view.derived]
             outputs |= self._add_features(view.role, features, scope)
         return outputs
 
-    def add_plan(self, plan: ServicePlan, joined: Path) -> NameScope:
+    def add_plan(self, plan: ServicePlan, result_path: Path) -> NameScope:
         """Registers a plan's conditions for checking and returns its outputs' value origins.
 
-        Request fields are read from the result file ``joined``.
+        Request fields are read from the result file ``result_path``.
         """
         outputs = self.add_views(plan.views)
-        fields = ColumnReader("the spine", plan.request_columns, partial(result_batches, joined))
+        fields = ColumnReader(
+            "the spine", plan.request_columns, partial(result_batches, result_path)
+        )
         for request in plan.requests:
             scope = NameScope(fields, dict(outputs))
             outputs |= self._add_features(request.view.name, request.derived, scope)
@@ -170,13 +172,13 @@ class ConstantCheck:
 def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
     """Yields (operator, operand, constants) for each comparison with constants."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
-        subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
+        operands = [arg for arg in call.args if not isinstance(arg, Lit)]
         op = "eq" if call.op in ("ne", "is_in") else call.op
-        if op in _VERBS and len(subjects) == 1:
+        if op in _VERBS and len(operands) == 1:
             values = [a.value for a in call.args if type(a) is Lit and a.dtype in ("str", "int")]
             constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _SENTINELS)
             if constants:
-                yield op, subjects[0], tuple(constants)
+                yield op, operands[0], tuple(constants)
 
 
 def _are_integer_columns(origins: Iterable[ValueOrigin]) -> bool:
@@ -198,26 +200,37 @@ def _describe(value: Expr) -> str:
 
 def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
-    first, *others = dict.fromkeys(condition.features)
-    head = f"{first} {_VERBS[search.op].format(condition.subject)}"
-    note = f" The same condition is used in {_format_list(others)}." if others else ""
-    tables = " or ".join(dict.fromkeys(each.table.name for each in search.origins if each.table))
+    feature, *other_features = dict.fromkeys(condition.features)
+    prefix = f"{feature} {_VERBS[search.op].format(condition.subject)}"
+    note = (
+        f" The same condition is used in {_format_list(other_features)}." if other_features else ""
+    )
+    tables = " or ".join(
+        dict.fromkeys(origin.table.name for origin in search.origins if origin.table)
+    )
     rows = f"none of the first {search.rows:,} rows" if search.is_partial else "no row"
     outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
-    for constant, similar in search.missing.items():
-        if similar is not None:
+    for constant, close_match in search.missing.items():
+        if close_match is not None:
             yield (
-                f"{head} {constant!r}, {outcome}, but some rows contain {similar!r:.80}. "
+                f"{prefix} {constant!r}, {outcome}, but some rows contain {close_match!r:.80}. "
                 f"Spelling, case and spaces must match exactly.{note}"
             )
-    absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
+    unmatched_values = [
+        repr(constant) for constant, close_match in search.missing.items() if close_match is None
+    ]
     is_unexpected = len(condition.constants) <= max(_SHORT_LIST_LENGTH, len(search.missing))
     has_evidence = search.examples and (search.rows >= _MIN_ROWS or not tables)
-    if absent and is_unexpected and has_evidence and not only_misspellings:
+    if unmatched_values and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
-        yield f"{head} {_format_list(absent)}, {outcome}. Actual values include {examples}.{note}"
+        yield (
+            f"{prefix} {_format_list(unmatched_values)}, {outcome}. "
+            f"Actual values include {examples}.{note}"
+        )
 
 
 def _format_list(names: list[str]) -> str:
-    more = len(names) - _SHORT_LIST_LENGTH
-    return ", ".join(names[:_SHORT_LIST_LENGTH]) + (f" and {more:,} more" if more > 0 else "")
+    omitted_count = len(names) - _SHORT_LIST_LENGTH
+    return ", ".join(names[:_SHORT_LIST_LENGTH]) + (
+        f" and {omitted_count:,} more" if omitted_count > 0 else ""
+    )

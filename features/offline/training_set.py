@@ -122,48 +122,48 @@ def build_training_set(
     If a training set with the same plan, spine and snapshots exists, returns that one.
     """
     snapshots = read_snapshots(plan, lake)
-    with staging_folder(Path(folder)) as staging:
+    with staging_folder(Path(folder)) as staging_dir:
         parts = spine_parts(spine, plan, time_column)
         write_tables(
-            staging / SPINE_FILE, (with_plain_keys(p, (splits or {}).values()) for p in parts)
+            staging_dir / SPINE_FILE, (with_plain_keys(p, (splits or {}).values()) for p in parts)
         )
         record = {
             "plan": to_data(plan),
             "time_column": time_column,
             "inclusive": inclusive,
-            "spine_digest": file_digest(staging / SPINE_FILE),
+            "spine_digest": file_digest(staging_dir / SPINE_FILE),
             "snapshots": snapshots,
             "splits": {name: serialize_split(split) for name, split in (splits or {}).items()},
         }
         if uses_zones(record["plan"]):
             record["tzdata"] = DATABASE_VERSION
-        id = hashlib.sha256(canonical(record)).hexdigest()[:16]
-        destination = Path(folder).absolute() / id
+        training_set_id = hashlib.sha256(canonical(record)).hexdigest()[:16]
+        destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
             return load_training_set(destination)
         report = (join or local_join(lake))(
             plan,
-            staging / SPINE_FILE,
-            staging / DATA_FILE,
+            staging_dir / SPINE_FILE,
+            staging_dir / DATA_FILE,
             time_column=time_column,
             inclusive=inclusive,
             snapshots=snapshots,
         )
         record |= {
-            "id": id,
+            "id": training_set_id,
             "service": plan.name,
             "fingerprint": plan.fingerprint,
             "rows": report.rows,
-            "digest": file_digest(staging / DATA_FILE),
+            "digest": file_digest(staging_dir / DATA_FILE),
             "created_at": (clock or SystemClock()).now(),
         }
-        (staging / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
+        (staging_dir / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
         if bad_values := report.bad_values:
-            (staging / _BAD_VALUES).write_bytes(
+            (staging_dir / _BAD_VALUES).write_bytes(
                 orjson.dumps({"errors": bad_values.errors, "nans": bad_values.nans})
             )
         try:
-            os.replace(staging, destination)
+            os.replace(staging_dir, destination)
         except OSError:
             if not destination.is_dir():  # else another process created the same set first
                 raise
@@ -265,21 +265,24 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
     try:
         record: dict[str, Any] = orjson.loads((folder / RECORD_FILE).read_bytes())
     except (OSError, orjson.JSONDecodeError) as error:
-        what = f"{folder} is not a training set: {error}"
-        raise DamagedData(what, "Remove the folder.") from None
+        message = f"{folder} is not a training set: {error}"
+        raise DamagedData(message, "Remove the folder.") from None
     files = [folder / SPINE_FILE, folder / DATA_FILE]
     is_affected = is_stale or any(has_rows_of(path, subject) for path in files)
     if is_affected and not record.get("erased"):
         _write_record(folder, record | {"erased": True})
-    spine, data = (erase_from_parquet(path, subject) for path in files)
-    if spine.rows or data.rows:
+    spine_result, data_result = (erase_from_parquet(path, subject) for path in files)
+    if spine_result.rows or data_result.rows:
         rows, digest = (
             pq.read_metadata(folder / DATA_FILE).num_rows,
             file_digest(folder / DATA_FILE),
         )
         _write_record(folder, record | {"erased": True, "rows": rows, "digest": digest})
     return EraseResult(
-        data.rows or spine.rows, 2, spine.files + data.files, spine.bytes + data.bytes
+        data_result.rows or spine_result.rows,
+        2,
+        spine_result.files + data_result.files,
+        spine_result.bytes + data_result.bytes,
     )
 
 
@@ -289,14 +292,14 @@ def erase_from_parquet(path: Path, subject: Subject) -> EraseResult:
         return EraseResult(looked=1)
     rows, size = 0, path.stat().st_size
     with (
-        atomic_write(path, sync=True) as temporary,
+        atomic_write(path, sync=True) as temp_path,
         _open_parquet(path) as file,
-        pq.ParquetWriter(temporary, file.schema_arrow, compression=_codec(file)) as writer,
+        pq.ParquetWriter(temp_path, file.schema_arrow, compression=_codec(file)) as writer,
     ):
         for table in _read_row_groups(file, file.schema_arrow.names):
-            remaining = table.filter(pc.invert(subject.rows_of(table)))
-            rows += table.num_rows - remaining.num_rows
-            writer.write_table(remaining)
+            remaining_rows = table.filter(pc.invert(subject.rows_of(table)))
+            rows += table.num_rows - remaining_rows.num_rows
+            writer.write_table(remaining_rows)
     sync_folder(path.parent)
     return EraseResult(rows, 1, 1, size)
 

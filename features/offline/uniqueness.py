@@ -37,29 +37,32 @@ def rule_name(source: Source) -> str:
 def duplicate_positions(
     read: Callable[[], Iterable[pa.Table]],
     source: Source,
-    known: KnownRows,
-    replaced: tuple[int, int],
+    stored_rows: KnownRows,
+    replaced_range: tuple[int, int],
     folder: Path | None,
 ) -> Ints:
     """Returns the sorted indices of rows that violate the uniqueness rule.
 
     ``read`` yields the rows that would otherwise be stored, with POSITION; it is called at most
-    twice. Stored rows with event times in ``replaced`` are ignored. ``folder`` is for spill files.
+    twice. Stored rows with event times in ``replaced_range`` are ignored. ``folder`` is for spill
+    files.
     """
     key = source.unique_columns
-    has_key = known.values_outside(key, *replaced)
-    has_event = known.values_outside([*dict.fromkeys((*key, *source.id_columns))], *replaced)
-    seen, repeated_keys, has_repeated_keys = NumberSet(folder), NumberSet(folder), False
+    has_key = stored_rows.values_outside(key, *replaced_range)
+    has_event = stored_rows.values_outside(
+        [*dict.fromkeys((*key, *source.id_columns))], *replaced_range
+    )
+    seen_keys, repeated_keys, has_repeated_keys = NumberSet(folder), NumberSet(folder), False
     positions = [np.zeros(0, np.int64)]
     for rows in _candidates(read(), source):
         is_stored = has_key(rows)
         is_duplicate = is_stored & ~has_event(rows) if source.event_id else is_stored
         positions.append(rows[POSITION].to_numpy()[is_duplicate])
         hashes, counts = np.unique(_hash_keys(rows, source)[~is_stored], return_counts=True)
-        repeated = hashes[(counts > 1) | seen.has(hashes)]
-        has_repeated_keys |= bool(len(repeated))
-        repeated_keys.add(repeated)
-        seen.add(hashes)
+        repeated_hashes = hashes[(counts > 1) | seen_keys.has(hashes)]
+        has_repeated_keys |= bool(len(repeated_hashes))
+        repeated_keys.add(repeated_hashes)
+        seen_keys.add(hashes)
     if has_repeated_keys:
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
         candidates = pa.concat_tables(
@@ -70,10 +73,10 @@ def duplicate_positions(
     return np.unique(np.concatenate(positions))
 
 
-def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
+def _candidates(batches: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
     """Yields on-time rows with a non-null key. Features ignore late rows anyway."""
-    for piece in pieces:
-        rows = on_time_events(piece, source)
+    for batch in batches:
+        rows = on_time_events(batch, source)
         if rows.num_rows and (has_key := non_null_mask(rows, source.unique_columns)).any():
             yield rows.filter(has_key)
 
@@ -87,13 +90,17 @@ def _hash_keys(rows: pa.Table, source: Source) -> Numbers:
 def _rejected_positions(candidates: pa.Table, source: Source) -> Ints:
     """Returns the positions of duplicates, excluding the first event for each key."""
     key = source.unique_columns
-    order = dict.fromkeys([*key, source.available_at, source.event_time, *candidates.column_names])
+    sort_columns = dict.fromkeys(
+        [*key, source.available_at, source.event_time, *candidates.column_names]
+    )
     # Reversing puts null and NaN first; the option for that differs between versions of Arrow.
-    rows = candidates.sort_by([(name, "descending") for name in order])[::-1]
+    rows = candidates.sort_by([(name, "descending") for name in sort_columns])[::-1]
     keys = row_digests([*typed_columns(rows, source, key).values()])
-    wins = np.concatenate([[True], (keys[:, 1:] != keys[:, :-1]).any(axis=0)])
+    is_first = np.concatenate([[True], (keys[:, 1:] != keys[:, :-1]).any(axis=0)])
     if source.event_id:  # rows with the winner's id are the same event
-        winners = np.flatnonzero(wins)[np.cumsum(wins) - 1]
+        first_indices = np.flatnonzero(is_first)[np.cumsum(is_first) - 1]
         ids = row_digests([*typed_columns(rows, source, source.id_columns).values()])
-        wins |= (ids == ids[:, winners]).all(axis=0) & non_null_mask(rows, source.id_columns)
-    return np.asarray(rows[POSITION].to_numpy()[~wins])
+        is_first |= (ids == ids[:, first_indices]).all(axis=0) & non_null_mask(
+            rows, source.id_columns
+        )
+    return np.asarray(rows[POSITION].to_numpy()[~is_first])

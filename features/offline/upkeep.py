@@ -44,28 +44,34 @@ class RetentionPlan:
 
 
 def plan_retention(
-    history: History, retention: Retention, pinned: Collection[int], now: int
+    history: History, retention: Retention, pinned_ids: Collection[int], now: int
 ) -> RetentionPlan:
     """Determines which snapshots to tag, untag and expire at ``now`` (UTC µs).
 
-    The latest snapshot, ``pinned`` snapshots and snapshots with custom tags never expire.
+    The latest snapshot, pinned snapshots and snapshots with custom tags never expire.
     """
-    days = {}
+    day_tags = {}
     for snapshot in history.snapshots:
         last_midnight = (now if snapshot.until is None else snapshot.until) // DAY * DAY
         if snapshot.at < last_midnight and now < last_midnight + retention.days:
-            days[day_of(snapshot.at)] = snapshot.id
+            day_tags[day_of(snapshot.at)] = snapshot.id
     tags = {tag: snapshot.id for snapshot in history.snapshots for tag in snapshot.tags}
-    untag = frozenset(tag for tag in tags if _DAY_TAG.fullmatch(tag) and tag not in days)
-    retained = {*pinned, *days.values(), *(id for tag, id in tags.items() if tag not in untag)}
-    expired = frozenset(
+    stale_tags = frozenset(tag for tag in tags if _DAY_TAG.fullmatch(tag) and tag not in day_tags)
+    retained_ids = {
+        *pinned_ids,
+        *day_tags.values(),
+        *(id for tag, id in tags.items() if tag not in stale_tags),
+    }
+    expired_ids = frozenset(
         snapshot.id
         for snapshot in history.snapshots
         if snapshot.until is not None
         and snapshot.until + retention.snapshots <= now
-        and snapshot.id not in retained
+        and snapshot.id not in retained_ids
     )
-    return RetentionPlan({t: id for t, id in days.items() if tags.get(t) != id}, untag, expired)
+    return RetentionPlan(
+        {t: id for t, id in day_tags.items() if tags.get(t) != id}, stale_tags, expired_ids
+    )
 
 
 def day_of(timestamp: int) -> str:
@@ -202,16 +208,16 @@ def maintain_table(
     lake: MaintainedLake,
     name: str,
     rules: RetentionRules,
-    pinned: Collection[int],
+    pinned_ids: Collection[int],
     now: int,
     report: OnStep,
 ) -> MaintenanceResult:
     """Deletes expired rows, compacts files, updates tags and expires snapshots, in that order.
 
-    Each step is atomic. Snapshots in ``pinned`` are always retained. If another process has locked
-    the table, the remaining steps are deferred to the next run.
+    Each step is atomic. Snapshots in ``pinned_ids`` are always retained. If another process has
+    locked the table, the remaining steps are deferred to the next run.
     """
-    removed, compacted = 0, CompactionResult()
+    removed_rows, compaction = 0, CompactionResult()
     try:
         if conditions := rules.old_rows(now):
             report("old rows")
@@ -222,12 +228,14 @@ def maintain_table(
                 if previous_cutoff
                 else conditions[0].value
             )
-            removed = lake.replace(name, conditions, [], summary={EXPIRED: str(cutoff)}).removed
+            removed_rows = lake.replace(
+                name, conditions, [], summary={EXPIRED: str(cutoff)}
+            ).removed
         report("compact")
-        compacted = lake.compact(name, report)
-        plan = plan_retention(lake.history(name), rules.retention, pinned, now)
+        compaction = lake.compact(name, report)
+        plan = plan_retention(lake.history(name), rules.retention, pinned_ids, now)
         report("retain")
-        freed = lake.retain(name, plan, now - rules.unfinished, report)
+        cleanup = lake.retain(name, plan, now - rules.unfinished, report)
     except Conflict as error:
-        return MaintenanceResult(name, removed, compacted, busy=error.what)
-    return MaintenanceResult(name, removed, compacted, tuple(sorted(plan.tags)), freed)
+        return MaintenanceResult(name, removed_rows, compaction, busy=error.what)
+    return MaintenanceResult(name, removed_rows, compaction, tuple(sorted(plan.tags)), cleanup)

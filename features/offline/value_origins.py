@@ -45,10 +45,10 @@ class NameScope:
     def origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
         """Returns a value's possible origins, or an empty list if any is unknown."""
         if isinstance(value, Aggregation):
-            is_pick = (
+            is_selector = (
                 value.kind in _SELECTOR_AGGREGATIONS and value.k is None and value.group is None
             )
-            return self.origins(value.of) if is_pick and value.of is not None else []
+            return self.origins(value.of) if is_selector and value.of is not None else []
         if isinstance(value, Lit):
             return [ValueOrigin(value)]
         if isinstance(value, Call):
@@ -64,13 +64,13 @@ class NameScope:
             return []
         if call.op in ("if", "fill_null"):
             return [origin for arg in args for origin in arg if not _is_null(origin.expr)]
-        is_one_row = self.table is not None and {*call.names()} <= {*self.table.dtypes}
+        is_row_expression = self.table is not None and {*call.names()} <= {*self.table.dtypes}
         origins = []
-        for choice in itertools.product(*args):
-            tables = [origin.table for origin in choice if origin.table]
-            if len(tables) > 1 and not is_one_row:
+        for combination in itertools.product(*args):
+            tables = [origin.table for origin in combination if origin.table]
+            if len(tables) > 1 and not is_row_expression:
                 return []
-            expr = Call(call.op, tuple(origin.expr for origin in choice), call.params)
+            expr = Call(call.op, tuple(origin.expr for origin in combination), call.params)
             origins.append(ValueOrigin(expr, next(iter(tables), None)))
         return origins
 

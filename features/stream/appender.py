@@ -150,27 +150,27 @@ def _repair_last_segment(folder: Path) -> Path:
 
 
 def _repair(fd: int, path: Path) -> None:
-    mark, size = segment.read_mark(fd, path), os.fstat(fd).st_size
-    if size < mark.position:
+    durable_end, size = segment.read_mark(fd, path), os.fstat(fd).st_size
+    if size < durable_end.position:
         raise DamagedData(
-            f"{path} is truncated at byte {size}: event {mark.offset - 1} is incomplete",
+            f"{path} is truncated at byte {size}: event {durable_end.offset - 1} is incomplete",
             "Restore the file from a backup: acknowledged events are missing.",
         )
-    if size == mark.position:
+    if size == durable_end.position:
         return
-    end = _end_of_complete_appends(fd, path, mark, size)
+    end = _end_of_complete_appends(fd, path, durable_end, size)
     os.ftruncate(fd, end.position)
     os.fsync(fd)
     _write_all(fd, segment.encode_mark(end, segment.first_offset(path)), 0)
 
 
 def _end_of_complete_appends(
-    fd: int, path: Path, mark: SegmentPosition, size: int
+    fd: int, path: Path, durable_end: SegmentPosition, size: int
 ) -> SegmentPosition:
-    end = mark
+    end = durable_end
     # An incomplete append after the mark was cut off by a crash and never acknowledged.
     with suppress(DamagedData):
-        for record in segment.iter_records(fd, path, mark, size):
+        for record in segment.iter_records(fd, path, durable_end, size):
             if record.last:
                 end = record.after
     return end
@@ -178,10 +178,10 @@ def _end_of_complete_appends(
 
 def _create_segment(folder: Path, first_offset: int, last_appended_at: int) -> Path:
     path = segment.segment_path(folder, first_offset)
-    mark = segment.encode_mark(
+    header = segment.encode_mark(
         SegmentPosition(first_offset, HEADER_BYTES, last_appended_at), first_offset
     )
-    write_file(path, mark.ljust(HEADER_BYTES, b"\0"))
+    write_file(path, header.ljust(HEADER_BYTES, b"\0"))
     return path
 
 
@@ -207,10 +207,10 @@ def erase_events(folder: Path, offsets: Collection[int]) -> int:
 
 def _erase_from(path: Path, offsets: Collection[int]) -> int:
     with path.open("rb") as file:
-        first, end = segment.first_offset(path), segment.read_mark(file.fileno(), path)
-        if not any(first <= offset < end.offset for offset in offsets):
+        base_offset, end = segment.first_offset(path), segment.read_mark(file.fileno(), path)
+        if not any(base_offset <= offset < end.offset for offset in offsets):
             return 0
-        start = SegmentPosition(first, HEADER_BYTES, NEVER)
+        start = SegmentPosition(base_offset, HEADER_BYTES, NEVER)
         tombstones = [
             segment.erased_record(record)
             for record in segment.iter_records(file.fileno(), path, start, end.position)

@@ -72,10 +72,10 @@ class AttemptFile:
         """Returns the end offset of the events in progress when the previous process died."""
         return self._before.until if self._before.view == view else 0
 
-    def begin(self, until: int, view: str = "") -> None:
-        """Records the start of processing for events up to the offset ``until`` (exclusive)."""
-        current = self._now if self._now.view == view else Attempt()
-        self._write(replace(current, until=until, view=view))
+    def begin(self, end_offset: int, view: str = "") -> None:
+        """Records the start of processing for events up to ``end_offset`` (exclusive)."""
+        attempt = self._now if self._now.view == view else Attempt()
+        self._write(replace(attempt, until=end_offset, view=view))
 
     @contextmanager
     def isolate(self, offset: int) -> Iterator[None]:
@@ -83,9 +83,11 @@ class AttemptFile:
 
         The event is blamed if the process dies or runs out of memory, but not for other exceptions.
         """
-        previous = self._before
-        tries = previous.tries + 1 if previous.is_open and previous.offset == offset else 1
-        self._write(replace(self._now, offset=offset, tries=tries, is_open=True))
+        last_attempt = self._before
+        attempt_count = (
+            last_attempt.tries + 1 if last_attempt.is_open and last_attempt.offset == offset else 1
+        )
+        self._write(replace(self._now, offset=offset, tries=attempt_count, is_open=True))
         try:
             yield
         except MemoryError:

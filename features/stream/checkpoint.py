@@ -128,10 +128,10 @@ class Checkpoint:
                 txn.delete(space.encode(), db=self._spaces)
                 self._clear(txn, prefix)
 
-    def copy_to(self, path: Path, unwanted: CellPredicate) -> int:
-        """Copies the checkpoint without the ``unwanted`` cells. Returns the number omitted."""
+    def copy_to(self, path: Path, should_erase: CellPredicate) -> int:
+        """Copies the checkpoint without the matching cells. Returns the number omitted."""
         shutil.rmtree(path, ignore_errors=True)
-        omitted = 0
+        omitted_count = 0
         with (
             self._transaction() as txn,
             Checkpoint(path) as copy,
@@ -143,14 +143,16 @@ class Checkpoint:
             ):
                 for name, value in txn.cursor(db=table):
                     copy_txn.put(name, value, db=copy_table)
-            spaces = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
-            for stored_key, raw in txn.cursor(db=self._cells):
-                space = spaces.get(stored_key[:4])
-                if space is not None and unwanted(space, *_decode_cell(stored_key[4:], raw)):
-                    omitted += 1
+            space_names = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
+            for stored_key, stored_value in txn.cursor(db=self._cells):
+                space = space_names.get(stored_key[:4])
+                if space is not None and should_erase(
+                    space, *_decode_cell(stored_key[4:], stored_value)
+                ):
+                    omitted_count += 1
                 else:
-                    copy_txn.put(stored_key, raw, db=copy._cells, append=True)
-        return omitted
+                    copy_txn.put(stored_key, stored_value, db=copy._cells, append=True)
+        return omitted_count
 
     @contextmanager
     def copied(self) -> Iterator[Path]:
@@ -187,12 +189,12 @@ class Checkpoint:
     def _ensure_prefix(self, txn: Any, space: str) -> bytes:
         """Returns a space's number, assigning one if needed. Numbers are never reused."""
         name = space.encode()
-        existing: bytes | None = txn.get(name, db=self._spaces)
-        if existing is not None:
-            return existing
-        number = _decode_int(txn.get(_NEXT_SPACE, db=self._metadata))
-        prefix = number.to_bytes(4, "big")
-        txn.put(_NEXT_SPACE, _encode_int(number + 1), db=self._metadata)
+        existing_prefix: bytes | None = txn.get(name, db=self._spaces)
+        if existing_prefix is not None:
+            return existing_prefix
+        space_id = _decode_int(txn.get(_NEXT_SPACE, db=self._metadata))
+        prefix = space_id.to_bytes(4, "big")
+        txn.put(_NEXT_SPACE, _encode_int(space_id + 1), db=self._metadata)
         txn.put(name, prefix, db=self._spaces)
         return prefix
 
@@ -206,8 +208,8 @@ class Checkpoint:
 
     def _read_value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
         stored_key = _encode_key(key)
-        raw = txn.get(prefix + stored_key, db=self._cells)
-        return None if raw is None else _decode_cell(stored_key, raw)[1]
+        stored_value = txn.get(prefix + stored_key, db=self._cells)
+        return None if stored_value is None else _decode_cell(stored_key, stored_value)[1]
 
     def _iter_cells(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         with txn.cursor(db=self._cells) as cursor:
@@ -261,26 +263,28 @@ def replace_checkpoint(path: Path, file: Path) -> None:
 
     The checkpoint must be closed in all processes. Raises OSError on a storage failure.
     """
-    copy = path / _COPY
-    shutil.rmtree(copy, ignore_errors=True)
-    copy.mkdir(parents=True)
-    shutil.copyfile(file, copy / DATA_FILE)
+    copy_dir = path / _COPY
+    shutil.rmtree(copy_dir, ignore_errors=True)
+    copy_dir.mkdir(parents=True)
+    shutil.copyfile(file, copy_dir / DATA_FILE)
     _install_copy(path)
     (path / _DAMAGED).unlink(missing_ok=True)
 
 
-def erase_cells(path: Path, unwanted: CellPredicate, traces: Sequence[bytes] = ()) -> int:
+def erase_cells(
+    path: Path, should_erase: CellPredicate, byte_patterns: Sequence[bytes] = ()
+) -> int:
     """Erases matching cells from a closed checkpoint and returns their count.
 
     LMDB retains deleted data until it is overwritten, so the file is rewritten if any cell matches
-    or if the file contains any byte string in ``traces``. The replacement is atomic. Raises the
-    same errors as Checkpoint.
+    or if the file contains any byte string in ``byte_patterns``. The replacement is atomic. Raises
+    the same errors as Checkpoint.
     """
     if not (path / DATA_FILE).exists():
         return 0
     with Checkpoint(path) as checkpoint:
-        erased_count = checkpoint.copy_to(path / _COPY, unwanted)
-    if erased_count or _contains_any(path / DATA_FILE, traces):
+        erased_count = checkpoint.copy_to(path / _COPY, should_erase)
+    if erased_count or _contains_any(path / DATA_FILE, byte_patterns):
         _install_copy(path)
     shutil.rmtree(path / _COPY, ignore_errors=True)
     return erased_count
@@ -296,9 +300,9 @@ def _install_copy(path: Path) -> None:
     sync_folder(path)
 
 
-def _contains_any(path: Path, traces: Sequence[bytes]) -> bool:
+def _contains_any(path: Path, byte_patterns: Sequence[bytes]) -> bool:
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        return any(data.find(trace) >= 0 for trace in traces)
+        return any(data.find(pattern) >= 0 for pattern in byte_patterns)
 
 
 def _encode_key(key: bytes) -> bytes:

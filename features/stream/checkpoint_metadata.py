@@ -45,12 +45,12 @@ class OutcomeCounts:
         return sum(self.outcomes.values())
 
 
-def load_outcome_counts(checkpoint: Checkpoint, first: int) -> OutcomeCounts:
-    """Loads outcome counts from a checkpoint, defaulting to zero at the offset ``first``."""
-    raw = checkpoint.meta(_COUNTS)
-    if raw is None:
-        return OutcomeCounts(first)
-    counts = orjson.loads(raw)
+def load_outcome_counts(checkpoint: Checkpoint, start_offset: int) -> OutcomeCounts:
+    """Loads outcome counts from a checkpoint, defaulting to zero at ``start_offset``."""
+    raw_json = checkpoint.meta(_COUNTS)
+    if raw_json is None:
+        return OutcomeCounts(start_offset)
+    counts = orjson.loads(raw_json)
     outcomes = dict.fromkeys(OUTCOMES, 0) | counts["outcomes"]
     return OutcomeCounts(
         checkpoint.offset(), outcomes, counts["newest"], counts.get("rejected_after_copy", 0)
@@ -62,10 +62,10 @@ def load_progress(checkpoint: Checkpoint) -> list[GenerationProgress]:
 
     Returns an empty list if the state format has changed, which triggers a rebuild from the log.
     """
-    raw, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
-    if raw is None or state_format not in (None, str(FORMAT).encode()):
+    raw_json, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
+    if raw_json is None or state_format not in (None, str(FORMAT).encode()):
         return []
-    return [GenerationProgress.of(data) for data in orjson.loads(raw)]
+    return [GenerationProgress.of(data) for data in orjson.loads(raw_json)]
 
 
 def check_columns(checkpoint: Checkpoint, source: Source) -> None:
@@ -95,12 +95,16 @@ def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
     return {_COLUMNS: orjson.dumps(columns), _FORMAT: str(FORMAT).encode()}
 
 
-def load_landing_progress(checkpoint: Checkpoint, first: int) -> LandingProgress:
-    """Loads the lake write progress. A new checkpoint starts at the offset ``first``."""
-    raw = checkpoint.meta(_LANDED)
-    if raw is not None:
-        return LandingProgress(**orjson.loads(raw))
-    return LandingProgress(first, first) if checkpoint.meta(_COUNTS) is None else LandingProgress()
+def load_landing_progress(checkpoint: Checkpoint, start_offset: int) -> LandingProgress:
+    """Loads the lake write progress. A new checkpoint starts at ``start_offset``."""
+    raw_json = checkpoint.meta(_LANDED)
+    if raw_json is not None:
+        return LandingProgress(**orjson.loads(raw_json))
+    return (
+        LandingProgress(start_offset, start_offset)
+        if checkpoint.meta(_COUNTS) is None
+        else LandingProgress()
+    )
 
 
 def load_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
@@ -129,11 +133,13 @@ def poison_event_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]
     return {QUARANTINE: quarantine_changes({attempt.offset: attempt.skip_reason})}
 
 
-def flush_meta(tally: OutcomeCounts, progress: Iterable[GenerationProgress]) -> dict[str, bytes]:
+def flush_meta(
+    outcome_counts: OutcomeCounts, progress: Iterable[GenerationProgress]
+) -> dict[str, bytes]:
     """Encodes the outcome counts and generation progress as checkpoint metadata."""
-    counts = {"outcomes": tally.outcomes, "newest": tally.newest}
-    if tally.rejected_after_copy:
-        counts["rejected_after_copy"] = tally.rejected_after_copy
+    counts = {"outcomes": outcome_counts.outcomes, "newest": outcome_counts.newest}
+    if outcome_counts.rejected_after_copy:
+        counts["rejected_after_copy"] = outcome_counts.rejected_after_copy
     generations = [generation.to_data() for generation in progress]
     return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
 

@@ -48,29 +48,31 @@ class ConflictFinder:
         if not block.originals:
             return {}
         rows, offsets = np.array([*block.originals.items()], np.int64).T
-        duplicates = self._digests(block.events.take(pa.array(rows)))
-        differs = np.zeros(len(rows), dtype=bool)
+        duplicate_digests = self._digests(block.events.take(pa.array(rows)))
+        is_conflict = np.zeros(len(rows), dtype=bool)
         for originals in self._load_originals(block, np.unique(offsets).tolist()):
             indices = pc.index_in(pa.array(offsets), originals.column(OFFSET).combine_chunks())
             has_original = indices.is_valid().to_numpy(zero_copy_only=False)
             digests = self._digests(originals.take(indices.drop_null()))
-            differs[has_original] = (digests != duplicates[:, has_original]).any(axis=0)
-        return dict.fromkeys(rows[differs].tolist(), conflict_reason(self._source))
+            is_conflict[has_original] = (digests != duplicate_digests[:, has_original]).any(axis=0)
+        return dict.fromkeys(rows[is_conflict].tolist(), conflict_reason(self._source))
 
     def _load_originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
         """Yields tables containing the events at these sorted offsets, if they still exist."""
         yield block.events
         start = block.events.column(OFFSET)[0].as_py()
-        missing = [offset for offset in offsets if offset < start]
+        missing_offsets = [offset for offset in offsets if offset < start]
         readers = [self._read_from_log, self._read_from_lake]
-        if len(_batch_offsets(missing)) > _MOST_READS:
+        if len(_batch_offsets(missing_offsets)) > _MOST_READS:
             readers.reverse()
         for read in readers:
-            tables = list(read(missing)) if missing else []
+            tables = list(read(missing_offsets)) if missing_offsets else []
             if tables:
                 events = pa.concat_tables(tables)
                 yield events
-                missing = np.setdiff1d(missing, events.column(OFFSET).to_numpy()).tolist()
+                missing_offsets = np.setdiff1d(
+                    missing_offsets, events.column(OFFSET).to_numpy()
+                ).tolist()
 
     def _read_from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
         first_offset = first_retained_offset(self._log, self._partition)

@@ -47,7 +47,7 @@ class EmbeddedLog(EventLog):
             raise partition_count_error(f"at {root}", count, partitions)
         self._root = root
         self._partitions = [
-            _Partition(root / str(number), segment_bytes) for number in range(partitions)
+            _Partition(root / str(index), segment_bytes) for index in range(partitions)
         ]
         self._clock = clock
 
@@ -56,19 +56,19 @@ class EmbeddedLog(EventLog):
         return len(self._partitions)
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        packed = pack_rows(rows)
-        if not packed:
+        packed_rows = pack_rows(rows)
+        if not packed_rows:
             return self.end(partition)
-        return self._partition(partition).append(packed, self._clock)
+        return self._partition(partition).append(packed_rows, self._clock)
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         return self._partition(partition).read(offset, limit)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
-        events = [
-            (self._partition(number), event_offsets) for number, event_offsets in offsets.items()
+        partition_offsets = [
+            (self._partition(index), event_offsets) for index, event_offsets in offsets.items()
         ]
-        return sum(partition.erase(event_offsets) for partition, event_offsets in events)
+        return sum(partition.erase(event_offsets) for partition, event_offsets in partition_offsets)
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple, because erasure rewrites the files and leaves no copies."""
@@ -91,9 +91,9 @@ class EmbeddedLog(EventLog):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _partition(self, number: int) -> _Partition:
-        check_partition(number, len(self._partitions))
-        return self._partitions[number]
+    def _partition(self, index: int) -> _Partition:
+        check_partition(index, len(self._partitions))
+        return self._partitions[index]
 
 
 class _Partition:
@@ -166,15 +166,15 @@ class _Partition:
 
     def _open_next(self, index: int, end: SegmentPosition) -> bool:
         """Opens the segment after ``index``. Returns False if no such segment exists."""
-        current = self._segments[index]
+        segment = self._segments[index]
         if index + 1 == len(self._segments):
             path = segment_path(self._folder, end.offset)
-            if end.offset == current.first or not path.exists():
+            if end.offset == segment.first or not path.exists():
                 return False
             self._segments.append(Segment(path))
         if self._segments[index + 1].first != end.offset:
             raise DamagedData(
-                f"gap in the log after segment {current.path}: "
+                f"gap in the log after segment {segment.path}: "
                 f"expected {self._segments[index + 1].path} to start at event {end.offset}",
                 "Restore the missing segment from a backup.",
             )

@@ -89,10 +89,12 @@ class SourceFollower:
 
     def _read_expired_rows(self) -> Iterator[EventRow]:
         """Yields unread rows from the lake that have expired from the log."""
-        source, since = self._algebra.source, self.reading.through
+        source, watermark = self._algebra.source, self.reading.through
         for partition in range(source.partitions):
-            first = first_retained_offset(self._log, partition)
-            for block in read_expired_blocks(self._lake, source, partition, since, first, BLOCK):
+            first_offset = first_retained_offset(self._log, partition)
+            for block in read_expired_blocks(
+                self._lake, source, partition, watermark, first_offset, BLOCK
+            ):
                 yield from self._accepted_rows(block, partition)
 
     def _read_blocks(

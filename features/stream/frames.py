@@ -44,8 +44,8 @@ def encode_frames(
     """Encodes the rows of one append as (frame, row) pairs, starting at ``offset``."""
     return reencode_frames(
         [
-            (Frame(offset + index, appended_at, escaped, False), payload)
-            for index, (payload, escaped) in enumerate(rows)
+            (Frame(offset + index, appended_at, is_escaped, False), payload)
+            for index, (payload, is_escaped) in enumerate(rows)
         ],
         append_id,
     )

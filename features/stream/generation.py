@@ -57,13 +57,17 @@ class GenerationProgress:
     def to_data(self) -> dict[str, Any]:
         """Returns the progress as a JSON-serializable dict."""
         data = dataclasses.asdict(self)
-        return data if self.joined else {n: part for n, part in data.items() if n != "joined"}
+        return (
+            data if self.joined else {key: value for key, value in data.items() if key != "joined"}
+        )
 
     @classmethod
     def of(cls, data: dict[str, Any]) -> GenerationProgress:
         """Deserializes progress from the dict returned by ``to_data``."""
-        joined = {role: JoinPosition(**read) for role, read in data.get("joined", {}).items()}
-        return cls(**{**data, "version": Version(**data["version"]), "joined": joined})
+        join_positions = {
+            role: JoinPosition(**position) for role, position in data.get("joined", {}).items()
+        }
+        return cls(**{**data, "version": Version(**data["version"]), "joined": join_positions})
 
 
 class HeadJoiner(Protocol):
@@ -93,7 +97,7 @@ class HeadJoiner(Protocol):
 class Generation:
     """Aggregates a partition's accepted events, starting at a version's cutoff time.
 
-    ``excluded`` contains the digests of event ids that are already in the version's tail.
+    ``excluded_ids`` contains the digests of event ids that are already in the version's tail.
     """
 
     def __init__(
@@ -101,12 +105,12 @@ class Generation:
         progress: GenerationProgress,
         algebra: ViewAlgebra,
         checkpoint: Checkpoint,
-        excluded: DigestSet | None = None,
+        excluded_ids: DigestSet | None = None,
         joiner: HeadJoiner | None = None,
     ) -> None:
         self._progress = progress
         self.algebra = algebra
-        self.excluded = excluded
+        self.excluded = excluded_ids
         self._joiner = joiner
         self._states = StateCache(algebra.slots, checkpoint, space_of(progress.version))
 
@@ -127,13 +131,13 @@ class Generation:
         """The checkpoint spaces that the generation uses."""
         return {self._states.space, *(() if self._joiner is None else self._joiner.spaces())}
 
-    def select(self, block: Block, accepted: pa.Table) -> pa.Table:
+    def select(self, block: Block, accepted_events: pa.Table) -> pa.Table:
         """Filters a block's accepted events for this head and adds the joined columns."""
-        mask = micros(accepted.column(self.algebra.source.available_at)) >= self.version.cut
+        mask = micros(accepted_events.column(self.algebra.source.available_at)) >= self.version.cut
         ids = block.accepted_ids
         if self.excluded and ids is not None:
             mask &= ~self.excluded.has(ids)
-        events = accepted if mask.all() else accepted.filter(pa.array(mask))
+        events = accepted_events if mask.all() else accepted_events.filter(pa.array(mask))
         return events if self._joiner is None else self._joiner(events)
 
     def add(self, partials: TileUpdates, events: pa.Table) -> None:
@@ -150,15 +154,15 @@ class Generation:
 
         Raises the same errors as ``add``.
         """
-        current = self._states.of({row.key for row in rows})
+        current_states = self._states.of({row.key for row in rows})
         states: dict[bytes, EntityState] = {}
         for row in rows:
-            state = states.get(row.key) or current[row.key]
-            copy = states[row.key] = EntityState.load(self.algebra.slots, state.dump())
-            copy.add(row)
-            copy.settle(copy.newest + 1)
-            copy.pack_head()
-            copy.dump()
+            state = states.get(row.key) or current_states[row.key]
+            state_copy = states[row.key] = EntityState.load(self.algebra.slots, state.dump())
+            state_copy.add(row)
+            state_copy.settle(state_copy.newest + 1)
+            state_copy.pack_head()
+            state_copy.dump()
         return states
 
     def put(self, states: dict[bytes, EntityState], events: pa.Table) -> None:
@@ -167,10 +171,10 @@ class Generation:
         self._states.touched |= states.keys()
         self._update_newest(events)
 
-    def advance_watermark(self, through: int) -> None:
-        """Records that the head includes all events available before ``through``."""
-        through = max(self._progress.through, through)
-        self._progress = dataclasses.replace(self._progress, through=through)
+    def advance_watermark(self, watermark: int) -> None:
+        """Records that the head includes all events available before ``watermark``."""
+        watermark = max(self._progress.through, watermark)
+        self._progress = dataclasses.replace(self._progress, through=watermark)
 
     def mark_published(self) -> None:
         """Records that the store has published the version."""
@@ -184,8 +188,8 @@ class Generation:
     def settled(self) -> tuple[list[Cell], Changes]:
         """Returns the pending online store writes and checkpoint changes for the next flush."""
         cells, states = self._states.settled()
-        joined = {} if self._joiner is None else self._joiner.changes()
-        return cells, {self._states.space: states, **joined}
+        join_changes = {} if self._joiner is None else self._joiner.changes()
+        return cells, {self._states.space: states, **join_changes}
 
     def saved(self) -> None:
         """Marks the flushed states as saved to the checkpoint."""
@@ -195,10 +199,10 @@ class Generation:
 
     def _update_newest(self, events: pa.Table) -> None:
         if events.num_rows:
-            newest = int(micros(events.column(self.algebra.source.available_at)).max())
-            previous = self._progress.newest
-            newest = newest if previous is None else max(previous, newest)
-            self._progress = dataclasses.replace(self._progress, newest=newest)
+            latest_time = int(micros(events.column(self.algebra.source.available_at)).max())
+            previous_time = self._progress.newest
+            latest_time = latest_time if previous_time is None else max(previous_time, latest_time)
+            self._progress = dataclasses.replace(self._progress, newest=latest_time)
 
 
 def space_of(version: Version) -> str:
@@ -206,21 +210,21 @@ def space_of(version: Version) -> str:
     return f"{version.view}/{version.number}.{version.cut}.{version.snapshot}"
 
 
-def is_retired(progress: GenerationProgress, published: Sequence[Version]) -> bool:
+def is_retired(progress: GenerationProgress, published_versions: Sequence[Version]) -> bool:
     """Returns whether the generation's version will never be served again.
 
-    ``published`` lists the store's versions, newest first. An unpublished version is still being
-    built if its number exceeds all published numbers. Otherwise its build has failed.
+    ``published_versions`` lists the store's versions, newest first. An unpublished version is still
+    being built if its number exceeds all published numbers. Otherwise its build has failed.
     """
     version = progress.version
-    if version in published:
-        return version not in published[:SERVED_VERSIONS]
-    return progress.published or any(version.number <= other.number for other in published)
+    if version in published_versions:
+        return version not in published_versions[:SERVED_VERSIONS]
+    return progress.published or any(version.number <= other.number for other in published_versions)
 
 
 def versions_without_head(
-    published: Sequence[Version], existing: Collection[Version], partition: int
+    published_versions: Sequence[Version], built_versions: Collection[Version], partition: int
 ) -> list[Version]:
     """Returns the served versions whose head has not been built for this partition."""
-    served = published[:SERVED_VERSIONS]
-    return [v for v in served if partition < v.partitions and v not in existing]
+    served_versions = published_versions[:SERVED_VERSIONS]
+    return [v for v in served_versions if partition < v.partitions and v not in built_versions]

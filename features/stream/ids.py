@@ -45,18 +45,20 @@ class SeenIds:
         ``ids`` contains one digest for each event in the block. Null ids are never duplicates.
         """
         offsets = block.events.column(OFFSET).to_pylist()
-        accepted = np.flatnonzero(block.outcomes == ACCEPTED).tolist()
-        digests_by_row = {row: digest for row in accepted if (digest := ids[row]) is not None}
+        accepted_rows = np.flatnonzero(block.outcomes == ACCEPTED).tolist()
+        digests_by_row = {row: digest for row in accepted_rows if (digest := ids[row]) is not None}
         saved_offsets = self._checkpoint.get(self.space, list(digests_by_row.values()))
-        outcomes, originals = block.outcomes.copy(), {}
-        for (row, digest), raw in zip(digests_by_row.items(), saved_offsets, strict=True):
+        outcomes, original_offsets = block.outcomes.copy(), {}
+        for (row, digest), saved_offset in zip(digests_by_row.items(), saved_offsets, strict=True):
             offset = offsets[row]
             first_offset = (
-                int.from_bytes(raw, "big") if raw else self._unsaved.setdefault(digest, offset)
+                int.from_bytes(saved_offset, "big")
+                if saved_offset
+                else self._unsaved.setdefault(digest, offset)
             )
             if first_offset < offset:
-                outcomes[row], originals[row] = DUPLICATE, first_offset
-        return replace(block, ids=ids, outcomes=outcomes, originals=originals)
+                outcomes[row], original_offsets[row] = DUPLICATE, first_offset
+        return replace(block, ids=ids, outcomes=outcomes, originals=original_offsets)
 
     def discard_block(self, block: Block) -> None:
         """Removes the ids that were recorded for the events of a block."""
@@ -68,8 +70,8 @@ class SeenIds:
     def changes(self) -> Iterator[tuple[bytes, bytes]]:
         """Returns the unsaved ids as checkpoint (key, value) pairs."""
         return (
-            (digest, first.to_bytes(_OFFSET_BYTES, "big"))
-            for digest, first in self._unsaved.items()
+            (digest, first_offset.to_bytes(_OFFSET_BYTES, "big"))
+            for digest, first_offset in self._unsaved.items()
         )
 
     def saved(self) -> None:
@@ -95,10 +97,10 @@ class DigestSet:
     The input may contain duplicates.
     """
 
-    def __init__(self, parts: Iterable[Sequence[bytes]], folder: Path | None = None) -> None:
+    def __init__(self, batches: Iterable[Sequence[bytes]], folder: Path | None = None) -> None:
         self._sorted: npt.NDArray[np.bytes_] = np.empty(0, _DIGEST_DTYPE)
         with tempfile.TemporaryFile(dir=folder) as file:
-            for digests in parts:
+            for digests in batches:
                 file.write(b"".join(digests))
             file.flush()
             if file.tell():
@@ -146,8 +148,8 @@ class TailIds:
     def _read(self, version: Version) -> Iterator[list[bytes]]:
         source = self._source
         columns = [*dict.fromkeys([*source.id_columns, source.event_time, source.available_at])]
-        before_cut = Condition(source.available_at, "<", version.cut)
+        cutoff_filter = Condition(source.available_at, "<", version.cut)
         table = LakeEvents(self._lake, source.table)
-        for events in table.pieces(version.snapshot, columns, [before_cut]):
+        for events in table.pieces(version.snapshot, columns, [cutoff_filter]):
             digests = id_digests(event_ids(on_time_events(events, source), source))
             yield [digest for digest in digests if digest is not None]

@@ -84,23 +84,31 @@ def append_files(
         folder.mkdir(parents=True, exist_ok=True)
     with _lock_folder(folder):
         attempts = [(rows, _last_attempt(folder, digest_of(rows, source))) for rows in files]
-        pending = {
-            last.digest: (rows, last) for rows, last in attempts if again or last.state != "done"
+        pending_files = {
+            last_attempt.digest: (rows, last_attempt)
+            for rows, last_attempt in attempts
+            if again or last_attempt.state != "done"
         }
-        total = sum(table.num_rows for rows, _ in pending.values() for table in rows.tables())
-        warnings = sum((rows.remarks for rows, _ in pending.values()), Remarks()).texts()
-        admit([rows for rows, last in pending.values() if last.state != "begun"])
+        total_rows = sum(
+            table.num_rows for rows, _ in pending_files.values() for table in rows.tables()
+        )
+        warnings = sum((rows.remarks for rows, _ in pending_files.values()), Remarks()).texts()
+        admit(
+            [rows for rows, last_attempt in pending_files.values() if last_attempt.state != "begun"]
+        )
         appended_count = 0
-        for rows, last in pending.values():
-            attempt = _start_attempt(folder, log, last)
+        for rows, last_attempt in pending_files.values():
+            attempt = _start_attempt(folder, log, last_attempt)
             for count in _append(log, source, rows, attempt):
                 appended_count += count
                 if progress is not None:
-                    progress(f"append {source.stream}", appended_count, max(appended_count, total))
+                    progress(
+                        f"append {source.stream}", appended_count, max(appended_count, total_rows)
+                    )
             _save_attempt(folder, replace(attempt, state="done"))
-    processed_files = {rows.file for rows, _ in pending.values()}
-    skipped = tuple(str(rows.file.path) for rows in files if rows.file not in processed_files)
-    return AppendResult(appended_count, skipped, warnings)
+    processed_files = {rows.file for rows, _ in pending_files.values()}
+    skipped_paths = tuple(str(rows.file.path) for rows in files if rows.file not in processed_files)
+    return AppendResult(appended_count, skipped_paths, warnings)
 
 
 def check_finished(folder: Path) -> None:
@@ -113,31 +121,31 @@ def check_finished(folder: Path) -> None:
             )
 
 
-def partitions_of(source: Source, rows: pa.Table, partitions: int) -> list[int]:
+def partitions_of(source: Source, rows: pa.Table, partition_count: int) -> list[int]:
     """Assigns rows to partitions by ``event_id``, so that duplicates share a partition.
 
     Rows without an id use the source's bucket column, or its first column that can be hashed.
     """
-    if partitions == 1:
+    if partition_count == 1:
         return [0] * rows.num_rows
     hashable_columns = [
         name for name, dtype in source.columns.items() if dtype in _PARTITION_KEY_TYPES
     ]
     name = source.bucket_by if source.bucket_by in hashable_columns else hashable_columns[0]
-    buckets = bucket_of(rows.select([name]), partitions)
+    buckets = bucket_of(rows.select([name]), partition_count)
     if source.id_columns and set(source.id_columns) <= set(hashable_columns):
         ids = event_ids(rows, source)
-        by_id = bucket_of(pa.table([ids], ["id"]), partitions)
-        buckets = np.where(ids.is_null(), buckets, by_id)
-    numbers: list[int] = buckets.tolist()
-    return numbers
+        id_buckets = bucket_of(pa.table([ids], ["id"]), partition_count)
+        buckets = np.where(ids.is_null(), buckets, id_buckets)
+    partition_ids: list[int] = buckets.tolist()
+    return partition_ids
 
 
 def partition_log_rows(
-    source: Source, rows: pa.Table, partitions: int
+    source: Source, rows: pa.Table, partition_count: int
 ) -> dict[int, list[dict[str, Any]]]:
     """Converts typed rows to log rows and groups them by partition, preserving order."""
-    buckets = np.array(partitions_of(source, rows, partitions))
+    buckets = np.array(partitions_of(source, rows, partition_count))
     return {
         partition: as_rows(rows.filter(pa.array(buckets == partition)))
         for partition in np.unique(buckets).tolist()
@@ -155,9 +163,9 @@ def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttemp
     for rows in _iter_batches(file):
         for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
             tagged_rows = [
-                row | {ORIGIN: f"{attempt.origin}{number}"}
-                for number, row in enumerate(partition_rows, row_counts[partition])
-                if number >= appended_counts[partition]
+                row | {ORIGIN: f"{attempt.origin}{row_number}"}
+                for row_number, row in enumerate(partition_rows, row_counts[partition])
+                if row_number >= appended_counts[partition]
             ]
             log.append(partition, tagged_rows)
             row_counts[partition] += len(partition_rows)
@@ -191,12 +199,12 @@ def _last_attempt(folder: Path, digest: str) -> _FileAttempt:
     return _FileAttempt(digest, data["number"], tuple(data["starts"]), data["state"])
 
 
-def _start_attempt(folder: Path, log: EventLog, last: _FileAttempt) -> _FileAttempt:
+def _start_attempt(folder: Path, log: EventLog, last_attempt: _FileAttempt) -> _FileAttempt:
     """Resumes an interrupted attempt, or records a new attempt before any row is appended."""
-    if last.state == "begun":
-        return last
-    starts = tuple(log.end(partition) for partition in range(log.partitions))
-    attempt = _FileAttempt(last.digest, last.number + 1, starts, "begun")
+    if last_attempt.state == "begun":
+        return last_attempt
+    start_offsets = tuple(log.end(partition) for partition in range(log.partitions))
+    attempt = _FileAttempt(last_attempt.digest, last_attempt.number + 1, start_offsets, "begun")
     _save_attempt(folder, attempt)
     return attempt
 

@@ -71,9 +71,9 @@ class JoinManager:
         view, source, space = plan.view, plan.view.source, _join_space(plan, head)
         self._checkpoint.drop(_tail_space(space))
         snapshot, folder = events_of(source, self._lake).latest(), self._checkpoint.folder
-        with pin_snapshots(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch:
-            run = thread_runner()
-            cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch, run))
+        with pin_snapshots(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch_dir:
+            runner = thread_runner()
+            cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch_dir, runner))
             while batch := list(islice(cells, _BATCH_CELLS)):
                 self._checkpoint.save(self._checkpoint.offset(), {_tail_space(space): batch})
         partitions = range(source.partitions if source.stream else 0)
@@ -181,8 +181,8 @@ class JoinedView:
     def changes(self) -> dict[str, Sequence[Cell]]:
         """Returns the unsaved state changes, grouped by checkpoint space."""
         _, states = self._states.settled()
-        ids = {} if self._follower is None else self._follower.changes()
-        return {self._states.space: states, **ids}
+        id_changes = {} if self._follower is None else self._follower.changes()
+        return {self._states.space: states, **id_changes}
 
     def saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""

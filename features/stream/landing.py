@@ -65,7 +65,7 @@ class PartitionLakeWriter:
         partition: int,
         lake: Lake,
         read_block: BlockReader,
-        conflicts: ConflictFinder,
+        conflict_finder: ConflictFinder,
     ) -> None:
         self._lake = lake
         self._rows = source_table(source)
@@ -73,66 +73,69 @@ class PartitionLakeWriter:
         self._partition_name = f"{source.stream}/{partition}"
         self._mark = _mark_key(source, partition)
         self._read_block = read_block
-        self._conflicts = conflicts
+        self._conflicts = conflict_finder
 
-    def marked(self, previous: LandingProgress) -> LandingProgress:
-        """Returns the write progress recorded in the lake, or ``previous`` if that is later."""
-        return _merge_progress(previous, self._read_marks())
+    def marked(self, last_progress: LandingProgress) -> LandingProgress:
+        """Returns the write progress recorded in the lake, or ``last_progress`` if it is later."""
+        return _merge_progress(last_progress, self._read_marks())
 
-    def land(self, previous: LandingProgress, end_offset: int) -> tuple[LandingProgress, int]:
+    def land(self, last_progress: LandingProgress, end_offset: int) -> tuple[LandingProgress, int]:
         """Writes events before the offset ``end_offset`` and returns (progress, rows written).
 
-        ``previous`` is the progress from the last call, if any. Raises Conflict if another process
-        is writing the same partition, and Unavailable on a storage failure. Retrying never
+        ``last_progress`` is the progress from the last call, if any. Raises Conflict if another
+        process is writing the same partition, and Unavailable on a storage failure. Retrying never
         duplicates events.
         """
-        if previous.whole >= end_offset:
-            return previous, 0
-        marks = self._read_marks()
-        start = _merge_progress(previous, marks)
+        if last_progress.whole >= end_offset:
+            return last_progress, 0
+        lake_progress = self._read_marks()
+        start = _merge_progress(last_progress, lake_progress)
         if start.whole >= end_offset:
             return start, 0
-        pending = _LandingRange(start, marks, end_offset)
-        tables = self._read_accepted(pending)
+        write_range = _LandingRange(start, lake_progress, end_offset)
+        tables = self._read_accepted(write_range)
         first_table = next(tables, None)
         if first_table is None:
-            self._store_letters(pending)
+            self._store_letters(write_range)
         else:
             self._lake.create(self._rows)
-            data = chain([first_table], tables, self._store_letters_lazily(pending))
-            self._append(self._rows, data, marks.rows, end_offset)
+            data = chain([first_table], tables, self._store_letters_lazily(write_range))
+            self._append(self._rows, data, lake_progress.rows, end_offset)
         return LandingProgress(
             max(start.rows, end_offset), max(start.letters, end_offset)
-        ), pending.rows
+        ), write_range.rows
 
-    def _read_accepted(self, pending: _LandingRange) -> Iterator[pa.Table]:
-        offset = pending.after.whole
-        while offset < pending.to:
-            block = self._read_block(offset, min(BLOCK, pending.to - offset))
+    def _read_accepted(self, write_range: _LandingRange) -> Iterator[pa.Table]:
+        offset = write_range.after.whole
+        while offset < write_range.to:
+            block = self._read_block(offset, min(BLOCK, write_range.to - offset))
             if block is None:
                 return
             offset = block.end
             conflicts = self._conflicts.reasons(block)
-            letters = _drop_before(
-                block.letters(self._partition_name, conflicts), pending.after.letters
+            dead_letters = _drop_before(
+                block.letters(self._partition_name, conflicts), write_range.after.letters
             )
-            if letters.num_rows:
-                pending.letters.append(letters)
-            rows = _drop_before(block.accepted, pending.after.rows)
+            if dead_letters.num_rows:
+                write_range.letters.append(dead_letters)
+            rows = _drop_before(block.accepted, write_range.after.rows)
             if rows.num_rows:
-                pending.rows += rows.num_rows
+                write_range.rows += rows.num_rows
                 yield rows
 
-    def _store_letters_lazily(self, pending: _LandingRange) -> Iterator[pa.Table]:
+    def _store_letters_lazily(self, write_range: _LandingRange) -> Iterator[pa.Table]:
         """Stores the buffered dead letters just before the rows are committed. Yields nothing."""
-        self._store_letters(pending)
+        self._store_letters(write_range)
         yield from ()
 
-    def _store_letters(self, pending: _LandingRange) -> None:
-        if pending.letters:
+    def _store_letters(self, write_range: _LandingRange) -> None:
+        if write_range.letters:
             self._lake.create(self._dead_letter_table)
             self._append(
-                self._dead_letter_table, pending.letters, pending.marks.letters, pending.to
+                self._dead_letter_table,
+                write_range.letters,
+                write_range.marks.letters,
+                write_range.to,
             )
 
     def _append(self, table: TableSpec, data: Any, previous_offset: int, end_offset: int) -> None:

@@ -21,7 +21,7 @@ class Event:
 
     ``appended_at`` is the append timestamp in UTC µs, which never decreases within a partition.
     ``row`` maps the source's columns to values, with timestamps in UTC µs. For an erased event,
-    ``row`` is NO_ROW.
+    ``row`` is ``NO_ROW``.
     """
 
     offset: int
@@ -67,8 +67,9 @@ class EventLog(Protocol):
         """Permanently erases the given events' rows and returns the number newly erased.
 
         ``offsets`` maps partitions to event offsets. An erased event retains its offset and
-        ``appended_at``, but its row becomes NO_ROW. Other events and the end offsets are unchanged.
-        No copies survive, even in files left by a crash, except as reported by ``remains``.
+        ``appended_at``, but its row becomes ``NO_ROW``. Other events and the end offsets are
+        unchanged. No copies survive, even in files left by a crash, except as reported by
+        ``remains``.
 
         The call is idempotent and requires exclusive access to the log. Raises Conflict if another
         process appends, and Unavailable if the storage fails or cannot erase data. Retry the call
@@ -97,23 +98,26 @@ def first_retained_offset(log: EventLog, partition: int) -> int:
     return log.offset_at(partition, NEVER)
 
 
-def check_partition_count(partitions: int) -> None:
+def check_partition_count(partition_count: int) -> None:
     """Raises BadInput if the partition count is less than 1."""
-    if partitions < 1:
-        raise BadInput(f"invalid partition count: {partitions}", "Use at least 1 partition.")
+    if partition_count < 1:
+        raise BadInput(f"invalid partition count: {partition_count}", "Use at least 1 partition.")
 
 
-def check_partition(partition: int, partitions: int) -> None:
+def check_partition(partition: int, partition_count: int) -> None:
     """Raises NotFound if the partition number is out of range."""
-    if not 0 <= partition < partitions:
+    if not 0 <= partition < partition_count:
         raise NotFound(
-            f"the log has no partition {partition}", f"Use a partition from 0 to {partitions - 1}."
+            f"the log has no partition {partition}",
+            f"Use a partition from 0 to {partition_count - 1}.",
         )
 
 
-def expired_offset_error(offset: int, first: int) -> NotFound:
+def expired_offset_error(offset: int, first_offset: int) -> NotFound:
     """Builds the error for an offset that retention has removed."""
-    return NotFound(f"event {offset} is no longer retained", f"Start reading at event {first}.")
+    return NotFound(
+        f"event {offset} is no longer retained", f"Start reading at event {first_offset}."
+    )
 
 
 def missing_event_error(offset: int, kind: str, name: str) -> DamagedData:
@@ -124,9 +128,9 @@ def missing_event_error(offset: int, kind: str, name: str) -> DamagedData:
     )
 
 
-def partition_count_error(log: object, actual: object, partitions: int) -> Conflict:
+def partition_count_error(log: object, actual_count: object, expected_count: int) -> Conflict:
     """Builds the error for a partition count mismatch."""
     return Conflict(
-        f"log {log} has {actual} partitions, not {partitions}",
+        f"log {log} has {actual_count} partitions, not {expected_count}",
         "Use the original partition count or create a new log. Logs cannot be repartitioned.",
     )

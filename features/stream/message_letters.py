@@ -56,7 +56,9 @@ def raw_bytes(message: Mapping[str, Any]) -> dict[str, bytes]:
     return {name: unpack(message[name]) for name in RAW if name in message}
 
 
-def with_messages(letters: pa.Table, messages: Sequence[Mapping[str, Any]]) -> pa.Table:
+def with_messages(dead_letters: pa.Table, messages: Sequence[Mapping[str, Any]]) -> pa.Table:
     """Adds the original message columns to dead letters, with nulls for missing messages."""
     rows = pa.Table.from_pylist([{**each, **raw_bytes(each)} for each in messages], COLUMNS)
-    return pa.table([*letters.columns, *rows.columns], [*letters.column_names, *COLUMNS.names])
+    return pa.table(
+        [*dead_letters.columns, *rows.columns], [*dead_letters.column_names, *COLUMNS.names]
+    )

@@ -92,8 +92,10 @@ class StreamProcessor:
         self._classifier = EventClassifier(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantined
         )
-        conflicts = ConflictFinder(source, partition, log, lake, self._classifier)
-        self._lander = PartitionLakeWriter(source, partition, lake, self._read_block, conflicts)
+        conflict_finder = ConflictFinder(source, partition, log, lake, self._classifier)
+        self._lander = PartitionLakeWriter(
+            source, partition, lake, self._read_block, conflict_finder
+        )
         self._unbuildable: set[Version] = set()
         self._oldest_flushed: int | None = None
         self._oldest_unflushed: int | None = None
@@ -167,11 +169,11 @@ class StreamProcessor:
             # A processor on another node must not count events that are dead letters in the lake.
             self.snapshot()
             self._quarantined_in_snapshot = len(self._quarantined)
-        progress, rows = self._lander.land(self._landed, self.offset)
+        progress, row_count = self._lander.land(self._landed, self.offset)
         if progress != self._landed:
             self._checkpoint.save(self.offset, {}, metadata.landed_meta(progress))
             self._landed = progress
-        return rows
+        return row_count
 
     def start_head(self, version: Version) -> None:
         """Builds a version's head from the events since its cutoff, unless the head exists.
@@ -261,9 +263,9 @@ class StreamProcessor:
 
     def _create_generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
-        algebra, excluded = self._algebras[version.view], self._tail_ids(version)
+        algebra, excluded_ids = self._algebras[version.view], self._tail_ids(version)
         joiner = self._joins.of(algebra, version, progress.joined)
-        return Generation(progress, algebra, self._checkpoint, excluded, joiner)
+        return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner)
 
     def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
@@ -274,10 +276,10 @@ class StreamProcessor:
                 raise
             return None
 
-    def _run_or_roll_back(self, work: Callable[[], None]) -> bool:
-        """Calls ``work``. If an event cannot be computed, rolls back and returns False."""
+    def _run_or_roll_back(self, operation: Callable[[], None]) -> bool:
+        """Calls ``operation``. If an event cannot be computed, rolls back and returns False."""
         try:
-            work()
+            operation()
         except STORAGE_ERRORS as error:
             self._invalidate(error)
             raise
@@ -298,25 +300,25 @@ class StreamProcessor:
 
     def _process(self, events: Sequence[Event]) -> None:
         block = self._classify(events)
-        accepted = block.accepted
+        accepted_events = block.accepted
         for view, algebra in self._algebras.items():
-            partials = None if algebra.is_joined else tile_updates(algebra, accepted)
+            partials = None if algebra.is_joined else tile_updates(algebra, accepted_events)
             for generation in self._generations_for(view):
-                head_events = self._select_events(generation, block, accepted)
+                head_events = self._select_events(generation, block, accepted_events)
                 if head_events is None:
                     continue
-                if partials is None or head_events is not accepted:
+                if partials is None or head_events is not accepted_events:
                     generation.add(tile_updates(algebra, head_events), head_events)
                 else:
                     generation.add(partials, head_events)
         self._tally.add(block)
 
     def _select_events(
-        self, generation: Generation, block: Block, accepted: pa.Table
+        self, generation: Generation, block: Block, accepted_events: pa.Table
     ) -> pa.Table | None:
         """Selects the events for a generation. Returns None if the generation must be rebuilt."""
         try:
-            return generation.select(block, accepted)
+            return generation.select(block, accepted_events)
         except Missed as error:
             _log.warning(
                 "%s: rebuilding %s: %s", self._partition_name, generation.version.view, error
@@ -354,12 +356,12 @@ class StreamProcessor:
 
     def _try_event(self, block: Block) -> list[tuple[Generation, Any, Any]]:
         """Computes each generation's states for a one-event block, without storing them."""
-        accepted, states = block.accepted, []
+        accepted_events, states = block.accepted, []
         for view, algebra in self._algebras.items():
             if not algebra.is_joined:
-                list(algebra.rows(accepted))
+                list(algebra.rows(accepted_events))
             for generation in self._generations_for(view):
-                events = self._select_events(generation, block, accepted)
+                events = self._select_events(generation, block, accepted_events)
                 if events is None:
                     continue
                 new_states = generation.try_rows(list(algebra.rows(events)))
@@ -411,13 +413,15 @@ class StreamProcessor:
     def _reconcile(self) -> None:
         """Builds heads for newly published versions and drops the heads of retired versions."""
         for view in self._algebras:
-            published = self._store.versions(view)
+            published_versions = self._store.versions(view)
             for generation in self._generations_for(view):
-                if generation.version in published:
+                if generation.version in published_versions:
                     generation.mark_published()
-                if is_retired(generation.progress, published):
+                if is_retired(generation.progress, published_versions):
                     del self._generations[generation.version]
-            for version in versions_without_head(published, self._generations, self._partition):
+            for version in versions_without_head(
+                published_versions, self._generations, self._partition
+            ):
                 if version not in self._unbuildable:
                     self._build_if_possible(version)
 

@@ -56,12 +56,12 @@ def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
 def typed_events(
     source: Source,
     events: Sequence[Mapping[str, Any]],
-    latest: int,
+    max_time: int,
     remarks: Remarks | None = None,
 ) -> pa.Table:
     """Converts events to the source's column types. Omitted fields become null.
 
-    ``latest`` is the maximum accepted ``available_at``, in UTC µs. ``remarks`` collects notes on
+    ``max_time`` is the maximum accepted ``available_at``, in UTC µs. ``remarks`` collects notes on
     how values were interpreted. Raises BadInput, naming the row and field, for a wrong type, a time
     without a zone, an unknown field, or an event that the processor would reject.
     """
@@ -77,7 +77,7 @@ def typed_events(
     piece = Piece({name: values_of(events, name) for name in fields}, len(events))
     names = {name: name for name in fields}
     rows = cast_piece(source.name, piece, schema, source.format, names, remarks or Remarks())
-    _check_times(source, rows, latest)
+    _check_times(source, rows, max_time)
     return rows
 
 
@@ -93,9 +93,9 @@ def _parse_json_body(body: bytes) -> list[Any]:
 
 
 def _parse_ndjson(body: bytes) -> Iterator[Any]:
-    for number, line in enumerate(body.splitlines(), 1):
+    for line_number, line in enumerate(body.splitlines(), 1):
         if line.strip():
-            yield _parse(line, f"line {number}")
+            yield _parse(line, f"line {line_number}")
 
 
 def _parse(text: bytes, location: str) -> Any:
@@ -113,16 +113,16 @@ def _parse(text: bytes, location: str) -> Any:
     return value
 
 
-def _check_times(source: Source, rows: pa.Table, latest: int) -> None:
-    name, available_column = source.event_time, source.available_at
-    null_row = pc.index(rows.column(name).is_null(), True).as_py()
+def _check_times(source: Source, rows: pa.Table, max_time: int) -> None:
+    time_column, available_column = source.event_time, source.available_at
+    null_row = pc.index(rows.column(time_column).is_null(), True).as_py()
     if null_row >= 0:
         raise BadInput(
-            f"{source.name}, row {null_row + 1}: {name!r} is missing",
+            f"{source.name}, row {null_row + 1}: {time_column!r} is missing",
             "Add the event time with a time zone, such as 2013-01-01T10:00:00Z.",
         )
-    available = rows.column(available_column).cast(pa.int64())
-    future_row = pc.index(pc.fill_null(pc.greater(available, latest), False), True).as_py()
+    available_times = rows.column(available_column).cast(pa.int64())
+    future_row = pc.index(pc.fill_null(pc.greater(available_times, max_time), False), True).as_py()
     if future_row >= 0:
         raise BadInput(
             f"{source.name}, row {future_row + 1}: {available_column!r} is too far in the future",

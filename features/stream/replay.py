@@ -55,22 +55,22 @@ class HeadBuilder:
         before the view existed. ``read_expired`` takes a block size and yields the events that have
         expired from the log.
         """
-        skipped = load_skipped_offsets(self._checkpoint, view)
+        skipped_offsets = load_skipped_offsets(self._checkpoint, view)
         is_suspect = start < self._attempts.suspect_until(view)
         self._attempts.begin(end, view)
 
-        def blocks(limit: int) -> Iterator[Block]:
-            expired_skips = {offset for offset in skipped if offset < start}
+        def iter_blocks(limit: int) -> Iterator[Block]:
+            expired_skips = {offset for offset in skipped_offsets if offset < start}
             expired_blocks = (
-                b
-                for b in read_expired(1 if expired_skips else limit)
-                if b.end - 1 not in expired_skips
+                block
+                for block in read_expired(1 if expired_skips else limit)
+                if block.end - 1 not in expired_skips
             )
-            return chain(expired_blocks, self._blocks(start, end, limit, skipped))
+            return chain(expired_blocks, self._blocks(start, end, limit, skipped_offsets))
 
-        generation = None if is_suspect else self._fill(create_generation(), blocks(BLOCK))
+        generation = None if is_suspect else self._fill(create_generation(), iter_blocks(BLOCK))
         if generation is None:
-            generation = self._fill_one_by_one(create_generation(), blocks(1))
+            generation = self._fill_one_by_one(create_generation(), iter_blocks(1))
         self._attempts.clear(view)
         self._attempts.begin(end)
         return generation
@@ -104,9 +104,11 @@ class HeadBuilder:
             generation.put(states, events)
         return generation
 
-    def _blocks(self, start: int, end: int, limit: int, skipped: frozenset[int]) -> Iterator[Block]:
+    def _blocks(
+        self, start: int, end: int, limit: int, skipped_offsets: frozenset[int]
+    ) -> Iterator[Block]:
         """Yields blocks of classified events, excluding the skipped offsets."""
-        for stop in [*sorted(offset for offset in skipped if start <= offset < end), end]:
+        for stop in [*sorted(offset for offset in skipped_offsets if start <= offset < end), end]:
             while start < stop:
                 block = self._read_block(start, min(limit, stop - start))
                 if block is None:
@@ -122,26 +124,27 @@ def failure_reason(error: Exception) -> str:
 
 
 def read_expired_blocks(
-    lake: Lake, source: Source, partition: int, since: int, first: int, limit: int
+    lake: Lake, source: Source, partition: int, start_time: int, first_log_offset: int, limit: int
 ) -> Iterator[Block]:
     """Yields accepted events from the lake that have expired from the log.
 
-    Selects events with offsets below ``first`` that became available at or after ``since`` (UTC
-    µs). All matches are loaded into memory, then yielded in log order in blocks of up to ``limit``.
+    Selects events with offsets below ``first_log_offset`` that became available at or after
+    ``start_time`` (UTC µs). All matches are loaded into memory, then yielded in log order in blocks
+    of up to ``limit``.
     """
-    if first == 0 or source.table not in lake.tables():
+    if first_log_offset == 0 or source.table not in lake.tables():
         return
     columns = [*source.columns, PARTITION, OFFSET]
     conditions = [
         Condition(PARTITION, "==", partition),
-        Condition(OFFSET, "<", first),
-        Condition(source.available_at, ">=", since),
+        Condition(OFFSET, "<", first_log_offset),
+        Condition(source.available_at, ">=", start_time),
     ]
     expired_events = lake.scan(source.table, columns=columns, where=conditions).sort_by(OFFSET)
     for start in range(0, expired_events.num_rows, limit):
         events = expired_events.slice(start, limit)
         outcomes = np.full(events.num_rows, ACCEPTED, dtype=np.int8)
         end = events.column(OFFSET)[-1].as_py() + 1
-        newest = int(micros(events.column(source.available_at))[-1])
+        latest_time = int(micros(events.column(source.available_at))[-1])
         ids = id_digests(event_ids(events, source)) if source.id_columns else None
-        yield Block(events, outcomes, {}, end, newest, ids)
+        yield Block(events, outcomes, {}, end, latest_time, ids)

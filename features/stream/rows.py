@@ -30,7 +30,7 @@ _HINT = (
 
 def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[PackedRow]:
     """Serializes rows. Raises BadInput with the row number if a row is not serializable."""
-    return [_pack(number, row) for number, row in enumerate(rows)]
+    return [_pack(row_index, row) for row_index, row in enumerate(rows)]
 
 
 def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
@@ -42,24 +42,26 @@ def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
     return list(map(dict, map(zip, repeat(rows.column_names), zip(*columns, strict=True))))
 
 
-def unpack_row(payload: bytes, escaped: bool) -> dict[str, Any]:
+def unpack_row(payload: bytes, is_escaped: bool) -> dict[str, Any]:
     """Deserializes a packed row. Tuples are decoded as lists."""
     row: dict[str, Any] = orjson.loads(payload)
-    return {name: _unescape(value) for name, value in row.items()} if escaped else row
+    return {name: _unescape(value) for name, value in row.items()} if is_escaped else row
 
 
-def _pack(number: int, row: Mapping[str, Any]) -> PackedRow:
+def _pack(row_index: int, row: Mapping[str, Any]) -> PackedRow:
     try:
         return _serialize(row if type(row) is dict else dict(row))
     except (TypeError, ValueError, RecursionError) as error:
-        raise BadInput(f"row {number} cannot be written as JSON: {error}", _HINT) from None
+        raise BadInput(f"row {row_index} cannot be written as JSON: {error}", _HINT) from None
 
 
 def _serialize(row: dict[str, Any]) -> PackedRow:
     values = row.values()
-    is_plain = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_plain, values))
-    text = orjson.dumps(row if is_plain else {name: _escape(value) for name, value in row.items()})
-    return bytes(memoryview(text)), not is_plain  # a copy: orjson keeps 4 KiB for every result
+    is_json_safe = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_plain, values))
+    text = orjson.dumps(
+        row if is_json_safe else {name: _escape(value) for name, value in row.items()}
+    )
+    return bytes(memoryview(text)), not is_json_safe  # a copy: orjson keeps 4 KiB for every result
 
 
 def _is_plain(value: Any) -> bool:
@@ -82,8 +84,8 @@ def _escape(value: Any) -> Any:
     if kind is list or kind is tuple:
         return [_escape(item) for item in value]
     if kind is dict:
-        inner = {name: _escape(item) for name, item in value.items()}
-        return {"": inner} if inner.keys() == {""} else inner
+        escaped_fields = {name: _escape(item) for name, item in value.items()}
+        return {"": escaped_fields} if escaped_fields.keys() == {""} else escaped_fields
     if kind in _PLAIN_TYPES:
         return value
     raise TypeError(f"unsupported value of type {kind.__name__}")
@@ -96,5 +98,5 @@ def _unescape(value: Any) -> Any:
         return value
     if value.keys() != {""}:
         return {name: _unescape(item) for name, item in value.items()}
-    inner = value[""]
-    return float(inner) if isinstance(inner, str) else {"": _unescape(inner[""])}
+    payload = value[""]
+    return float(payload) if isinstance(payload, str) else {"": _unescape(payload[""])}

@@ -86,13 +86,15 @@ class Block:
         is_dead_letter[[*flagged_rows, *conflicts]] = True
         rows = np.flatnonzero(is_dead_letter).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
-        letters = self._filter(is_dead_letter).append_column(
+        dead_letters = self._filter(is_dead_letter).append_column(
             REASON_COLUMN, pa.array(reasons, pa.string())
         )
-        letters = letters.append_column(FILE_COLUMN, pa.repeat(stream, letters.num_rows))
+        dead_letters = dead_letters.append_column(
+            FILE_COLUMN, pa.repeat(stream, dead_letters.num_rows)
+        )
         if self.messages is None:
-            return letters
-        return with_messages(letters, [self.messages.get(row, {}) for row in rows])
+            return dead_letters
+        return with_messages(dead_letters, [self.messages.get(row, {}) for row in rows])
 
     @property
     def rejected_after_copy(self) -> int:
@@ -164,17 +166,19 @@ class EventClassifier:
         messages = {row: rows[row][MESSAGE] for row in reasons if MESSAGE in rows[row]}
         outcomes[[*messages]] = [rows[row].get(OUTCOME, MALFORMED) for row in messages]
         is_refused = outcomes == REFUSED
-        available = columns[self._source.available_at]
-        columns[self._source.available_at] = _available_times(available, append_times, is_refused)
+        available_times = columns[self._source.available_at]
+        columns[self._source.available_at] = _available_times(
+            available_times, append_times, is_refused
+        )
         columns[PARTITION] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
         columns[OFFSET] = pa.array([event.offset for event in events], pa.int64())
-        last = events[-1]
+        last_event = events[-1]
         return Block(
             pa.table(columns),
             outcomes,
             reasons,
-            last.offset + 1,
-            last.appended_at,
+            last_event.offset + 1,
+            last_event.appended_at,
             messages=messages if self._source.topic else None,
         )
 
@@ -233,8 +237,8 @@ def _to_array(values: list[Any], dtype: DType) -> pa.Array:
     array = pa.array(values, pa.int64() if dtype == "time" else to_arrow(dtype))
     if dtype != "time":
         return array
-    earliest, latest = pc.min_max(array).as_py().values()
-    if earliest is not None and (earliest < _MIN_TIMESTAMP or latest > _MAX_TIMESTAMP):
+    min_time, max_time = pc.min_max(array).as_py().values()
+    if min_time is not None and (min_time < _MIN_TIMESTAMP or max_time > _MAX_TIMESTAMP):
         raise pa.ArrowInvalid("a timestamp is outside the years 1 to 9999")
     return array.cast(to_arrow("time"))
 
@@ -261,8 +265,14 @@ def _to_micros_and_mask(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.ND
 
 
 def _available_times(
-    declared: pa.Array, appended: npt.NDArray[np.int64], refused: npt.NDArray[np.bool_]
+    declared_times: pa.Array,
+    append_times_us: npt.NDArray[np.int64],
+    is_refused: npt.NDArray[np.bool_],
 ) -> pa.Array:
     """Returns each event's append time, or its declared available_at if it was refused."""
-    append_times = pa.array(appended, pa.int64()).cast(to_arrow("time"))
-    return pc.if_else(pa.array(refused), declared, append_times) if refused.any() else append_times
+    append_times = pa.array(append_times_us, pa.int64()).cast(to_arrow("time"))
+    return (
+        pc.if_else(pa.array(is_refused), declared_times, append_times)
+        if is_refused.any()
+        else append_times
+    )

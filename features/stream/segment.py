@@ -75,9 +75,9 @@ class SegmentRecord(NamedTuple):
         return SegmentPosition(self.offset + 1, self.end, self.appended_at)
 
 
-def segment_path(folder: Path, first: int) -> Path:
-    """Returns the path of the segment that starts at the offset ``first``."""
-    return folder / f"{first:020d}.log"
+def segment_path(folder: Path, base_offset: int) -> Path:
+    """Returns the path of the segment that starts at ``base_offset``."""
+    return folder / f"{base_offset:020d}.log"
 
 
 def segment_paths(folder: Path) -> list[Path]:
@@ -90,21 +90,21 @@ def first_offset(path: Path) -> int:
     return int(path.stem)
 
 
-def encode_mark(mark: SegmentPosition, first: int) -> bytes:
+def encode_mark(durable_end: SegmentPosition, base_offset: int) -> bytes:
     """Encodes the header of a segment that is durable up to the given position."""
-    body = _MARK.pack(_MAGIC, *mark)
-    return body + _CHECKSUM.pack(crc32(body, first & 0xFFFFFFFF))
+    body = _MARK.pack(_MAGIC, *durable_end)
+    return body + _CHECKSUM.pack(crc32(body, base_offset & 0xFFFFFFFF))
 
 
 def read_mark(fd: int, path: Path) -> SegmentPosition:
     """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
-    first = first_offset(path)
+    base_offset = first_offset(path)
     for _ in range(_MAX_MARK_READS):  # a concurrent write can cause a torn read
         data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
         if len(data) == _MARK.size + _CHECKSUM.size:
-            mark = SegmentPosition(*_MARK.unpack_from(data)[1:])
-            if data == encode_mark(mark, first):
-                return mark
+            durable_end = SegmentPosition(*_MARK.unpack_from(data)[1:])
+            if data == encode_mark(durable_end, base_offset):
+                return durable_end
     raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE_HINT)
 
 
@@ -114,8 +114,8 @@ def encode_records(
     """Encodes one append at ``start``, and returns its bytes and end position."""
     parts: list[bytes] = []
     last_index = len(rows) - 1
-    for index, (payload, escaped) in enumerate(rows):
-        flags = (_ESCAPED if escaped else 0) | (_LAST if index == last_index else 0)
+    for index, (payload, is_escaped) in enumerate(rows):
+        flags = (_ESCAPED if is_escaped else 0) | (_LAST if index == last_index else 0)
         body = _RECORD.pack(0, len(payload), appended_at, flags)[4:] + payload
         parts += (_CHECKSUM.pack(crc32(body, (start.offset + index) & 0xFFFFFFFF)), body)
     data = b"".join(parts)
@@ -128,8 +128,8 @@ def erased_record(record: SegmentRecord) -> tuple[int, bytes]:
     The tombstone has the same length as the record, so no other record moves.
     """
     flags = _ERASED | record.flags & _LAST
-    blank = b"{}".ljust(len(record.payload))
-    body = _RECORD.pack(0, len(blank), record.appended_at, flags)[4:] + blank
+    blank_payload = b"{}".ljust(len(record.payload))
+    body = _RECORD.pack(0, len(blank_payload), record.appended_at, flags)[4:] + blank_payload
     checksum = _CHECKSUM.pack(crc32(body, record.offset & 0xFFFFFFFF))
     return record.end - len(checksum) - len(body), checksum + body
 
@@ -161,14 +161,14 @@ def _read_chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
     chunk = os.pread(fd, min_bytes, position)
     if len(chunk) < _RECORD.size:
         return chunk
-    needed = _RECORD.size + int(_RECORD.unpack_from(chunk)[1])
-    needs_more = len(chunk) < needed <= stop - position
-    return os.pread(fd, needed, position) if needs_more else chunk
+    record_size = _RECORD.size + int(_RECORD.unpack_from(chunk)[1])
+    needs_more = len(chunk) < record_size <= stop - position
+    return os.pread(fd, record_size, position) if needs_more else chunk
 
 
 def _corruption_error(path: Path, offset: int, position: int) -> DamagedData:
-    what = f"event {offset} in {path} (byte {position}) is corrupted"
-    return DamagedData(what, _RESTORE_HINT)
+    message = f"event {offset} in {path} (byte {position}) is corrupted"
+    return DamagedData(message, _RESTORE_HINT)
 
 
 class Segment:
@@ -196,10 +196,10 @@ class Segment:
             events: list[Event] = []
             if offset < end.offset:
                 start = self._find_scan_start(offset)
-                remaining = islice(self._walk(fd, start, end), offset - start.offset, None)
-                for record in islice(remaining, limit):
-                    escaped = record.flags & _ESCAPED != 0
-                    row = NO_ROW if record.erased else unpack_row(record.payload, escaped)
+                records = islice(self._walk(fd, start, end), offset - start.offset, None)
+                for record in islice(records, limit):
+                    is_escaped = record.flags & _ESCAPED != 0
+                    row = NO_ROW if record.erased else unpack_row(record.payload, is_escaped)
                     events.append(Event(record.offset, record.appended_at, row))
                 if events:
                     self._cursor = record.after

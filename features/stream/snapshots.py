@@ -61,17 +61,17 @@ class _SnapshotRecord(NamedTuple):
 class Snapshots:
     """Manages a partition's checkpoint snapshots.
 
-    The snapshot index is stored in ``marks``, which defaults to marker files in ``folder``. If two
+    The snapshot index is in ``marker_store``, which defaults to marker files in ``folder``. If two
     processes take a snapshot concurrently, the later offset wins. Every method raises Unavailable
     if the storage fails.
     """
 
     def __init__(
-        self, folder: Path, artifacts: SnapshotFileStore, marks: MarkerStore | None = None
+        self, folder: Path, artifacts: SnapshotFileStore, marker_store: MarkerStore | None = None
     ) -> None:
         self._folder = folder
         self._artifacts = artifacts
-        self._marks = marks or FolderMarkerStore(folder)
+        self._marks = marker_store or FolderMarkerStore(folder)
         self._lock = threading.Lock()
 
     def offset(self) -> int:
@@ -81,9 +81,9 @@ class Snapshots:
     def take(self, checkpoint: Checkpoint) -> int:
         """Snapshots a checkpoint if it has advanced, and returns the latest snapshot's offset."""
         with self._lock:
-            latest = self.offset()
-            if checkpoint.offset() <= latest:
-                return latest
+            latest_offset = self.offset()
+            if checkpoint.offset() <= latest_offset:
+                return latest_offset
             with checkpoint.copied() as copy_folder:
                 with Checkpoint(copy_folder) as snapshot:
                     offset = snapshot.offset()
@@ -116,20 +116,22 @@ class Snapshots:
                 self._store(record.offset, other._artifacts.path(record.digest))
                 return
 
-    def erase(self, unwanted: CellPredicate, traces: Sequence[bytes]) -> int:
+    def erase(self, should_erase: CellPredicate, byte_patterns: Sequence[bytes]) -> int:
         """Applies ``erase_cells`` to every snapshot and returns the number of cells erased."""
-        copy, erased_count, clean_records = self._folder / "copy", 0, []
+        copy_dir, erased_count, clean_records = self._folder / "copy", 0, []
         with storage(self._folder, "snapshot store"):
-            shutil.rmtree(copy, ignore_errors=True)
+            shutil.rmtree(copy_dir, ignore_errors=True)
             for offset, digest in self._records():
                 try:
                     source = self._artifacts.path(digest)
                 except (DamagedData, NotFound):
                     continue
-                replace_checkpoint(copy, source)
-                erased_count += erase_cells(copy, unwanted, traces)
-                clean_records.append(_SnapshotRecord(offset, self._artifacts.put(copy / DATA_FILE)))
-                shutil.rmtree(copy)
+                replace_checkpoint(copy_dir, source)
+                erased_count += erase_cells(copy_dir, should_erase, byte_patterns)
+                clean_records.append(
+                    _SnapshotRecord(offset, self._artifacts.put(copy_dir / DATA_FILE))
+                )
+                shutil.rmtree(copy_dir)
             self._replace_records(clean_records)
         return erased_count
 

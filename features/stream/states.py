@@ -31,9 +31,13 @@ class StateCache:
     def of(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
         """Loads these entities' states into the cache, and returns the whole mutable cache."""
         states, slots = self._by_key, self._slots
-        missing = [key for key in keys if key not in states]
-        for key, raw in zip(missing, self._checkpoint.get(self.space, missing), strict=True):
-            states[key] = EntityState(slots) if raw is None else EntityState.load(slots, raw)
+        missing_keys = [key for key in keys if key not in states]
+        for key, raw_state in zip(
+            missing_keys, self._checkpoint.get(self.space, missing_keys), strict=True
+        ):
+            states[key] = (
+                EntityState(slots) if raw_state is None else EntityState.load(slots, raw_state)
+            )
         return states
 
     def settled(self) -> tuple[list[Cell], list[Cell]]:

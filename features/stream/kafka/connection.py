@@ -113,8 +113,8 @@ class KafkaConnection:
     logged at most once a minute.
     """
 
-    def __init__(self, servers: str, timeout_s: float, access: Access) -> None:
-        self._servers, self._timeout_s, self._access = servers, timeout_s, access
+    def __init__(self, servers: str, timeout_s: float, credentials: Access) -> None:
+        self._servers, self._timeout_s, self._access = servers, timeout_s, credentials
         self._rejection_reason: str | None = None
         self._last_logged_at: dict[str, float] = {}
 
@@ -148,8 +148,8 @@ class KafkaConnection:
             self._rejection_reason = text
         if now - self._last_logged_at.get(text, -_LOG_INTERVAL_S) >= _LOG_INTERVAL_S:
             self._last_logged_at = {
-                t: logged_at
-                for t, logged_at in self._last_logged_at.items()
+                message: logged_at
+                for message, logged_at in self._last_logged_at.items()
                 if now - logged_at < _LOG_INTERVAL_S
             }
             self._last_logged_at[text] = now

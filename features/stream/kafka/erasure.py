@@ -28,10 +28,12 @@ Offsets = Mapping[int, Collection[int]]
 class TopicErasure:
     """Erases events from a log's topic. Methods raise Unavailable on broker failures."""
 
-    def __init__(self, connection: KafkaConnection, log: str, topic: str, row_bytes: int) -> None:
+    def __init__(
+        self, connection: KafkaConnection, log_name: str, topic: str, max_row_bytes: int
+    ) -> None:
         self._connection = connection
-        self._log, self._topic = log, topic
-        self._row_bytes = row_bytes
+        self._log, self._topic = log_name, topic
+        self._row_bytes = max_row_bytes
         self._admin = AdminClient(connection.settings())
 
     def unerased_offsets(
@@ -55,14 +57,14 @@ class TopicErasure:
         """
         for writer in writers:
             writer.settle()  # fences off previous writers
-        ends = [reader.end().offset for reader in readers]
+        end_offsets = [reader.end().offset for reader in readers]
         with translate_kafka_errors(f"topic {self._topic}"):
             topic = create_next_topic(
                 self._admin, self._log, self._topic, self._connection.deadline()
             )
         for partition, reader in enumerate(readers):
             self._copy(reader, topic, partition, offsets_to_erase.get(partition, ()))
-        if ends != [reader.end().offset for reader in readers]:
+        if end_offsets != [reader.end().offset for reader in readers]:
             raise Conflict(
                 f"another process appended to topic {self._topic} during the erasure",
                 "Stop all writers and try again.",
@@ -94,8 +96,8 @@ class TopicErasure:
 
 
 def _unerased_offsets(reader: KafkaPartition, offsets: Collection[int]) -> set[int]:
-    retained = range(reader.offset_at(NEVER), reader.end().offset)
-    candidates = {offset for offset in offsets if offset in retained}
+    retained_offsets = range(reader.offset_at(NEVER), reader.end().offset)
+    candidates = {offset for offset in offsets if offset in retained_offsets}
     if not candidates:
         return candidates
     return {

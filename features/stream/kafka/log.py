@@ -52,8 +52,8 @@ class KafkaLog(EventLog):
         self._clock = clock
         self._name = topic
         with self._connection.explained():
-            current = open_topic(self._connection, topic, partitions, replication, row_bytes)
-        self._use(current, partitions)
+            current_topic = open_topic(self._connection, topic, partitions, replication, row_bytes)
+        self._use(current_topic, partitions)
 
     @property
     def partitions(self) -> int:
@@ -65,12 +65,12 @@ class KafkaLog(EventLog):
         Raises BadInput if a row exceeds ``row_bytes``, and Conflict if another process has taken
         over the partition. In both cases, no rows are appended.
         """
-        packed = pack_rows(rows)
+        packed_rows = pack_rows(rows)
         check_partition(partition, self.partitions)
-        self._check_size(packed)
+        self._check_size(packed_rows)
         writer = self._writers[partition]
         with self._connection.explained():
-            return writer.append(packed, self._clock) if packed else writer.settle()
+            return writer.append(packed_rows, self._clock) if packed_rows else writer.settle()
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         check_partition(partition, self.partitions)
@@ -96,13 +96,13 @@ class KafkaLog(EventLog):
         for partition in offsets:
             check_partition(partition, self.partitions)
         erasure = TopicErasure(self._connection, self._name, self._topic, self._row_bytes)
-        unerased = erasure.unerased_offsets(self._readers, offsets)
-        if any(unerased.values()):
-            topic = erasure.move_to_new_topic(self._readers, self._writers, unerased)
+        offsets_to_erase = erasure.unerased_offsets(self._readers, offsets)
+        if any(offsets_to_erase.values()):
+            topic = erasure.move_to_new_topic(self._readers, self._writers, offsets_to_erase)
             self.close()
             self._use(topic, self.partitions)
         erasure.finish(self._topic)
-        return sum(map(len, unerased.values()))
+        return sum(map(len, offsets_to_erase.values()))
 
     def remains(self) -> tuple[str, ...]:
         """Describes how long the brokers retain the files of replaced topics."""
@@ -124,26 +124,27 @@ class KafkaLog(EventLog):
         self.close()
         remove_topic(self._connection, self._topic)
 
-    def _use(self, topic: str, partitions: int) -> None:
+    def _use(self, topic: str, partition_count: int) -> None:
         """Creates the readers and writers for a topic."""
         connection, row_bytes = self._connection, self._row_bytes
         self._topic = topic
         self._clients = [
-            SharedConsumer(connection, row_bytes) for _ in range(min(partitions, _MAX_CONSUMERS))
+            SharedConsumer(connection, row_bytes)
+            for _ in range(min(partition_count, _MAX_CONSUMERS))
         ]
         self._readers = [
-            KafkaPartition(connection, self._clients[p % _MAX_CONSUMERS], topic, p)
-            for p in range(partitions)
+            KafkaPartition(connection, self._clients[partition % _MAX_CONSUMERS], topic, partition)
+            for partition in range(partition_count)
         ]
         self._writers = [
-            PartitionWriter(connection, topic, p, reader, row_bytes)
-            for p, reader in enumerate(self._readers)
+            PartitionWriter(connection, topic, partition, reader, row_bytes)
+            for partition, reader in enumerate(self._readers)
         ]
 
     def _check_size(self, rows: Sequence[PackedRow]) -> None:
-        for number, (payload, _) in enumerate(rows):
+        for index, (payload, _) in enumerate(rows):
             if len(payload) > self._row_bytes:
                 raise BadInput(
-                    f"row {number} has {len(payload)} bytes; the limit is {self._row_bytes}",
+                    f"row {index} has {len(payload)} bytes; the limit is {self._row_bytes}",
                     "Store large values externally and put a reference in the row.",
                 )

@@ -81,12 +81,12 @@ class KafkaPartition:
         with self._lock:
             extent = self._reader.extent(deadline)
             end = self._refresh_end(extent, deadline)
-            first = self._first_retained(extent, deadline)
-            if first is None or appended_at > end.before:
+            first_record = self._first_retained(extent, deadline)
+            if first_record is None or appended_at > end.before:
                 return end.offset
-            if appended_at <= first.frame.appended_at:
-                return first.frame.offset
-            return self._first_since(appended_at, first, extent, deadline).frame.offset
+            if appended_at <= first_record.frame.appended_at:
+                return first_record.frame.offset
+            return self._first_since(appended_at, first_record, extent, deadline).frame.offset
 
     def has(self, offset: int, frame: bytes, deadline: Deadline) -> bool:
         """Returns whether the event at ``offset`` has exactly this frame."""
@@ -100,9 +100,9 @@ class KafkaPartition:
             position = self._position_of(offset, extent, deadline)
             records = self._reader.records(position, extent.high, limit, deadline)
         except NotFound:  # removed between two requests
-            first = self._first_retained(self._reader.extent(deadline), deadline)
+            first_record = self._first_retained(self._reader.extent(deadline), deadline)
             raise expired_offset_error(
-                offset, first.frame.offset if first else offset + 1
+                offset, first_record.frame.offset if first_record else offset + 1
             ) from None
         self._check_consecutive(offset, records)
         if records:
@@ -116,16 +116,18 @@ class KafkaPartition:
         end = self._refresh_end(extent, deadline)
         if offset >= end.offset:
             return extent.high
-        first = self._first_retained(extent, deadline)
-        if first is None or offset < first.frame.offset:
-            raise expired_offset_error(offset, first.frame.offset if first else end.offset)
-        return self._find_position(offset, first, end, deadline)
+        first_record = self._first_retained(extent, deadline)
+        if first_record is None or offset < first_record.frame.offset:
+            raise expired_offset_error(
+                offset, first_record.frame.offset if first_record else end.offset
+            )
+        return self._find_position(offset, first_record, end, deadline)
 
     def _find_position(
-        self, offset: int, first: KafkaRecord, end: PartitionEnd, deadline: Deadline
+        self, offset: int, first_record: KafkaRecord, end: PartitionEnd, deadline: Deadline
     ) -> int:
         """Finds an offset's Kafka position by binary search."""
-        low = first.position + offset - first.frame.offset
+        low = first_record.position + offset - first_record.frame.offset
         high = end.high - (end.offset - offset)
         while low < high:
             middle = (low + high) // 2
@@ -143,21 +145,25 @@ class KafkaPartition:
         return low
 
     def _first_since(
-        self, appended_at: int, before: KafkaRecord, extent: PositionRange, deadline: Deadline
+        self,
+        appended_at: int,
+        earlier_record: KafkaRecord,
+        extent: PositionRange,
+        deadline: Deadline,
     ) -> KafkaRecord:
         """Finds the first record appended at or after a timestamp, by binary search.
 
-        ``before`` is a record known to be older.
+        ``earlier_record`` is a record known to be older.
         """
-        low, high, first = before.after, extent.high, before
+        low, high, first_record = earlier_record.after, extent.high, earlier_record
         while low < high:
             middle = (low + high) // 2
             record = self._reader.first(middle, extent.high, deadline)
             if record is None or record.frame.appended_at >= appended_at:
-                high, first = middle, record or first
+                high, first_record = middle, record or first_record
             else:
                 low = record.after
-        return first
+        return first_record
 
     def _first_retained(self, extent: PositionRange, deadline: Deadline) -> KafkaRecord | None:
         if self._first is None or self._first[0] != extent.low:
@@ -167,16 +173,18 @@ class KafkaPartition:
 
     def _refresh_end(self, extent: PositionRange, deadline: Deadline) -> PartitionEnd:
         if extent.high != self._end.high:
-            last = self._find_last_record(extent, deadline)
-            if last is None and extent.low > 0:
+            last_record = self._find_last_record(extent, deadline)
+            if last_record is None and extent.low > 0:
                 raise DamagedData(
                     f"all events in {self.name} were deleted, so the next offset is unknown",
                     "Restore the topic from a backup, or start a new log.",
                 )
-            if last is not None and last.frame.offset < self._end.offset - 1:
+            if last_record is not None and last_record.frame.offset < self._end.offset - 1:
                 raise missing_event_error(self._end.offset, "topic", self.name)
             offset_and_time = (
-                (0, NEVER) if last is None else (last.frame.offset + 1, last.frame.appended_at)
+                (0, NEVER)
+                if last_record is None
+                else (last_record.frame.offset + 1, last_record.frame.appended_at)
             )
             self._end = PartitionEnd(*offset_and_time, extent.high)
         return self._end

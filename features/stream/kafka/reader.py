@@ -47,10 +47,10 @@ class SharedConsumer:
     A consumer starts several threads plus one per broker, so it is created on the first read.
     """
 
-    def __init__(self, connection: KafkaConnection, row_bytes: int) -> None:
+    def __init__(self, connection: KafkaConnection, max_row_bytes: int) -> None:
         self.lock = threading.Lock()
         self.reader: PartitionReader | None = None
-        self._connection, self._row_bytes = connection, row_bytes
+        self._connection, self._row_bytes = connection, max_row_bytes
         self._consumer: Consumer | None = None
 
     @property
@@ -68,7 +68,7 @@ class SharedConsumer:
             self._consumer = self.reader = None
 
     def _connect(self) -> Consumer:
-        row_bytes = self._row_bytes
+        max_row_bytes = self._row_bytes
         return Consumer(
             self._connection.settings(
                 group_id=_GROUP,
@@ -80,9 +80,9 @@ class SharedConsumer:
                 fetch_wait_max_ms=5,
                 fetch_error_backoff_ms=20,
                 fetch_queue_backoff_ms=20,
-                fetch_message_max_bytes=max(1 << 20, row_bytes),
-                fetch_max_bytes=row_bytes + (64 << 20),
-                receive_message_max_bytes=row_bytes + (65 << 20),
+                fetch_message_max_bytes=max(1 << 20, max_row_bytes),
+                fetch_max_bytes=max_row_bytes + (64 << 20),
+                receive_message_max_bytes=max_row_bytes + (65 << 20),
                 queued_max_messages_kbytes=65_536,
             )
         )
@@ -105,11 +105,11 @@ class PartitionReader:
         """Returns the range of positions that are currently readable."""
         while True:
             try:
-                positions = self._consumer.get_watermark_offsets(
+                watermarks = self._consumer.get_watermark_offsets(
                     self._topic_partition(), timeout=deadline.left, cached=False
                 )
-                if positions is not None:
-                    return PositionRange(*positions)
+                if watermarks is not None:
+                    return PositionRange(*watermarks)
             except KafkaException as error:
                 self._last_error = error.args[0].str()
             if deadline.is_over:
@@ -169,8 +169,8 @@ class PartitionReader:
         while True:
             message = self._consumer.poll(min(_POLL_TIMEOUT_S, deadline.left))
             if message is not None:
-                more = self._consumer.consume(limit - 1, 0) if limit > 1 else []
-                return [message, *more]
+                extra_messages = self._consumer.consume(limit - 1, 0) if limit > 1 else []
+                return [message, *extra_messages]
             if deadline.is_over:
                 raise unavailable(self.name, self._last_error)
             self._consumer.assign([self._topic_partition(self._current_position())])

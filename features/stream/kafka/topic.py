@@ -42,18 +42,18 @@ _NO_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
 _CREATE_TIMEOUT_REASON = "topic creation timed out"
 
 
-def current_topic(admin: AdminClient, log: str, deadline: Deadline) -> str:
+def current_topic(admin: AdminClient, log_name: str, deadline: Deadline) -> str:
     """Returns a log's current topic, defaulting to the name of its first topic."""
-    for number in reversed(_list_topic_numbers(admin, log, deadline)):
-        topic = _topic_name(log, number)
+    for number in reversed(_list_topic_numbers(admin, log_name, deadline)):
+        topic = _topic_name(log_name, number)
         if _fetch_config(admin, topic, deadline)[_RETENTION].value == _FOREVER:
             return topic
-    return log
+    return log_name
 
 
-def create_next_topic(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> str:
+def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: Deadline) -> str:
     """Creates an empty topic with the settings of ``topic``, and returns its name."""
-    new_name = _topic_name(log, max([0, *_list_topic_numbers(admin, log, deadline)]) + 1)
+    new_name = _topic_name(log_name, max([0, *_list_topic_numbers(admin, log_name, deadline)]) + 1)
     partitions = admin.list_topics(topic, timeout=deadline.left).topics[topic].partitions
     config = {
         name: str(entry.value)
@@ -74,31 +74,35 @@ def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
     _set_retention(admin, topic, _FOREVER, deadline)
 
 
-def retire_topics(admin: AdminClient, log: str, topic: str, deadline: Deadline) -> None:
+def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: Deadline) -> None:
     """Cleans up superseded topics by emptying the original topic and deleting the rest."""
-    names = [_topic_name(log, number) for number in _list_topic_numbers(admin, log, deadline)]
+    names = [
+        _topic_name(log_name, number) for number in _list_topic_numbers(admin, log_name, deadline)
+    ]
     old_topics = [name for name in names if name != topic]
     if old_topics:
         futures = admin.delete_topics(old_topics, operation_timeout=deadline.left)
         _wait_for_results(
             futures, ", ".join(old_topics), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
         )
-    if topic != log:
-        _set_retention(admin, log, _ONE_SECOND, deadline)
-        numbers = range(_count_partitions(admin, log, deadline))
-        partition_ends = [TopicPartition(log, number, -1) for number in numbers]
-        _wait_for_results(admin.delete_records(partition_ends), log, deadline)
+    if topic != log_name:
+        _set_retention(admin, log_name, _ONE_SECOND, deadline)
+        partition_ids = range(_count_partitions(admin, log_name, deadline))
+        partition_ends = [TopicPartition(log_name, number, -1) for number in partition_ids]
+        _wait_for_results(admin.delete_records(partition_ends), log_name, deadline)
 
 
-def _topic_name(log: str, number: int) -> str:
+def _topic_name(log_name: str, number: int) -> str:
     # Stream names cannot contain dots, so this cannot collide with another log.
-    return f"{log}.g{number}"
+    return f"{log_name}.g{number}"
 
 
-def _list_topic_numbers(admin: AdminClient, log: str, deadline: Deadline) -> list[int]:
+def _list_topic_numbers(admin: AdminClient, log_name: str, deadline: Deadline) -> list[int]:
     """Returns the sorted numeric suffixes of the topics that erasures have created."""
-    names = (name.partition(f"{log}.g") for name in admin.list_topics(timeout=deadline.left).topics)
-    return sorted(int(end) for start, _, end in names if not start and end.isdecimal())
+    names = (
+        name.partition(f"{log_name}.g") for name in admin.list_topics(timeout=deadline.left).topics
+    )
+    return sorted(int(suffix) for prefix, _, suffix in names if not prefix and suffix.isdecimal())
 
 
 def _fetch_config(
@@ -113,8 +117,8 @@ def _fetch_config(
     return dict(entries)
 
 
-def _set_retention(admin: AdminClient, topic: str, milliseconds: str, deadline: Deadline) -> None:
-    entry = ConfigEntry(_RETENTION, milliseconds, incremental_operation=AlterConfigOpType.SET)
+def _set_retention(admin: AdminClient, topic: str, retention_ms: str, deadline: Deadline) -> None:
+    entry = ConfigEntry(_RETENTION, retention_ms, incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     futures = admin.incremental_alter_configs([resource], request_timeout=deadline.left)
     _wait_for_results(futures, topic, deadline)
@@ -145,18 +149,22 @@ def _wait_for_results(
 
 
 def open_topic(
-    connection: KafkaConnection, log: str, partitions: int, replication: int, row_bytes: int
+    connection: KafkaConnection,
+    log_name: str,
+    partitions: int,
+    replication: int,
+    max_row_bytes: int,
 ) -> str:
     """Returns the name of a log's topic, creating the topic if needed.
 
     Raises Conflict if its partition count differs or its settings could delete every event.
     """
     deadline = connection.deadline()
-    with translate_kafka_errors(f"topic {log}"):
+    with translate_kafka_errors(f"topic {log_name}"):
         admin = _connect_admin(connection, deadline)
-        topic = current_topic(admin, log, deadline)
+        topic = current_topic(admin, log_name, deadline)
         if not _count_partitions(admin, topic, deadline):
-            config = _new_configuration(replication, row_bytes)
+            config = _new_configuration(replication, max_row_bytes)
             spec = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([spec], operation_timeout=deadline.left)
             exists_code = KafkaError.TOPIC_ALREADY_EXISTS
@@ -214,11 +222,11 @@ def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadlin
     return count
 
 
-def _new_configuration(replication: int, row_bytes: int) -> dict[str, str]:
+def _new_configuration(replication: int, max_row_bytes: int) -> dict[str, str]:
     """Returns the configuration for a new topic with the given replication factor."""
     config = {
         **_REQUIRED_CONFIG,
-        "max.message.bytes": str(row_bytes + _BATCH_OVERHEAD_BYTES),
+        "max.message.bytes": str(max_row_bytes + _BATCH_OVERHEAD_BYTES),
         "min.insync.replicas": str(max(replication - 1, 1)),
         "unclean.leader.election.enable": "false",
     }
@@ -231,11 +239,11 @@ def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None
     config = _fetch_config(
         admin, topic, deadline, timeout_reason="could not read the topic configuration"
     )
-    actual = {name: config[name].value for name in _REQUIRED_CONFIG}
+    actual_config = {name: config[name].value for name in _REQUIRED_CONFIG}
     unsafe_settings = [
-        f"{name}={actual[name]}"
+        f"{name}={actual_config[name]}"
         for name, value in _REQUIRED_CONFIG.items()
-        if actual[name] != value
+        if actual_config[name] != value
     ]
     if unsafe_settings:
         raise Conflict(

@@ -38,14 +38,14 @@ class PartitionWriter:
         self,
         connection: KafkaConnection,
         topic: str,
-        number: int,
+        partition_id: int,
         partition: KafkaPartition,
-        row_bytes: int,
+        max_row_bytes: int,
     ) -> None:
         self._connection = connection
-        self._topic, self._number = topic, number
+        self._topic, self._number = topic, partition_id
         self._partition = partition
-        self._message_bytes = row_bytes + (1 << 16)
+        self._message_bytes = max_row_bytes + (1 << 16)
         self._producer: Producer | None = None
         self._end = PartitionEnd(0, 0, 0)
         # A request that timed out may still reach the broker and fence a later producer of this
@@ -61,7 +61,7 @@ class PartitionWriter:
         """
         deadline = self._connection.deadline()
         with self._lock:
-            return self._append_with_retry(rows, clock, deadline, tries=2)
+            return self._append_with_retry(rows, clock, deadline, max_attempts=2)
 
     def settle(self) -> int:
         """Takes ownership of the partition if needed, and returns its end offset."""
@@ -111,7 +111,7 @@ class PartitionWriter:
         return self._producer
 
     def _append_with_retry(
-        self, rows: Sequence[PackedRow], clock: Clock, deadline: Deadline, tries: int
+        self, rows: Sequence[PackedRow], clock: Clock, deadline: Deadline, max_attempts: int
     ) -> int:
         producer = self._acquire_producer(deadline)
         end, now = self._end, max(clock.now(), self._end.before)
@@ -125,10 +125,10 @@ class PartitionWriter:
             self._discard_producer()
             self._is_in_doubt |= not _is_fenced(error)
             if not self._was_committed(end.offset, entries[0][0], error, deadline):
-                tries_left = tries - (not _is_fenced(error))
-                if not tries_left:
+                attempts_left = max_attempts - (not _is_fenced(error))
+                if not attempts_left:
                     raise self._append_error(error) from error
-                return self._append_with_retry(rows, clock, deadline, tries_left)
+                return self._append_with_retry(rows, clock, deadline, attempts_left)
         except BaseException:
             self._discard_producer()
             self._is_in_doubt = True

@@ -38,23 +38,23 @@ class StreamErasure:
         self._servers = servers
         self._swap = servers.any.register_script(_SWAP_SCRIPT)
 
-    def erase(self, stream: str, state: str, offsets: Collection[int]) -> int:
+    def erase(self, stream: str, state_key: str, offsets: Collection[int]) -> int:
         """Erases events from a stream and returns the number newly erased.
 
         Raises Conflict if another process appends during the erasure.
         """
         return self._servers.at(
-            stream, lambda redis: self._erase_stream(redis, stream, state, offsets)
+            stream, lambda redis: self._erase_stream(redis, stream, state_key, offsets)
         )
 
     def finish(self, streams: Sequence[str]) -> None:
         """Rewrites the Redis persistence files if any erasure still requires it."""
-        marks = [mark for mark in map(_marker_key, streams) if self._run_command(mark, "exists")]
-        if marks:
+        marker_keys = [key for key in map(_marker_key, streams) if self._run_command(key, "exists")]
+        if marker_keys:
             for server in self._servers.all():
                 rewrite_files(server)
-        for mark in marks:
-            self._run_command(mark, "delete")
+        for key in marker_keys:
+            self._run_command(key, "delete")
 
     def _run_command(self, key: str, command: str) -> Any:
         return self._servers.at(key, lambda redis: getattr(redis, command)(key))
@@ -97,7 +97,7 @@ class StreamErasure:
 def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[int]:
     """Returns the offsets that exist and are not yet erased."""
     candidates = sorted({offset for offset in offsets if offset >= 0})
-    unerased = set()
+    live_offsets = set()
     for start in range(0, len(candidates), _BATCH_SIZE):
         chunk = candidates[start : start + _BATCH_SIZE]
         with redis.pipeline(transaction=False) as pipe:
@@ -106,8 +106,8 @@ def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[
             responses = pipe.execute()
         for offset, entries in zip(chunk, responses, strict=True):
             if entries and not _decode_entry(stream, entries[0])[0].erased:
-                unerased.add(offset)
-    return unerased
+                live_offsets.add(offset)
+    return live_offsets
 
 
 def _read_batches(redis: Any, stream: str) -> Iterator[list[Any]]:

@@ -105,11 +105,11 @@ class RedisLog(EventLog):
         password_file: Path | None = None,
     ) -> None:
         check_partition_count(partitions)
-        secret = None if password_file is None else _read_password(password_file)
+        password = None if password_file is None else _read_password(password_file)
         self._name, self._replicas = name, replicas
         self._wait_ms = int(timeout_s * 400)
         with _translate_errors(name):
-            self._servers = RedisServers(url, timeout_s, secret)
+            self._servers = RedisServers(url, timeout_s, password)
             self._script = self._servers.any.register_script(_APPEND_SCRIPT)
             self._settle_script = self._servers.any.register_script(_SETTLE_SCRIPT)
             self._erasure = StreamErasure(self._servers)
@@ -130,11 +130,11 @@ class RedisLog(EventLog):
 
         Raises BadInput if their total size exceeds APPEND_BYTES.
         """
-        packed = pack_rows(rows)
+        packed_rows = pack_rows(rows)
         check_partition(partition, self.partitions)
-        _check_size(packed)
+        _check_size(packed_rows)
         with self._appending[partition], _translate_errors(self._name):
-            return self._append(partition, packed) if packed else self._settle(partition)
+            return self._append(partition, packed_rows) if packed_rows else self._settle(partition)
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         check_partition(partition, self.partitions)
@@ -158,12 +158,12 @@ class RedisLog(EventLog):
         for partition in offsets:
             check_partition(partition, self.partitions)
         with _translate_errors(self._name):
-            erased = sum(
+            erased_count = sum(
                 self._erasure.erase(self._stream(partition), self._state(partition), event_offsets)
                 for partition, event_offsets in offsets.items()
             )
             self._erasure.finish([self._stream(p) for p in range(self.partitions)])
-            return erased
+            return erased_count
 
     def remains(self) -> tuple[str, ...]:
         """Describes the replicas and backups that may still hold erased data."""
@@ -178,12 +178,12 @@ class RedisLog(EventLog):
         check_partition(partition, self.partitions)
         with _translate_errors(self._name):
             end = self._fetch_end(partition)
-            first = self._first(partition)
-            if not first or appended_at > end.before:
+            first_entries = self._first(partition)
+            if not first_entries or appended_at > end.before:
                 return end.offset
-            retained = range(_entry_offset(first[0]), end.offset)
-            return retained.start + bisect_left(
-                retained,
+            retained_offsets = range(_entry_offset(first_entries[0]), end.offset)
+            return retained_offsets.start + bisect_left(
+                retained_offsets,
                 appended_at,
                 key=lambda offset: self._chunk(partition, offset, 1)[0].appended_at,
             )
@@ -258,8 +258,8 @@ class RedisLog(EventLog):
     def _missing_offset_error(
         self, partition: int, offset: int, end: int
     ) -> NotFound | DamagedData:
-        first = self._first(partition)
-        first_offset = _entry_offset(first[0]) if first else end
+        first_entries = self._first(partition)
+        first_offset = _entry_offset(first_entries[0]) if first_entries else end
         if offset < first_offset:
             return expired_offset_error(offset, first_offset)
         return missing_event_error(offset, "stream", self._stream(partition))
@@ -274,27 +274,27 @@ class RedisLog(EventLog):
         return decode_event(frame, row)
 
     def _fetch_end(self, partition: int) -> _PartitionState:
-        state = self._state(partition)
-        fields = self._at(partition, lambda redis: redis.hmget(state, ["end", "at", "settled"]))
+        state_key = self._state(partition)
+        fields = self._at(partition, lambda redis: redis.hmget(state_key, ["end", "at", "settled"]))
         if None in fields:
             raise self._gone()
         return _PartitionState(*(int(number) for number in fields if number is not None))
 
     def _create(self, partitions: int) -> None:
         """Creates the log if it does not exist, writing the partition count last."""
-        count = self._servers.at(self._name, lambda redis: redis.get(self._name))
-        if count is None:
+        stored_count = self._servers.at(self._name, lambda redis: redis.get(self._name))
+        if stored_count is None:
             for partition in range(partitions):
                 self._at(partition, partial(_init_partition, self._state(partition)))
-            number = str(partitions)
-            self._servers.at(self._name, lambda redis: redis.set(self._name, number, nx=True))
-            count = self._servers.at(self._name, lambda redis: redis.get(self._name))
-        if count != str(partitions).encode():
-            raise partition_count_error(self._name, (count or b"no").decode(), partitions)
+            count_string = str(partitions)
+            self._servers.at(self._name, lambda redis: redis.set(self._name, count_string, nx=True))
+            stored_count = self._servers.at(self._name, lambda redis: redis.get(self._name))
+        if stored_count != str(partitions).encode():
+            raise partition_count_error(self._name, (stored_count or b"no").decode(), partitions)
 
-    def _at(self, partition: int, work: Callable[[Any], Any]) -> Any:
-        """Calls ``work`` with a client for the Redis server that owns the partition."""
-        return self._servers.at(self._stream(partition), work)
+    def _at(self, partition: int, operation: Callable[[Any], Any]) -> Any:
+        """Calls ``operation`` with a client for the Redis server that owns the partition."""
+        return self._servers.at(self._stream(partition), operation)
 
     def _first(self, partition: int) -> Any:
         """Fetches a partition's oldest stream entry, as a list with zero or one element."""
@@ -345,10 +345,10 @@ def _read_password(path: Path) -> str:
         ) from error
 
 
-def _init_partition(state: str, redis: Any) -> None:
+def _init_partition(state_key: str, redis: Any) -> None:
     """Initializes a partition's state hash without overwriting existing fields."""
     for field, value in (("at", NEVER), ("settled", 0), ("end", 0)):
-        redis.hsetnx(state, field, str(value))
+        redis.hsetnx(state_key, field, str(value))
 
 
 def _check_size(rows: Sequence[PackedRow]) -> None:

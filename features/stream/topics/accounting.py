@@ -33,8 +33,8 @@ class FeedBatch:
 class MessageAccounting:
     """Converts a feed's messages to rows and updates its counts and cursors."""
 
-    def __init__(self, conversion: MessageConverter, history: TopicHistory) -> None:
-        self._conversion, self._history, self._source = conversion, history, history.source
+    def __init__(self, converter: MessageConverter, history: TopicHistory) -> None:
+        self._conversion, self._history, self._source = converter, history, history.source
 
     def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
         """Converts each message to rows. An invalid message yields one row with an error field."""
@@ -61,8 +61,10 @@ class MessageAccounting:
         batch, counts, last_messages = FeedBatch(), progress.counts, dict[int, Message]()
         rows_by_message = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
-        stored_letters = {
-            (p, at) for p, cursor in progress.cursors.items() for at in cursor.set_aside
+        stored_dead_letters = {
+            (partition_id, dead_letter_offset)
+            for partition_id, cursor in progress.cursors.items()
+            for dead_letter_offset in cursor.set_aside
         }
         for message, rows in zip(messages, rows_by_message, strict=True):
             partition, offset = message.partition, message.offset
@@ -72,7 +74,7 @@ class MessageAccounting:
                     continue  # it was read again to verify it
                 cursor.rewound = f"now has a different message at offset {offset}"
                 break
-            if not (stored_letters and (partition, offset) in stored_letters):
+            if not (stored_dead_letters and (partition, offset) in stored_dead_letters):
                 if cursor.misfits >= MOST_MISFITS and rows and not _is_malformed(rows[0]):
                     # Replay the preceding dead letters first, to preserve message order.
                     progress.replay_from, cursor.misfits = cursor.first_misfit, 0
@@ -125,12 +127,14 @@ class MessageAccounting:
             counts.events += 1
 
     def _track_snapshot(
-        self, message: Message, mark: str, cursor: Cursor, progress: FeedProgress
+        self, message: Message, snapshot_marker: str, cursor: Cursor, progress: FeedProgress
     ) -> None:
         """Tracks Debezium snapshots, and adds a warning if one may duplicate earlier rows."""
-        was_in_snapshot, ids = cursor.is_in_snapshot, self._source.id_columns
-        has_stable_ids = ids and not any(n.startswith(("source.", "kafka.", "ts_")) for n in ids)
-        stage, _, table = mark.partition(" ")
+        was_in_snapshot, id_columns = cursor.is_in_snapshot, self._source.id_columns
+        has_stable_ids = id_columns and not any(
+            n.startswith(("source.", "kafka.", "ts_")) for n in id_columns
+        )
+        stage, _, table = snapshot_marker.partition(" ")
         has_restarted = stage.startswith("first") and table in cursor.snapshot_tables
         if table not in cursor.snapshot_tables:
             cursor.snapshot_tables.append(table)
@@ -144,7 +148,7 @@ class MessageAccounting:
         cursor.is_in_snapshot = stage != "last"
 
     def _count_malformed(
-        self, message: Message, reason: str, cursor: Cursor, letter_number: int
+        self, message: Message, reason: str, cursor: Cursor, dead_letter_number: int
     ) -> None:
         if message.offset < cursor.tolerated_until:
             return
@@ -157,7 +161,7 @@ class MessageAccounting:
                 f"instead, run `tondo features resume {name}`.",
             )
         if not cursor.misfits:
-            cursor.first_misfit = letter_number
+            cursor.first_misfit = dead_letter_number
         cursor.misfits += 1
 
     def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
@@ -167,7 +171,9 @@ class MessageAccounting:
         """
         if not rows:
             return
-        block = self._history.screen([Event(n, at, row) for n, (row, at) in enumerate(rows)])
+        block = self._history.screen(
+            [Event(n, timestamp, row) for n, (row, timestamp) in enumerate(rows)]
+        )
         for index, reason in block.reasons.items():
             if (outcome := int(block.outcomes[index])) != ACCEPTED:
                 rows[index][0].update({PROBLEM: reason, OUTCOME: outcome})

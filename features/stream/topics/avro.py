@@ -92,22 +92,22 @@ def _with_labels(schema: Any) -> Any:
         for name in (schema.get("connect.name", ""), schema.get("logicalType", "")):
             if name in _LABELS and issubclass(_LABELS[name], str) == (schema["type"] == "string"):
                 return schema | {"logicalType": _CUSTOM_TYPE, _CUSTOM_TYPE: name}
-    nested = schema.keys() & {"type", "fields", "items", "values"}
-    return schema | {key: _with_labels(schema[key]) for key in nested}
+    nested_keys = schema.keys() & {"type", "fields", "items", "values"}
+    return schema | {key: _with_labels(schema[key]) for key in nested_keys}
 
 
 def _column_defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the table's column defaults if this is a change event schema."""
-    before = next(
+    before_schema = next(
         (_complex_type(field) for field in envelope["fields"] if field["name"] == "before"), {}
     )
     defaults = {}
-    for field in before.get("fields", ()):
-        default, kind = field.get("default"), _complex_type(field)
-        if isinstance(default, str) and kind.get("type") == "bytes":
+    for field in before_schema.get("fields", ()):
+        default, field_type = field.get("default"), _complex_type(field)
+        if isinstance(default, str) and field_type.get("type") == "bytes":
             default = default.encode("latin-1", "replace")
-            if kind.get(_CUSTOM_TYPE) == "decimal":
-                default = scaled_decimal(default, kind.get("scale", 0))
+            if field_type.get(_CUSTOM_TYPE) == "decimal":
+                default = scaled_decimal(default, field_type.get("scale", 0))
         defaults[field["name"]] = default
     return defaults
 

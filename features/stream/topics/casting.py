@@ -41,21 +41,23 @@ def convert_by_group(
 
 
 def cast_values(
-    column: Column, values: list[Any], dtype: DType, arrow: pa.DataType | None = None
+    column: Column, values: list[Any], dtype: DType, arrow_type: pa.DataType | None = None
 ) -> list[Any]:
-    """Casts JSON values, or values of an ``arrow`` type, using the file ingestion rules.
+    """Casts JSON values, or values of ``arrow_type``, using the file ingestion rules.
 
     Invalid values are located by bisection and replaced with ``InvalidValue``. Timestamps are
     returned as UTC µs.
     """
     try:
-        array = cast_column(column, values if arrow is None else pa.array(values, arrow), dtype)
+        array = cast_column(
+            column, values if arrow_type is None else pa.array(values, arrow_type), dtype
+        )
         return as_list(array.cast(pa.int64()) if dtype == "time" else array)
     except Exception as error:  # a bad value must never block a partition
         if len(values) == 1:
             return [_to_invalid_value(column, error)]
     halves = values[: len(values) // 2], values[len(values) // 2 :]
-    return [result for half in halves for result in cast_values(column, half, dtype, arrow)]
+    return [result for half in halves for result in cast_values(column, half, dtype, arrow_type)]
 
 
 def _to_invalid_value(column: Column, error: Exception) -> InvalidValue:

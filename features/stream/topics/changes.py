@@ -99,8 +99,8 @@ class ChangeUnpacker:
             return ([] if after is None else [metadata | after]), None
         images = ((before, True), (after, False))
         return [
-            {**metadata, **row, self._before_image_column: old}
-            for row, old in images
+            {**metadata, **row, self._before_image_column: is_before_image}
+            for row, is_before_image in images
             if row is not None
         ], None
 
@@ -166,9 +166,9 @@ def _parse_image(row: Any) -> Row | None:
 
 
 def _with_units(metadata: Row) -> Row:
-    for name, label in _TIMESTAMP_TYPES.items():
+    for name, unit_type in _TIMESTAMP_TYPES.items():
         if isinstance(metadata.get(name), int):
-            metadata[name] = label(metadata[name])
+            metadata[name] = unit_type(metadata[name])
     if isinstance(metadata.get("source"), dict):
         _with_units(metadata["source"])
     return metadata

@@ -49,14 +49,14 @@ _DECIMAL_HINT = (
 
 
 class ColumnReader:
-    """Extracts and converts one column. ``table`` is set for relational database rows."""
+    """Extracts and converts one column. ``encoding`` is set for relational database rows."""
 
-    def __init__(self, name: str, dtype: DType, format: Format, table: Encoding | None) -> None:
+    def __init__(self, name: str, dtype: DType, format: Format, encoding: Encoding | None) -> None:
         self._name, self._dtype = name, dtype
         self._column = Column("", name, 1, replace(format, read_as=None), format.decimal)
-        self._times = TimeColumn(self._column, table)
-        self._hides_decimals = table is not None and table.hides_decimals
-        self._parent = name.rpartition(".")[0] if table else ""
+        self._times = TimeColumn(self._column, encoding)
+        self._hides_decimals = encoding is not None and encoding.hides_decimals
+        self._parent = name.rpartition(".")[0] if encoding else ""
         self._replacements: dict[str, Any] = {
             **dict.fromkeys(_PLACEHOLDER_TEXTS, _UNAVAILABLE),
             **(format.read_as or {}).get(name, {}),
@@ -77,9 +77,9 @@ class ColumnReader:
     def _read(self, dtype: DType, values: list[Any]) -> list[Any]:
         return convert_by_group(list(map(type, values)), values, partial(self._read_kind, dtype))
 
-    def _read_kind(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
-        if kind is not str:
-            return self._convert(dtype, kind, values)
+    def _read_kind(self, dtype: DType, value_type: type, values: list[Any]) -> list[Any]:
+        if value_type is not str:
+            return self._convert(dtype, value_type, values)
         if not self._replacements.keys().isdisjoint(values):
             values = [self._replacements.get(text, text) for text in values]
         if dtype in ("float", "int"):
@@ -89,15 +89,15 @@ class ColumnReader:
             ]
         return convert_by_group(list(map(type, values)), values, partial(self._convert, dtype))
 
-    def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
-        if kind in (NoneType, InvalidValue) or _match_dtype(dtype, kind, values):
+    def _convert(self, dtype: DType, value_type: type, values: list[Any]) -> list[Any]:
+        if value_type in (NoneType, InvalidValue) or _match_dtype(dtype, value_type, values):
             return values
         if "<" in dtype:
             return self._read_nested(dtype, values)
-        if converter := _find_converter(dtype, kind):
+        if converter := _find_converter(dtype, value_type):
             return self._read(dtype, [_try_convert(converter, value, dtype) for value in values])
         if dtype == "time":
-            return self._times.read(kind, values)
+            return self._times.read(value_type, values)
         return cast_values(self._column, values, dtype)
 
     def _read_nested(self, dtype: DType, values: list[Any]) -> list[Any]:
@@ -111,24 +111,24 @@ class ColumnReader:
                 items += container.values() if is_map else container
         if element_type == "float":  # embeddings may mix booleans with numbers
             items = [float(item) if type(item) is bool else item for item in items]
-        converted = iter(self._read(element_type, items))
+        converted_items = iter(self._read(element_type, items))
 
-        def refill(container: Any) -> Any:
-            elements = list(islice(converted, len(container)))
+        def rebuild(container: Any) -> Any:
+            elements = list(islice(converted_items, len(container)))
             if InvalidValue in map(type, elements):
                 return next(element for element in elements if type(element) is InvalidValue)
             return dict(zip(container, elements, strict=True)) if is_map else elements
 
-        return [each if type(each) is InvalidValue else refill(each) for each in containers]
+        return [each if type(each) is InvalidValue else rebuild(each) for each in containers]
 
 
-def _match_dtype(dtype: DType, kind: type, values: list[Any]) -> bool:
+def _match_dtype(dtype: DType, value_type: type, values: list[Any]) -> bool:
     """Returns whether the values already match ``dtype``, so conversion can be skipped."""
-    if kind is int:
+    if value_type is int:
         return dtype == "int" and min(values) >= -(2**63) and max(values) < 2**63
-    if kind is str:
+    if value_type is str:
         return dtype == "str" and all(map(str.isascii, values))
-    return (kind, dtype) in ((float, "float"), (bool, "bool"))
+    return (value_type, dtype) in ((float, "float"), (bool, "bool"))
 
 
 def _reject_base64(value: Any) -> Any:
@@ -147,19 +147,23 @@ def _try_convert(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any
         return InvalidValue(f"{value!r} is not {dtype}", "Fix the source's schema or the producer.")
 
 
-def _find_converter(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
-    """Returns the next conversion step from Python type ``kind`` to ``dtype``, or None."""
-    if converter := _CONVERTERS_BY_TARGET.get((kind, dtype)) or _DEFAULT_CONVERTERS.get(kind):
+def _find_converter(dtype: DType, value_type: type) -> Callable[[Any], Any] | None:
+    """Returns the next conversion step from Python type ``value_type`` to ``dtype``, or None."""
+    if converter := _CONVERTERS_BY_TARGET.get((value_type, dtype)) or _DEFAULT_CONVERTERS.get(
+        value_type
+    ):
         return converter
     if dtype == "time":
         return None
-    if kind is logical.ProtobufTimestamp or (issubclass(kind, logical.Ticks) and dtype == "str"):
+    if value_type is logical.ProtobufTimestamp or (
+        issubclass(value_type, logical.Ticks) and dtype == "str"
+    ):
         return lambda _: InvalidValue(
             f"expected {dtype}, got a timestamp", "Declare the column as datetime."
         )
-    if kind is logical.LocalText:
+    if value_type is logical.LocalText:
         return str
-    return int if issubclass(kind, logical.Ticks | logical.Span) else None
+    return int if issubclass(value_type, logical.Ticks | logical.Span) else None
 
 
 def _to_list(value: Any) -> Any:

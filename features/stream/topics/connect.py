@@ -49,8 +49,8 @@ def parse_message(text: bytes) -> Decoded:
         return value, _SCHEMALESS
     if not isinstance(value["schema"], dict) or value["schema"].get("type") != "struct":
         return value["payload"], _SCHEMALESS
-    label, encoding = _compile_cached(orjson.dumps(value["schema"]))
-    return _apply_label(label, value["payload"]), encoding
+    wrap, encoding = _compile_cached(orjson.dumps(value["schema"]))
+    return _apply_label(wrap, value["payload"]), encoding
 
 
 def json_schema_parser(schema: str) -> Parse:
@@ -58,8 +58,8 @@ def json_schema_parser(schema: str) -> Parse:
     if not any(f'"{name}"' in schema for name in ("connect.index", _DECIMAL, *LABELS)):
         return parse_message
     root = orjson.loads(schema)
-    label, encoding = _compile_cached(orjson.dumps(_from_json_schema(root, root)))
-    return lambda text: (_apply_label(label, parse_json(text)), encoding)
+    wrap, encoding = _compile_cached(orjson.dumps(_from_json_schema(root, root)))
+    return lambda text: (_apply_label(wrap, parse_json(text)), encoding)
 
 
 def _from_json_schema(root: Any, schema: Any, visited_refs: tuple[str, ...] = ()) -> _Schema:
@@ -91,7 +91,8 @@ def _compile_cached(text: bytes) -> tuple[_Label | None, Encoding]:
     schema = orjson.loads(text)
     columns = _fields(_fields(schema).get("before", {}))
     defaults = {
-        name: _apply_label(_compile(part), part.get("default")) for name, part in columns.items()
+        name: _apply_label(_compile(field_schema), field_schema.get("default"))
+        for name, field_schema in columns.items()
     }
     return _compile(schema), Encoding(defaults=defaults)
 
@@ -102,39 +103,43 @@ def _fields(schema: _Schema) -> dict[str, _Schema]:
 
 def _compile(schema: _Schema) -> _Label | None:
     """Builds a function that applies a schema's logical types, or returns None if it has none."""
-    if label := LABELS.get(schema.get("name", "")):
-        return partial(_wrap_logical_type, label)
+    if logical_type := LABELS.get(schema.get("name", "")):
+        return partial(_wrap_logical_type, logical_type)
     if schema.get("name") == _DECIMAL:
         return partial(_decode_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
         return partial(b64decode, validate=True)
-    if schema.get("items") and (item := _compile(schema["items"])):
-        return lambda values: [_apply_label(item, value) for value in values]
-    if schema.get("values") and (entry := _compile(schema["values"])):
+    if schema.get("items") and (wrap_item := _compile(schema["items"])):
+        return lambda values: [_apply_label(wrap_item, value) for value in values]
+    if schema.get("values") and (wrap_value := _compile(schema["values"])):
         return lambda values: {
-            key: _apply_label(entry, value) for key, value in dict(values).items()
+            key: _apply_label(wrap_value, value) for key, value in dict(values).items()
         }
-    labels = {name: inner for name, part in _fields(schema).items() if (inner := _compile(part))}
-    return partial(_label_record, labels) if labels else None
+    wrappers = {
+        name: wrap_field
+        for name, field_schema in _fields(schema).items()
+        if (wrap_field := _compile(field_schema))
+    }
+    return partial(_label_record, wrappers) if wrappers else None
 
 
-def _wrap_logical_type(label: type, value: Any) -> Any:
+def _wrap_logical_type(logical_type: type, value: Any) -> Any:
     """Wraps a value in its logical type, accepting numbers encoded as strings or floats."""
     is_number = re.fullmatch(r"-?\d+", value) if type(value) is str else type(value) is float
-    return label(value) if is_number or issubclass(label, type(value)) else value
+    return logical_type(value) if is_number or issubclass(logical_type, type(value)) else value
 
 
-def _apply_label(label: _Label | None, value: Any) -> Any:
+def _apply_label(wrap: _Label | None, value: Any) -> Any:
     try:
-        return value if label is None or value is None else label(value)
+        return value if wrap is None or value is None else wrap(value)
     except (ArithmeticError, TypeError, ValueError):
         return InvalidValue(f"{value!r} does not match its schema")
 
 
-def _label_record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
-    for name, label in labels.items():
+def _label_record(wrappers: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
+    for name, wrap in wrappers.items():
         if name in record:
-            record[name] = _apply_label(label, record[name])
+            record[name] = _apply_label(wrap, record[name])
     return record
 
 

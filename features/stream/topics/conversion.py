@@ -40,9 +40,9 @@ class Message(NamedTuple):
 class MessageConverter:
     """Converts a source's Kafka messages to typed rows, each message independently."""
 
-    def __init__(self, source: Source, decode: Decode) -> None:
+    def __init__(self, source: Source, decoder: Decode) -> None:
         self._source = source
-        self._decode = decode
+        self._decode = decoder
         self._changes = ChangeUnpacker(source)
         self._fields = source.given_columns
         self._reads_metadata = any(name.startswith(f"{_METADATA}.") for name in self._fields)
@@ -64,20 +64,22 @@ class MessageConverter:
         Raises Unavailable if the schema registry is unavailable.
         """
         self._decode.clear_cached_failures()
-        rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
+        rows, encodings, end_indices = list[Row](), list[Encoding | None](), list[int]()
         problems: dict[int, InvalidValue] = {}
         for message in messages:
-            images, table, problem = self._unpack(message)
+            images, encoding, problem = self._unpack(message)
             if problem:
                 problems[len(rows)] = problem
             for row in images:
                 rows.append(self._with_metadata(row, message) if self._reads_metadata else row)
-                tables.append(table)
-            ends.append(len(rows))
-        rows = convert_by_group(tables, rows, self._convert_records)
+                encodings.append(encoding)
+            end_indices.append(len(rows))
+        rows = convert_by_group(encodings, rows, self._convert_records)
         for index, problem in problems.items():
             rows[index][PROBLEM] = _format_reason(problem.what, problem.hint)
-        results = [rows[start:end] for start, end in zip([0, *ends], ends, strict=False)]
+        results = [
+            rows[start:end] for start, end in zip([0, *end_indices], end_indices, strict=False)
+        ]
         return (
             list(map(_merge_invalid_rows, results))
             if any(PROBLEM in row for row in rows)
@@ -105,11 +107,11 @@ class MessageConverter:
         except Unavailable:
             raise
         except Exception as error:  # a producer can write arbitrary bytes
-            what = f"the message cannot be read: {getattr(error, 'what', error)}"
+            reason = f"the message cannot be read: {getattr(error, 'what', error)}"
             return (
                 [{}],
                 None,
-                InvalidValue(what, getattr(error, "hint", "") or "Check the topic's producer."),
+                InvalidValue(reason, getattr(error, "hint", "") or "Check the topic's producer."),
             )
 
     def _with_metadata(self, row: Row, message: Message) -> Row:
@@ -131,19 +133,19 @@ class MessageConverter:
             return ()
         return key if isinstance(key, dict) else ()
 
-    def _convert_records(self, table: Encoding | None, records: list[Row]) -> list[Row]:
-        if table not in self._readers:
-            self._readers[table] = [
-                ColumnReader(name, dtype, self._source.format, table)
+    def _convert_records(self, encoding: Encoding | None, records: list[Row]) -> list[Row]:
+        if encoding not in self._readers:
+            self._readers[encoding] = [
+                ColumnReader(name, dtype, self._source.format, encoding)
                 for name, dtype in self._fields.items()
             ]
-        columns = [read(records) for read in self._readers[table]]
+        columns = [read(records) for read in self._readers[encoding]]
         rows = list(map(dict, map(zip, repeat(self._fields), zip(*columns, strict=True))))
         for name, values in zip(self._fields, columns, strict=True):
-            kinds = set(map(type, values))
-            if InvalidValue in kinds:
+            value_types = set(map(type, values))
+            if InvalidValue in value_types:
                 _mark_invalid(rows, name)
-            if NoneType in kinds:
+            if NoneType in value_types:
                 for row, record in zip(rows, records, strict=True):
                     if not _has_field(record, name):
                         del row[name]
@@ -160,9 +162,13 @@ def _has_field(record: Row, name: str) -> bool:
     """Returns whether a dotted field exists in a record or has an explicitly null parent."""
     if name in record:
         return True
-    top, _, rest = name.partition(".")
-    inner = record.get(top)
-    return _has_field(inner, rest) if isinstance(inner, dict) else top in record and inner is None
+    field, _, subpath = name.partition(".")
+    nested_value = record.get(field)
+    return (
+        _has_field(nested_value, subpath)
+        if isinstance(nested_value, dict)
+        else field in record and nested_value is None
+    )
 
 
 def _mark_invalid(rows: list[Row], name: str) -> None:
@@ -181,6 +187,6 @@ def _merge_invalid_rows(rows: list[Row]) -> list[Row]:
     return rows
 
 
-def _format_reason(what: str, hint: str) -> str:
-    what = truncate_reason(what).encode(errors="replace").decode()
-    return f"{what}. {hint}" if hint else what
+def _format_reason(reason: str, hint: str) -> str:
+    reason = truncate_reason(reason).encode(errors="replace").decode()
+    return f"{reason}. {hint}" if hint else reason

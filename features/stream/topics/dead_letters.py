@@ -43,17 +43,17 @@ class DeadLetters:
             columns.NUMBER: number,
         }
 
-    def pages(self, first: int, replayed: str = "") -> Iterator[dict[int, Message]]:
+    def pages(self, start_number: int, replayed_bitmap: str = "") -> Iterator[dict[int, Message]]:
         """Yields pages of dead-lettered messages, keyed by sequence number.
 
-        Starts at number ``first`` and skips the messages set in the ``replayed`` bitmap.
+        Starts at ``start_number`` and skips the messages set in ``replayed_bitmap``.
         """
         if self._table not in self._lake.tables():
             return
         if columns.NUMBER not in self._lake.describe(self._table).schema.names:
             return  # earlier releases did not keep messages
-        bits = unpack(replayed) if replayed else b""
-        stored_numbers = self._scan([columns.NUMBER], first).column(0).to_pylist()
+        bits = unpack(replayed_bitmap) if replayed_bitmap else b""
+        stored_numbers = self._scan([columns.NUMBER], start_number).column(0).to_pylist()
         numbers = sorted(
             n for n in stored_numbers if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1
         )
@@ -63,22 +63,25 @@ class DeadLetters:
             messages = _decode_messages(self._scan(columns.COLUMNS.names, page[0], upper_bound))
             yield {number: messages[number] for number in page if number in messages}
 
-    def _scan(self, names: Sequence[str], first: int, *conditions: Condition) -> pa.Table:
-        where = [Condition(columns.FEED, "==", self._feed), Condition(columns.NUMBER, ">=", first)]
+    def _scan(self, names: Sequence[str], start_number: int, *conditions: Condition) -> pa.Table:
+        where = [
+            Condition(columns.FEED, "==", self._feed),
+            Condition(columns.NUMBER, ">=", start_number),
+        ]
         return self._lake.scan(self._table, columns=names, where=[*where, *conditions])
 
 
-def mark_replayed(replayed: str, numbers: Iterable[int]) -> str:
+def mark_replayed(replayed_bitmap: str, numbers: Iterable[int]) -> str:
     """Adds numbers to the bitmap of replayed dead letters and returns the new bitmap."""
-    bits = bytearray(unpack(replayed) if replayed else b"")
+    bits = bytearray(unpack(replayed_bitmap) if replayed_bitmap else b"")
     for number in numbers:
         bits.extend(bytes(max(0, number // 8 + 1 - len(bits))))
         bits[number // 8] |= 1 << number % 8
     return pack(bytes(bits))
 
 
-def _decode_messages(letters: pa.Table) -> dict[int, Message]:
-    times = letters[columns.TIME].cast(pa.int64()).fill_null(_MAX_TIMESTAMP + 1).to_pylist()
+def _decode_messages(dead_letters: pa.Table) -> dict[int, Message]:
+    times = dead_letters[columns.TIME].cast(pa.int64()).fill_null(_MAX_TIMESTAMP + 1).to_pylist()
     return {
         row[columns.NUMBER]: Message(
             row[columns.TOPIC_PARTITION],
@@ -92,5 +95,5 @@ def _decode_messages(letters: pa.Table) -> dict[int, Message]:
                 for name, value in orjson.loads(row[columns.HEADERS])
             ],
         )
-        for row, time in zip(letters.to_pylist(), times, strict=True)
+        for row, time in zip(dead_letters.to_pylist(), times, strict=True)
     }

@@ -70,9 +70,9 @@ def _schema_id(prefix: bytes) -> int | UUID:
         raise BadInput("the payload is not JSON and is too short to have a schema id")
     if prefix[:1] == _GUID_MAGIC_BYTE:
         return UUID(bytes=prefix[1:])
-    if (number := int.from_bytes(prefix[1:], "big", signed=True)) < 0:
+    if (schema_id := int.from_bytes(prefix[1:], "big", signed=True)) < 0:
         raise BadInput("the payload is not JSON and has no valid schema id")
-    return number
+    return schema_id
 
 
 def _compile(schema: Schema) -> Parse:

@@ -20,8 +20,8 @@ def unwrap(value: Mapping[str, Any]) -> Any:
     """
     if "$binary" in value:
         return _parse_binary(value)
-    ((name, inner),) = value.items()
-    return _READERS[name](inner)
+    ((name, payload),) = value.items()
+    return _READERS[name](payload)
 
 
 def _parse_date(value: Any) -> Any:
@@ -31,10 +31,10 @@ def _parse_date(value: Any) -> Any:
 
 
 def _parse_binary(value: Mapping[str, Any]) -> bytes | UUID:
-    inner = value["$binary"]
-    is_legacy = isinstance(inner, str)
-    data = b64decode(inner if is_legacy else inner["base64"], validate=True)
-    subtype = value["$type"] if is_legacy else inner["subType"]
+    payload = value["$binary"]
+    is_legacy = isinstance(payload, str)
+    data = b64decode(payload if is_legacy else payload["base64"], validate=True)
+    subtype = value["$type"] if is_legacy else payload["subType"]
     return UUID(bytes=data) if int(subtype, 16) == _UUID_SUBTYPE else data
 
 

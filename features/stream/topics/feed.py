@@ -60,13 +60,13 @@ class TopicFeed:
         log: EventLog,
         partition: int,
         reader: FeedReader,
-        conversion: MessageConverter,
+        converter: MessageConverter,
         history: TopicHistory,
     ) -> None:
         self._log: Any = log
         self._partition, self._source = partition, history.source
-        self._reader, self._conversion, self._history = reader, conversion, history
-        self._accounting = MessageAccounting(conversion, history)
+        self._reader, self._conversion, self._history = reader, converter, history
+        self._accounting = MessageAccounting(converter, history)
         self._progress, self._log_end = FeedProgress(), 0
         self._waiting: list[Message] = []
         self._topic_info, self._checked_at = ("", 0), 0.0
@@ -89,13 +89,13 @@ class TopicFeed:
         with self._reconnect_on_error():
             if not self._is_connected:
                 self._connect()
-            if (first := self._progress.replay_from) is not None:
+            if (start_number := self._progress.replay_from) is not None:
                 if self._progress.has_history:
                     time.sleep(
                         _POLL_TIMEOUT_S
                     )  # the worker stores the dead letters, then calls replay
                 else:
-                    self._replay_from(first)
+                    self._replay_from(start_number)
                 return 0
             messages = self._reader.read(_BATCH_SIZE, _POLL_TIMEOUT_S)
             if self._has_changed(is_idle=not messages):  # they may be from another topic
@@ -139,14 +139,14 @@ class TopicFeed:
         Raises BadInput if the stored offsets are invalid and ``start`` does not replace them.
         """
         self._is_connected = False
-        progress, ends = self._inspect()
-        topic = self._topic_info[0]
+        progress, offset_ranges = self._inspect()
+        topic_id = self._topic_info[0]
         if not start:
-            offsets.require_continuity(self._source, progress, topic)
-        actions = offsets.reset_offsets(self._source, progress, topic, ends, start)
+            offsets.require_continuity(self._source, progress, topic_id)
+        actions = offsets.reset_offsets(self._source, progress, topic_id, offset_ranges, start)
         for partition, cursor in progress.cursors.items():
             if cursor.misfits >= MOST_MISFITS and not start:
-                cursor.misfits, cursor.tolerated_until = 0, ends[partition][1]
+                cursor.misfits, cursor.tolerated_until = 0, offset_ranges[partition][1]
                 actions.append(
                     f"partition {partition} will store invalid messages as dead letters "
                     f"until offset {cursor.tolerated_until}"
@@ -228,20 +228,22 @@ class TopicFeed:
             raise batch.stop
         return len(batch.rows)
 
-    def _replay_from(self, first: int) -> Counter[str]:
-        """Replays dead letters starting at ``first``, and counts the failures by reason."""
+    def _replay_from(self, start_number: int) -> Counter[str]:
+        """Replays dead letters starting at ``start_number``, and counts the failures by reason."""
         reasons = Counter[str]()
-        for page in self._history.letters.pages(first, self._progress.replayed):
+        for page in self._history.letters.pages(start_number, self._progress.replayed):
             reasons.update(self._replay(page))
-        if self._progress.replay_from is not None and first <= self._progress.replay_from:
+        if self._progress.replay_from is not None and start_number <= self._progress.replay_from:
             self._save(replace(self._progress, replay_from=None))
         return reasons
 
     def _replay(self, page: Mapping[int, Message]) -> list[str]:
         """Copies the messages that are now valid, and returns the remaining failure reasons."""
         progress, batch, numbers, reasons = deepcopy(self._progress), FeedBatch(), [], []
-        converted = self._accounting.convert([*page.values()], is_history=not progress.has_history)
-        for number, rows in zip(page, converted, strict=True):
+        rows_by_message = self._accounting.convert(
+            [*page.values()], is_history=not progress.has_history
+        )
+        for number, rows in zip(page, rows_by_message, strict=True):
             if rows and PROBLEM in rows[0]:
                 reasons.append(rows[0][PROBLEM])
                 continue
@@ -279,43 +281,47 @@ class TopicFeed:
         return self._reader.describe() != self._topic_info
 
     def _connect(self) -> None:
-        progress, ends = self._inspect()
+        progress, offset_ranges = self._inspect()
         self._save(progress)
         if progress.has_history:
             lake_progress = self._history.progress()
             if not lake_progress.has_history or lake_progress.topic != progress.topic:
                 self._history.add([], [], progress)  # the source has another table or topic
         offsets.require_continuity(self._source, progress, self._topic_info[0])
-        starts = progress.positions
+        start_positions = progress.positions
         for partition, cursor in progress.cursors.items():
-            if cursor.last and cursor.last[0] >= ends[partition][0]:
-                starts[partition] = cursor.last[0]
-        self._reader.go_to(starts)
+            if cursor.last and cursor.last[0] >= offset_ranges[partition][0]:
+                start_positions[partition] = cursor.last[0]
+        self._reader.go_to(start_positions)
         self._waiting, self._started_at, self._is_connected = [], progress.positions, True
 
     def _inspect(self) -> tuple[FeedProgress, offsets.OffsetRanges]:
         """Returns the stored progress, reconciled with the topic, and the topic's offset ranges."""
         self._load()
         self._topic_info, self._checked_at = self._reader.describe(), time.monotonic()
-        topic, partitions = self._topic_info
-        assigned = range(self._partition, partitions, self._log.partitions)
-        ends = {partition: self._reader.ends(partition) for partition in assigned}
+        topic_id, partition_count = self._topic_info
+        assigned_partitions = range(self._partition, partition_count, self._log.partitions)
+        offset_ranges = {
+            partition: self._reader.ends(partition) for partition in assigned_partitions
+        }
         progress = deepcopy(self._progress)
-        offsets.detect_other_copies(self._source, progress, self._history.other_copies(topic))
+        offsets.detect_other_copies(self._source, progress, self._history.other_copies(topic_id))
         if not progress.copied_by:
-            progress.topic = progress.topic or topic
-        if progress.topic == topic and not progress.copied_by:
-            offsets.reconcile_offsets(progress, ends)
-            progress.partitions = partitions
-        return progress, ends
+            progress.topic = progress.topic or topic_id
+        if progress.topic == topic_id and not progress.copied_by:
+            offsets.reconcile_offsets(progress, offset_ranges)
+            progress.partitions = partition_count
+        return progress, offset_ranges
 
     def _load(self) -> None:
         self._log.append(self._partition, [])  # settles earlier appends
-        end = self._log.end(self._partition)
+        end_offset = self._log.end(self._partition)
         progress_data = (
-            self._log.read(self._partition, end - 1, 1)[0].row.get(POSITIONS) if end else None
+            self._log.read(self._partition, end_offset - 1, 1)[0].row.get(POSITIONS)
+            if end_offset
+            else None
         )
         self._progress = (
             FeedProgress.from_data(progress_data) if progress_data else self._history.progress()
         )
-        self._log_end = end
+        self._log_end = end_offset

@@ -50,27 +50,27 @@ class TopicHistory:
         for page in self.letters.pages(counts.next_letter):
             for number, message in page.items():
                 progress.cursors[message.partition].set_aside.append(message.offset)
-                new_letters = number + 1 - counts.next_letter
-                counts.messages += new_letters
-                counts.dead_letters += new_letters
+                new_count = number + 1 - counts.next_letter
+                counts.messages += new_count
+                counts.dead_letters += new_count
         return progress
 
-    def other_copies(self, topic: str) -> dict[str, int]:
+    def other_copies(self, topic_id: str) -> dict[str, int]:
         """Returns the other streams that copy this topic id into the same table.
 
         Each stream name maps to a counter that increases whenever the stream adds rows.
         """
         if self.source.table not in self._lake.tables():
             return {}
-        marks, copies = self._lake.describe(self.source.table).summary, Counter[str]()
-        for mark, text in marks.items():
-            match = _MARK_PATTERN.fullmatch(mark)
+        summary, counts_by_stream = self._lake.describe(self.source.table).summary, Counter[str]()
+        for key, text in summary.items():
+            match = _MARK_PATTERN.fullmatch(key)
             if match and match[1] != self.source.stream:
                 progress = FeedProgress.from_data(orjson.loads(text))
-                if progress.topic == topic:
-                    landed = int(marks.get(mark.removesuffix(".topic"), 0))
-                    copies[match[1]] += progress.counts.events + landed
-        return dict(copies)
+                if progress.topic == topic_id:
+                    committed_offset = int(summary.get(key.removesuffix(".topic"), 0))
+                    counts_by_stream[match[1]] += progress.counts.events + committed_offset
+        return dict(counts_by_stream)
 
     def add(
         self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: FeedProgress
@@ -81,24 +81,28 @@ class TopicHistory:
         """
         progress_json = orjson.dumps(to.to_data())
         self._lake.create(source_table(self.source))
-        accepted: Any = []
+        accepted_events: Any = []
         if rows:
             pairs = zip(rows, times, strict=True)
-            block = self.screen([Event(n, self.known_at(*e), e[0]) for n, e in enumerate(pairs)])
-            letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
-            if letters.num_rows:
+            block = self.screen(
+                [Event(n, self.known_at(*pair), pair[0]) for n, pair in enumerate(pairs)]
+            )
+            dead_letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
+            if dead_letters.num_rows:
                 self._lake.create(stream_dead_letter_table(self.source))
                 digest = f"{self._mark}.{sha256(progress_json).hexdigest()}"
-                store_dead_letters(self._lake, self.source, [letters], digest)
-            accepted = [block.accepted.drop_columns([PARTITION, OFFSET])]
-        self._lake.append(self.source.table, accepted, summary={self._mark: progress_json.decode()})
+                store_dead_letters(self._lake, self.source, [dead_letters], digest)
+            accepted_events = [block.accepted.drop_columns([PARTITION, OFFSET])]
+        self._lake.append(
+            self.source.table, accepted_events, summary={self._mark: progress_json.decode()}
+        )
 
     def known_at(self, row: Mapping[str, Any], appended_at: int) -> int:
         """Returns when a row became available: its declared time, or else its append time."""
-        declared = None
+        declared_time = None
         if self.source.available_at != APPENDED:
-            declared = row.get(self.source.available_at)
-        return min(appended_at if declared is None else declared, self.clock.now())
+            declared_time = row.get(self.source.available_at)
+        return min(appended_at if declared_time is None else declared_time, self.clock.now())
 
 
 def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
@@ -106,14 +110,16 @@ def wait_for_history(lake: Lake, source: Source, timeout_s: float) -> None:
 
     Raises Unavailable if there is no progress for ``timeout_s`` seconds.
     """
-    marks = [history_mark(source, p) for p in range(source.partitions if source.topic else 0)]
-    previous, deadline = list[FeedProgress](), time.monotonic() + timeout_s
+    progress_keys = [
+        history_mark(source, p) for p in range(source.partitions if source.topic else 0)
+    ]
+    previous_progress, deadline = list[FeedProgress](), time.monotonic() + timeout_s
     while True:
-        current = [read_progress(lake, source, mark) for mark in marks]
-        if all(progress.has_history for progress in current):
+        current_progress = [read_progress(lake, source, key) for key in progress_keys]
+        if all(progress.has_history for progress in current_progress):
             return
-        if current != previous:
-            previous, deadline = current, time.monotonic() + timeout_s
+        if current_progress != previous_progress:
+            previous_progress, deadline = current_progress, time.monotonic() + timeout_s
         if time.monotonic() > deadline:
             message = f"timed out waiting for the historical messages in {source.topic}"
             raise Unavailable(message, "Run `tondo status` to see why.")
@@ -125,11 +131,11 @@ def history_mark(source: Source, partition: int) -> str:
     return f"{MARK_PREFIX}{source.stream}.{partition}.topic"
 
 
-def read_progress(lake: Lake, source: Source, mark: str) -> FeedProgress:
-    """Loads backfill progress from the table summary key ``mark``, defaulting to empty."""
+def read_progress(lake: Lake, source: Source, key: str) -> FeedProgress:
+    """Loads backfill progress from ``key`` in the table summary, defaulting to empty."""
     if source.table not in lake.tables():
         return FeedProgress()
-    stored = lake.describe(source.table).summary.get(mark)
-    if stored is None:
+    progress_json = lake.describe(source.table).summary.get(key)
+    if progress_json is None:
         return FeedProgress()
-    return FeedProgress.from_data(orjson.loads(stored))
+    return FeedProgress.from_data(orjson.loads(progress_json))

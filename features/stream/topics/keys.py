@@ -22,7 +22,7 @@ _UNDECODABLE_KEY = InvalidValue(
 )
 
 
-def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue | None:
+def key_text(decoder: Decode, key: bytes, headers: Headers) -> str | InvalidValue | None:
     """Returns a message key as a string.
 
     A plain key is decoded as UTF-8. A key with a schema becomes its only field's value, or JSON if
@@ -35,7 +35,7 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | InvalidValue
             return key.decode()
         return _UNDECODABLE_KEY
     try:
-        value, _ = decode.parse(key, headers, "key")
+        value, _ = decoder.parse(key, headers, "key")
     except Unavailable:
         raise
     except Exception:  # keys may have any format

@@ -22,9 +22,9 @@ def count_missing(
         has_field = [name in event for event in reversed(events)]
         if count := has_field.count(False):
             progress.missing[name] = progress.missing.get(name, 0) + count
-        earlier_run = progress.missing_runs.pop(name, 0)
-        if run := earlier_run + count if count == len(events) else has_field.index(True):
-            progress.missing_runs[name] = run
+        previous_streak = progress.missing_runs.pop(name, 0)
+        if streak := previous_streak + count if count == len(events) else has_field.index(True):
+            progress.missing_runs[name] = streak
 
 
 def missing_counts(source: Source, progress: FeedProgress) -> dict[str, int]:

@@ -13,9 +13,9 @@ from typing import Any
 from tondo.features.reading.json_text import parse_json
 
 
-def apply_update(before: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
+def apply_update(old_document: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
     """Applies an update to a copy of a document. A mismatch raises an error such as TypeError."""
-    document = deepcopy(before)
+    document = deepcopy(old_document)
     for array in description.get("truncatedArrays") or ():
         parent, key = _locate(document, array["field"])
         del parent[key][array["size"] :]
@@ -30,12 +30,12 @@ def apply_update(before: dict[str, Any], description: Mapping[str, Any]) -> dict
 
 def _locate(parent: Any, path: str) -> tuple[Any, Any]:
     """Resolves a dotted path such as ``items.0.price`` to its parent container and key."""
-    name, _, rest = path.partition(".")
+    name, _, subpath = path.partition(".")
     if isinstance(parent, list):
         index = int(name)
         parent.extend([None] * (index + 1 - len(parent)))
-        return _locate(parent[index], rest) if rest else (parent, index)
-    if path in parent or not rest:
+        return _locate(parent[index], subpath) if subpath else (parent, index)
+    if path in parent or not subpath:
         return parent, path
     name = max((key for key in parent if path.startswith(f"{key}.")), key=len, default="")
     # MongoDB reports a new object as a whole, so without a parent the dot is part of the name.

@@ -105,12 +105,12 @@ class FeedProgress:
         fields = dict(data)
         version = fields.pop("format", 1)
         if version == 1:  # it had 0 for a partition without messages, wherever that began
-            cursors = {int(name): Cursor(at) for name, at in data["next"].items() if at}
+            cursors = {int(name): Cursor(offset) for name, offset in data["next"].items() if offset}
             return cls(data["topic"], cursors, data.get("whole", True))
         if version != _FORMAT:
             raise DamagedData(
                 f"the stored topic position has unknown format version {version}", "Upgrade Tondo."
             )
-        fields["cursors"] = {int(name): Cursor(**each) for name, each in data["cursors"].items()}
+        fields["cursors"] = {int(name): Cursor(**state) for name, state in data["cursors"].items()}
         fields["counts"] = MessageCounts(**data["counts"])
         return cls(**fields)

@@ -72,11 +72,13 @@ def _compile_message_reader(descriptor: Any, readers: dict[str, ValueReader]) ->
 
     def read(message: Any) -> Any:
         fields = {
-            key: None if optional and not message.HasField(key) else convert(getattr(message, key))
-            for key, optional, convert in plan
+            key: None
+            if is_optional and not message.HasField(key)
+            else convert(getattr(message, key))
+            for key, is_optional, convert in plan
         }
-        for unknown in UnknownFieldSet(message):  # the parser skips values of another type
-            if field := descriptor.fields_by_number.get(unknown.field_number):
+        for unknown_field in UnknownFieldSet(message):  # the parser skips values of another type
+            if field := descriptor.fields_by_number.get(unknown_field.field_number):
                 fields[field.name] = InvalidValue("the value does not match its schema")
         return Composite(fields, _try_convert(combine, message)) if combine else fields
 
@@ -90,8 +92,8 @@ def _compile_message_reader(descriptor: Any, readers: dict[str, ValueReader]) ->
 
 def _field_reader(field: Any, readers: dict[str, ValueReader]) -> ValueReader:
     if field.message_type and field.message_type.GetOptions().map_entry:
-        entry = _value_reader(field.message_type.fields_by_name["value"], readers)
-        return lambda entries: {_format_map_key(key): entry(entries[key]) for key in entries}
+        read_entry = _value_reader(field.message_type.fields_by_name["value"], readers)
+        return lambda entries: {_format_map_key(key): read_entry(entries[key]) for key in entries}
     read = _value_reader(field, readers)
     # Older versions of the library only have the label, and newer ones only is_repeated.
     is_repeated = (
@@ -144,12 +146,12 @@ def _to_time(message: Any) -> time:
 
 
 def _to_timestamp(message: Any) -> Nanos:
-    local = datetime.combine(_to_date(message), _to_time(message))
+    local_time = datetime.combine(_to_date(message), _to_time(message))
     offset = timedelta(seconds=message.utc_offset.seconds)
     if message.HasField("time_zone"):
-        offset = ZoneInfo(message.time_zone.id).utcoffset(local) or timedelta()
-    label = Nanos if message.WhichOneof("time_offset") else LocalNanos
-    return label((local - _EPOCH - offset) // timedelta(microseconds=1) * 1_000)
+        offset = ZoneInfo(message.time_zone.id).utcoffset(local_time) or timedelta()
+    logical_type = Nanos if message.WhichOneof("time_offset") else LocalNanos
+    return logical_type((local_time - _EPOCH - offset) // timedelta(microseconds=1) * 1_000)
 
 
 _COMPOSITES: Mapping[str, ValueReader] = {

@@ -85,17 +85,19 @@ class TopicReader:
         """Returns a partition's [start, end) offset range."""
         with translate_kafka_errors(self._topic):
             timeout_s = self._connection.deadline().left
-            ends = self._consumer.get_watermark_offsets(
+            watermarks = self._consumer.get_watermark_offsets(
                 TopicPartition(self._topic, partition), timeout_s
             )
-        if not ends or min(ends) < 0:
+        if not watermarks or min(watermarks) < 0:
             raise unavailable(self._topic, f"the offsets of partition {partition} are unknown")
-        return ends[0], ends[1]
+        return watermarks[0], watermarks[1]
 
     def go_to(self, positions: Mapping[int, int]) -> None:
         """Assigns these partitions and seeks to the given offsets."""
         with translate_kafka_errors(self._topic):
-            self._consumer.assign([TopicPartition(self._topic, *e) for e in positions.items()])
+            self._consumer.assign(
+                [TopicPartition(self._topic, *item) for item in positions.items()]
+            )
         self._assigned, self._reached = set(positions), {}
         self._has_read = self._was_disconnected = False
 
@@ -142,7 +144,7 @@ class TopicReader:
         """Commits offsets to the consumer group, so that Kafka's tools can show the lag."""
         if not self._may_commit:
             return
-        offsets = [TopicPartition(self._topic, *each) for each in positions.items()]
+        offsets = [TopicPartition(self._topic, *item) for item in positions.items()]
         with suppress(KafkaException):
             self._consumer.commit(offsets=offsets, asynchronous=True)
 

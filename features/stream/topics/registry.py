@@ -44,8 +44,8 @@ class Registry:
                     f"schema {schema_id} or one of its references was not found in the registry",
                     "Check that the producer uses the registry in stream.registry_url.",
                 ) from error
-            what = f"schema {schema_id} cannot be fetched from the schema registry: {error}"
-            raise Unavailable(what, _hint(error)) from error
+            message = f"schema {schema_id} cannot be fetched from the schema registry: {error}"
+            raise Unavailable(message, _hint(error)) from error
 
     @cached_property
     def _client(self) -> Any:

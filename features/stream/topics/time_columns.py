@@ -57,10 +57,10 @@ _OUT_OF_RANGE = InvalidValue(
 
 
 class TimeColumn:
-    """Converts a timestamp column. ``table`` is set for relational database rows."""
+    """Converts a timestamp column. ``encoding`` is set for relational database rows."""
 
-    def __init__(self, column: Column, table: Encoding | None) -> None:
-        self._column, self._table = column, table
+    def __init__(self, column: Column, encoding: Encoding | None) -> None:
+        self._column, self._table = column, encoding
         self._zone = column.format.zone or "UTC"
         self._local = replace(column, format=replace(column.format, times=self._zone))
 
@@ -83,11 +83,11 @@ class TimeColumn:
             return convert_by_group(list(map(type, values)), values, self._parse_group)
         return cast_values(self._column, values, "time")
 
-    def _convert_ticks(self, kind: type[Ticks], values: list[Any]) -> list[Any]:
-        nanos = kind.nanos
+    def _convert_ticks(self, value_type: type[Ticks], values: list[Any]) -> list[Any]:
+        nanos = value_type.nanos
         micros = [value * nanos // 1_000 for value in values]
-        is_local = issubclass(kind, Local) or (
-            self._table is not None and kind in (ConnectTimestamp, ProtobufTimestamp)
+        is_local = issubclass(value_type, Local) or (
+            self._table is not None and value_type in (ConnectTimestamp, ProtobufTimestamp)
         )
 
         def convert(is_in_range: bool, group: list[Any]) -> list[Any]:
@@ -104,10 +104,10 @@ class TimeColumn:
             return text
         return float(text.replace(",", ".")) if "." in text or "," in text else int(text)
 
-    def _parse_group(self, kind: type, values: list[Any]) -> list[Any]:
+    def _parse_group(self, value_type: type, values: list[Any]) -> list[Any]:
         return (
             cast_values(self._column, values, "time")
-            if kind is str
+            if value_type is str
             else self._infer_timestamps(values)
         )
 
@@ -142,15 +142,15 @@ class TimeColumn:
         return InvalidValue(f"ambiguous timestamp: {number} may be days since 1970", _DAYS_HINT)
 
     def _infer_timestamps(self, numbers: list[Any]) -> list[Any]:
-        column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
+        column, arrow_type = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
         try:
-            array = pa.array(numbers, arrow).to_numpy()
+            array = pa.array(numbers, arrow_type).to_numpy()
         except OverflowError:
             array = np.array([number if abs(number) < 2**63 else 0 for number in numbers])
         times = convert_by_group(
             self._format_keys(array),
             numbers,
-            lambda _, group: cast_values(column, group, "time", arrow),
+            lambda _, group: cast_values(column, group, "time", arrow_type),
         )
         for start, stop in () if column.format.unit else _YEAR_9999:
             for index in np.flatnonzero((array >= start) & (array < stop)):
@@ -163,10 +163,10 @@ class TimeColumn:
             np.int64
         )
         keys = np.searchsorted(_MAGNITUDE_THRESHOLDS, array, side="right")
-        digits = range(len(str(max(integers.min(), 0))), len(str(integers.max())) + 1)
-        for form in _FORMATS:
-            if len(form.name) in digits:
-                keys = keys * 2 + form.read(integers)[1]
+        digit_counts = range(len(str(max(integers.min(), 0))), len(str(integers.max())) + 1)
+        for date_format in _FORMATS:
+            if len(date_format.name) in digit_counts:
+                keys = keys * 2 + date_format.read(integers)[1]
         if self._column.format.dates in ORDERS:  # eight digits may also begin with the year
             keys = np.where((integers >= 10**7) & (integers < 10**8), -integers, keys)
         return list(keys.tolist())
