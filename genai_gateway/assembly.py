@@ -66,26 +66,26 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
             if target.tokenizer:
                 open_tokenizer(target.tokenizer)
     allowance = Allowance(parts.ledger, parts.replica, clock)
-    dispatch = Dispatch(backends, clock)
-    cache_layer = CacheLayer(dispatch, MemoryCache(clock), clock)
+    dispatcher = Dispatch(backends, clock)
+    cache_layer = CacheLayer(dispatcher, MemoryCache(clock), clock)
     guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.forget)
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
     prices = PriceTable(config.prices, urls)
     metering_layer = MeteringLayer(guardrail_layer, allowance, prices.price, config.projects)
     handler = RecordingLayer(metering_layer, parts.recorders, clock)
-    background = _BackgroundTasks(allowance, parts, handler)
+    background_tasks = _BackgroundTasks(allowance, parts, handler)
 
     async def close() -> None:
-        await background.stop()
+        await background_tasks.stop()
         for upstream in upstreams.values():
             await upstream.close()
 
     prompts = _open_prompts(config, parts.prompts, upstreams)
     gateway = Gateway(
-        config.routes, handler, dispatch, clock, guardrail_layer, metering_layer, prompts
+        config.routes, handler, dispatcher, clock, guardrail_layer, metering_layer, prompts
     )
     return GatewayApp(
-        gateway, parts.doorkeeper, config.max_body_bytes, begin=background.start, close=close
+        gateway, parts.doorkeeper, config.max_body_bytes, begin=background_tasks.start, close=close
     )
 
 
@@ -106,10 +106,10 @@ class _BackgroundTasks:
     """Reports usage to the ledger and runs periodic callbacks in the background."""
 
     def __init__(
-        self, allowance: Allowance, parts: GatewayParts, recording: RecordingLayer
+        self, allowance: Allowance, parts: GatewayParts, recording_layer: RecordingLayer
     ) -> None:
         self._allowance = allowance
-        self._recording = recording
+        self._recording = recording_layer
         self._parts = parts
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -117,7 +117,7 @@ class _BackgroundTasks:
         """Starts the tasks if they are not already running. Requires a running event loop."""
         if not self._tasks:
             coroutines = (self._allowance.run(), self._run_periodically())
-            self._tasks = [asyncio.create_task(each) for each in coroutines]
+            self._tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
 
     async def stop(self) -> None:
         """Stops the tasks, flushes pending records and releases unused quota to the ledger."""
@@ -177,9 +177,9 @@ def _create_adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "gemini":
         return VertexGemini() if base_url.endswith("/publishers/google/models") else GeminiAdapter()
     key_header = "api-key" if config.auth == "azure" else config.key_header
-    address = azure_path_builder(base_url, config.api_version) if config.api_version else None
+    build_path = azure_path_builder(base_url, config.api_version) if config.api_version else None
     return OpenAIAdapter(
-        base_url, config.max_tokens_field, key_header, address, config.reads_tokens
+        base_url, config.max_tokens_field, key_header, build_path, config.reads_tokens
     )
 
 

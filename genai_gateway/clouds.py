@@ -100,9 +100,9 @@ class TokenAuthentication(Authentication):
         return None
 
 
-def _credentials_error(reason: Exception) -> UpstreamFailed:
+def _credentials_error(cause: Exception) -> UpstreamFailed:
     """Logs the cause for the operator and returns a generic error for the client."""
-    _log.error("cannot obtain provider credentials: %s: %s", type(reason).__name__, reason)
+    _log.error("cannot obtain provider credentials: %s: %s", type(cause).__name__, cause)
     return UpstreamFailed(
         "the gateway has no valid credentials for the upstream",
         "Ask the operator to check the gateway's log.",
@@ -122,10 +122,10 @@ def _google_token_fetcher(key: Secret) -> Callable[[], AccessToken]:
 
     credentials: Any = None
     if key.value:
-        account: Any = service_account.Credentials
+        credentials_class: Any = service_account.Credentials
         try:
             data = orjson.loads(key.value)
-            credentials = account.from_service_account_info(data, scopes=_GOOGLE_SCOPES)
+            credentials = credentials_class.from_service_account_info(data, scopes=_GOOGLE_SCOPES)
         except (ValueError, AttributeError):
             raise ConfigurationError(
                 "the secret of a provider with auth: google is not the key of a service account",
@@ -140,8 +140,8 @@ def _google_token_fetcher(key: Secret) -> Callable[[], AccessToken]:
         headers: dict[str, str] = {}
         credentials.apply(headers)
         # Google's library returns a naive datetime in UTC.
-        expires = credentials.expiry.replace(tzinfo=UTC).timestamp()
-        return AccessToken(headers, int(expires * SECOND))
+        expires_at = credentials.expiry.replace(tzinfo=UTC).timestamp()
+        return AccessToken(headers, int(expires_at * SECOND))
 
     return fetch
 
@@ -197,12 +197,12 @@ class _SigV4Authentication(Authentication):
 
         try:
             # Use a thread, because refreshing expired role credentials blocks.
-            keys = await asyncio.to_thread(self._keys)
+            credentials = await asyncio.to_thread(self._keys)
         except Exception as error:
             raise _credentials_error(error) from None
-        self._token = Secret(keys.token or "")
+        self._token = Secret(credentials.token or "")
         request = AWSRequest("POST", url, data=body)
-        SigV4Auth(keys, self._service, self._region).add_auth(request)
+        SigV4Auth(credentials, self._service, self._region).add_auth(request)
         return dict(request.headers.items())
 
     def hide(self, text: str) -> str:

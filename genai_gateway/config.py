@@ -184,9 +184,11 @@ def _parse_seconds(fields: Fields, name: str, default: float) -> float:
 
 
 def _parse_target(fields: Fields) -> Target:
-    lacks = frozenset(fields.items("lacks", []))
-    if unknown := sorted(lacks - _CAPABILITIES):
-        raise fields.wrong("lacks", f"one or more of {', '.join(sorted(_CAPABILITIES))}", unknown)
+    missing_capabilities = frozenset(fields.items("lacks", []))
+    if unknown_names := sorted(missing_capabilities - _CAPABILITIES):
+        raise fields.wrong(
+            "lacks", f"one or more of {', '.join(sorted(_CAPABILITIES))}", unknown_names
+        )
     weight = fields.number("weight")
     target = Target(
         provider=fields.text("provider"),
@@ -194,7 +196,7 @@ def _parse_target(fields: Fields) -> Target:
         weight=1.0 if weight is None else weight,
         priority=fields.integer("priority", least=0) or 0,
         context_tokens=fields.integer("context_tokens", least=1) or 0,
-        lacks=lacks,
+        lacks=missing_capabilities,
         tokenizer=fields.text("tokenizer", ""),
     )
     _reject_unknown(fields)
@@ -239,9 +241,9 @@ def _check_references(config: GatewayConfig) -> None:
 
 
 def _undefined_error(
-    route: Route, kind: str, name: str, section: str, defined: Iterable[str]
+    route: Route, kind: str, name: str, section: str, valid_names: Iterable[str]
 ) -> ConfigurationError:
     return ConfigurationError(
         f"models.{route.name} uses an undefined {kind}: {name}",
-        f"Add it under {section}. Defined: {', '.join(sorted(defined)) or 'none'}.",
+        f"Add it under {section}. Defined: {', '.join(sorted(valid_names)) or 'none'}.",
     )

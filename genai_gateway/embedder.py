@@ -109,8 +109,8 @@ class MiniLm:
             self._embed([self._cls_id, *chunk, self._sep_id]) * len(chunk) for chunk in chunks
         ]
         mean = np.sum(vectors, axis=0)
-        unit: Array = mean / np.linalg.norm(mean)
-        return unit
+        unit_vector: Array = mean / np.linalg.norm(mean)
+        return unit_vector
 
     def _embed(self, tokens: Sequence[int]) -> Array:
         input_ids = np.array([tokens], np.int64)
@@ -119,9 +119,9 @@ class MiniLm:
             "attention_mask": np.ones_like(input_ids),
             "token_type_ids": np.zeros_like(input_ids),
         }
-        pooled = self._session.run(None, inputs)[0][0].mean(axis=0)
-        unit: Array = pooled / np.linalg.norm(pooled)
-        return unit
+        mean_vector = self._session.run(None, inputs)[0][0].mean(axis=0)
+        unit_vector: Array = mean_vector / np.linalg.norm(mean_vector)
+        return unit_vector
 
 
 class MiniLmBackend(Backend):
@@ -168,6 +168,6 @@ def _tokenize(text: str | list[int], model: MiniLm) -> list[int]:
         raise token_ids_error(NAME)
     tokens = model.tokens(text) if isinstance(text, str) else text
     if len(tokens) > _MAX_TOKENS:
-        what = f"an input has {len(tokens):,} tokens; {NAME} accepts at most {_MAX_TOKENS:,}"
-        raise CannotTranslate(what, "Split it into shorter inputs.", "input")
+        message = f"an input has {len(tokens):,} tokens; {NAME} accepts at most {_MAX_TOKENS:,}"
+        raise CannotTranslate(message, "Split it into shorter inputs.", "input")
     return tokens

@@ -161,8 +161,13 @@ class _ChoiceBuilder:
     finished: Finished | None = None
 
     def complete(self) -> Choice:
-        finish = self.finished or Finished("stop")
-        return Choice(tuple(self._parts()), finish.stop, finish.stop_sequence, reason=finish.reason)
+        finish_event = self.finished or Finished("stop")
+        return Choice(
+            tuple(self._parts()),
+            finish_event.stop,
+            finish_event.stop_sequence,
+            reason=finish_event.reason,
+        )
 
     def _parts(self) -> Iterator[Part]:
         yield from self.signed
@@ -172,8 +177,8 @@ class _ChoiceBuilder:
             yield Text("".join(self.text))
         if self.refusal:
             yield Refusal("".join(self.refusal))
-        for started, arguments in self.tools.values():
-            yield ToolCall(started.id, started.name, "".join(arguments), started.extra)
+        for start_event, arguments in self.tools.values():
+            yield ToolCall(start_event.id, start_event.name, "".join(arguments), start_event.extra)
 
 
 class StreamAccumulator:
@@ -238,26 +243,26 @@ def fold(events: Iterable[Event]) -> Answer:
     return accumulator.answer()
 
 
-def unfold(answer: Answer) -> Iterator[Event]:
+def unfold(response: Answer) -> Iterator[Event]:
     """Yields a complete response as events, for caches and providers that cannot stream."""
-    yield Started(answer.id, answer.model, answer.created_s)
-    for choice_index, choice in enumerate(answer.choices):
+    yield Started(response.id, response.model, response.created_s)
+    for choice_index, choice in enumerate(response.choices):
         tool_index = 0
         for part in choice.parts:
             yield from _unfold_part(part, choice_index, tool_index)
             tool_index += isinstance(part, ToolCall)
         yield Finished(choice.stop, choice_index, choice.stop_sequence, choice.reason)
-    if answer.usage is not None:
-        yield UsageReported(answer.usage)
+    if response.usage is not None:
+        yield UsageReported(response.usage)
 
 
-def _unfold_part(part: Part, choice: int, tool: int) -> Iterator[Event]:
+def _unfold_part(part: Part, choice_index: int, tool_index: int) -> Iterator[Event]:
     if isinstance(part, Text):
-        yield TextDelta(part.text, choice)
+        yield TextDelta(part.text, choice_index)
     elif isinstance(part, Reasoning):
-        yield ReasoningDelta(part.text, choice, part.signature)
+        yield ReasoningDelta(part.text, choice_index, part.signature)
     elif isinstance(part, Refusal):
-        yield RefusalDelta(part.text, choice)
+        yield RefusalDelta(part.text, choice_index)
     elif isinstance(part, ToolCall):
-        yield ToolStarted(tool, part.id, part.name, choice, part.extra)
-        yield ToolDelta(tool, part.arguments, choice)
+        yield ToolStarted(tool_index, part.id, part.name, choice_index, part.extra)
+        yield ToolDelta(tool_index, part.arguments, choice_index)

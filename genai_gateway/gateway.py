@@ -104,26 +104,26 @@ class Gateway:
         # Embeddings have no conversation; this request only holds what is recorded.
         exchange = self.open(origin, ChatRequest(OPENAI_EMBEDDINGS, request.model, ()))
 
-        async def embeddings() -> EmbeddingAnswer:
-            redacted = await self._guardrails.embedding(exchange, request)
-            return await self._dispatch.embed(exchange, redacted)
+        async def fetch_embeddings() -> EmbeddingAnswer:
+            redacted_request = await self._guardrails.embedding(exchange, request)
+            return await self._dispatch.embed(exchange, redacted_request)
 
         with self.handler.track(exchange):
-            answer = await self._metering.embed(exchange, request, embeddings)
-        return format_embedding_response(answer, request), exchange
+            response = await self._metering.embed(exchange, request, fetch_embeddings)
+        return format_embedding_response(response, request), exchange
 
     async def rerank(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
         """Handles a rerank request. Returns the response body and the exchange."""
         request = read_rerank(data)
         exchange = self.open(origin, ChatRequest(RERANK, request.model, ()))
 
-        async def ranking() -> RerankAnswer:
-            redacted = await self._guardrails.embedding(exchange, request)
-            return await self._dispatch.rerank(exchange, redacted)
+        async def fetch_ranking() -> RerankAnswer:
+            redacted_request = await self._guardrails.embedding(exchange, request)
+            return await self._dispatch.rerank(exchange, redacted_request)
 
         with self.handler.track(exchange):
-            answer = await self._metering.embed(exchange, request, ranking)
-        return format_rerank_response(answer, request, exchange.id), exchange
+            response = await self._metering.embed(exchange, request, fetch_ranking)
+        return format_rerank_response(response, request, exchange.id), exchange
 
     async def count(self, origin: RequestOrigin, data: Json) -> Json:
         """Counts a request's input tokens, or estimates them if the provider cannot count."""
@@ -131,23 +131,23 @@ class Gateway:
         exchange = self.open(origin, request)
         with self.handler.track(exchange):
             await self._metering.count_request(origin.id, origin.caller)
-            redacted = await self._guardrails.hidden(exchange)
-            return {"input_tokens": await self._dispatch.count(exchange.route, redacted)}
+            redacted_request = await self._guardrails.hidden(exchange)
+            return {"input_tokens": await self._dispatch.count(exchange.route, redacted_request)}
 
     def models(self, caller: Caller, endpoint: Endpoint, headers: Mapping[str, str]) -> Json:
         """Lists the models available to the caller, or describes the model in the URL.
 
         Raises NotFound if that model is unknown, or Forbidden if the API key lacks permission.
         """
-        anthropic = "anthropic-version" in headers
-        describe = _anthropic_model if anthropic else _openai_model
+        is_anthropic = "anthropic-version" in headers
+        describe = _anthropic_model if is_anthropic else _openai_model
         if endpoint.model:
             name = self._resolve_route(caller, endpoint.model).name
             if not caller.may_use(name):
                 raise _forbidden_model_error(caller, name)
             return describe(name)
         models = [describe(name) for name in sorted(self._routes) if caller.may_use(name)]
-        if not anthropic:
+        if not is_anthropic:
             return {"object": "list", "data": models}
         cursors = {"first_id": models[0]["id"], "last_id": models[-1]["id"]} if models else {}
         return {"data": models, "has_more": False, "first_id": None, "last_id": None, **cursors}
@@ -175,5 +175,5 @@ def _openai_model(name: str) -> Json:
 
 
 def _anthropic_model(name: str) -> Json:
-    created = "2023-11-14T22:13:20Z"
-    return {"id": name, "type": "model", "display_name": name, "created_at": created}
+    created_at = "2023-11-14T22:13:20Z"
+    return {"id": name, "type": "model", "display_name": name, "created_at": created_at}

@@ -63,10 +63,10 @@ class CacheKey:
             request = replace(request, document=_normalize_document(request.document))
         request = replace(request, document=_strip_irrelevant_fields(request.document))
         policy = exchange.report.policy if exchange.report else ""
-        binding = exchange.vault.placeholder_pairs() if exchange.vault else _NO_PLACEHOLDERS
-        parts = (exchange.route.name, policy, binding, request)
-        raw = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
-        return cls(exchange.caller.project, hashlib.sha256(raw).hexdigest())
+        placeholders = exchange.vault.placeholder_pairs() if exchange.vault else _NO_PLACEHOLDERS
+        parts = (exchange.route.name, policy, placeholders, request)
+        key_bytes = orjson.dumps(parts, default=_json_default, option=orjson.OPT_SORT_KEYS)
+        return cls(exchange.caller.project, hashlib.sha256(key_bytes).hexdigest())
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,14 +135,14 @@ def _normalize_message(message: Message) -> Message:
 
 def _normalize_document(document: Extra) -> Extra:
     """Normalizes the wording of the user messages in a raw request body."""
-    normalized = dict(document)
+    normalized_body = dict(document)
     for name in ("messages", "input"):
         conversation = document.get(name)
         if isinstance(conversation, str):
-            normalized[name] = normalize_wording(conversation)
+            normalized_body[name] = normalize_wording(conversation)
         elif isinstance(conversation, list):
-            normalized[name] = [_normalize_turn(turn) for turn in conversation]
-    return normalized
+            normalized_body[name] = [_normalize_turn(turn) for turn in conversation]
+    return normalized_body
 
 
 def _normalize_turn(turn: Json) -> Json:
@@ -177,15 +177,17 @@ def normalize_wording(text: str) -> str:
     """
     if _LITERAL.search(text):
         return text
-    normalized = " ".join(text.split())
-    opening = _OPENING.match(normalized)
-    normalized = normalized[opening.end() :] if opening else normalized
-    if not normalized:
+    normalized_text = " ".join(text.split())
+    opening_match = _OPENING.match(normalized_text)
+    normalized_text = normalized_text[opening_match.end() :] if opening_match else normalized_text
+    if not normalized_text:
         return text
-    first_word, _, rest = normalized.partition(" ")
+    first_word, _, rest = normalized_text.partition(" ")
     if first_word[1:].islower() or len(first_word) == 1:
         first_word = first_word.lower()
-    normalized = f"{_CONTRACTIONS.get(first_word, first_word)} {rest}".rstrip()
+    normalized_text = f"{_CONTRACTIONS.get(first_word, first_word)} {rest}".rstrip()
     return (
-        _CLOSING.sub("", normalized).rstrip("?., ") if _QUESTION.match(normalized) else normalized
+        _CLOSING.sub("", normalized_text).rstrip("?., ")
+        if _QUESTION.match(normalized_text)
+        else normalized_text
     )

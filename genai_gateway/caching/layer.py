@@ -52,13 +52,15 @@ class CacheLayer:
         directives = _parse_cache_control(exchange.headers.get("cache-control", ""))
         key = CacheKey.of(exchange)
         if "no-cache" not in directives and "no-store" not in directives:
-            answer, stream = (
+            cached_response, stream = (
                 self._cache.get(key, self._freshness_cutoff(directives)),
                 exchange.request.stream,
             )
-            if answer is not None and (not stream or _can_replay_as_stream(answer)):
+            if cached_response is not None and (
+                not stream or _can_replay_as_stream(cached_response)
+            ):
                 exchange.cache = "hit"
-                return _replay(answer) if stream else answer
+                return _replay(cached_response) if stream else cached_response
         exchange.cache = "miss"
         reply = await self._inner(exchange)
         if "no-store" in directives:
@@ -74,29 +76,29 @@ class CacheLayer:
             self._cache.remove(CacheKey.of(exchange))
 
     def _freshness_cutoff(self, directives: dict[str, str]) -> int:
-        seconds = directives.get("max-age", "")
-        return self._clock.now() - int(seconds) * SECOND if seconds.isdecimal() else 0
+        max_age = directives.get("max-age", "")
+        return self._clock.now() - int(max_age) * SECOND if max_age.isdecimal() else 0
 
-    def _store(self, key: CacheKey, answer: Answer, ttl_s: int) -> None:
-        if all(choice.stop in _CACHEABLE_STOP_REASONS for choice in answer.choices):
-            self._cache.put(key, answer, ttl_s)
+    def _store(self, key: CacheKey, response: Answer, ttl_s: int) -> None:
+        if all(choice.stop in _CACHEABLE_STOP_REASONS for choice in response.choices):
+            self._cache.put(key, response, ttl_s)
 
     async def _stream_and_store(self, stream: Stream, key: CacheKey, ttl_s: int) -> Stream:
-        accumulator, cacheable = StreamAccumulator(), True
+        accumulator, is_cacheable = StreamAccumulator(), True
         try:
             async for events in stream:
                 for event in events:
-                    cacheable = cacheable and _is_cacheable_event(event)
+                    is_cacheable = is_cacheable and _is_cacheable_event(event)
                     accumulator.add(event)
                 yield events
-            if cacheable and accumulator.finished:
+            if is_cacheable and accumulator.finished:
                 self._store(key, accumulator.answer(), ttl_s)
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
 
 
-async def _replay(answer: Answer) -> Stream:
-    yield list(unfold(answer))
+async def _replay(response: Answer) -> Stream:
+    yield list(unfold(response))
 
 
 def _parse_cache_control(header: str) -> dict[str, str]:
@@ -112,12 +114,12 @@ def _is_cacheable_event(event: Event) -> bool:
     return not isinstance(event, (Cited, Unknown))
 
 
-def _can_replay_as_stream(answer: Answer) -> bool:
+def _can_replay_as_stream(response: Answer) -> bool:
     """Checks whether a response can be streamed without losing citations or images."""
-    parts = [part for choice in answer.choices for part in choice.parts]
+    parts = [part for choice in response.choices for part in choice.parts]
     if any(isinstance(p, Opaque) or (isinstance(p, Text) and p.extra) for p in parts):
         return False
-    return _has_only_known_fields(answer.document)
+    return _has_only_known_fields(response.document)
 
 
 def _has_only_known_fields(document: Any) -> bool:

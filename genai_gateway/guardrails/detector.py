@@ -78,13 +78,13 @@ class PatternDetector(Detector):
         self,
         patterns: Iterable[Pattern],
         prefilter: re.Pattern[str] | None,
-        open_tail: re.Pattern[str],
+        partial_match_pattern: re.Pattern[str],
     ) -> None:
         self._patterns = tuple(patterns)
         # A prefilter: text that does not match it has no findings and is skipped. If every
         # pattern has a hint, it is not needed, since a substring search is faster than a regex.
         self._prefilter = prefilter
-        self._open_tail = open_tail
+        self._open_tail = partial_match_pattern
 
     def find(self, text: str) -> list[Finding]:
         if self._prefilter is not None and self._prefilter.search(text) is None:
@@ -104,19 +104,19 @@ def remove_overlaps(findings: list[Finding]) -> list[Finding]:
     """Sorts findings and drops overlaps, preferring the earlier and then the longer finding."""
     if len(findings) < 2:
         return findings
-    disjoint: list[Finding] = []
+    disjoint_findings: list[Finding] = []
     for finding in sorted(findings, key=lambda f: (f.start, -f.end)):
-        if not disjoint or finding.start >= disjoint[-1].end:
-            disjoint.append(finding)
-    return disjoint
+        if not disjoint_findings or finding.start >= disjoint_findings[-1].end:
+            disjoint_findings.append(finding)
+    return disjoint_findings
 
 
 class _NfkcTable(dict[int, str]):
     """A lazy ``str.translate`` table that maps code points to their NFKC form."""
 
-    def __missing__(self, code: int) -> str:
-        normalized = self[code] = unicodedata.normalize("NFKC", chr(code))
-        return normalized
+    def __missing__(self, code_point: int) -> str:
+        nfkc_form = self[code_point] = unicodedata.normalize("NFKC", chr(code_point))
+        return nfkc_form
 
 
 _NFKC_TABLE = _NfkcTable()
@@ -175,12 +175,12 @@ def _deobfuscate(match: re.Match[str]) -> str:
 
 def run_detectors(detectors: Iterable[Detector], text: str) -> list[Finding]:
     """Runs detectors on normalized text, and returns findings with their original offsets."""
-    normalized = normalize_text(text)
-    findings = [finding for detector in detectors for finding in detector.find(normalized)]
+    normalized_text = normalize_text(text)
+    findings = [finding for detector in detectors for finding in detector.find(normalized_text)]
     if not findings:
         return findings
     findings = remove_overlaps(findings)
-    if normalized is text:
+    if normalized_text is text:
         return findings
     offsets = original_offsets(text)
     return [_map_to_original(finding, text, offsets) for finding in findings]
@@ -199,9 +199,11 @@ def replace_findings(
 
 def _map_to_original(finding: Finding, text: str, offsets: list[int]) -> Finding:
     # The finding ends with its last character, so that invisible ones after it remain.
-    last = offsets[finding.end - 1]
-    escape = _ESCAPE.match(text, last)
-    return Finding(finding.kind, offsets[finding.start], escape.end() if escape else last + 1)
+    last_offset = offsets[finding.end - 1]
+    escape = _ESCAPE.match(text, last_offset)
+    return Finding(
+        finding.kind, offsets[finding.start], escape.end() if escape else last_offset + 1
+    )
 
 
 def _find_valid_matches(pattern: Pattern, text: str) -> Iterator[Finding]:

@@ -89,15 +89,15 @@ class CachingVisitor(Visitor):
 def redact_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     """Redacts a request and its raw body before they are sent to the model. Raises Blocked."""
     caching_visitor = CachingVisitor(visitor)
-    redacted = visit_request(request, caching_visitor)
+    redacted_request = visit_request(request, caching_visitor)
     if not request.document:
-        return redacted
-    media = {part.data for part in redacted.parts() if isinstance(part, Media)}
+        return redacted_request
+    media = {part.data for part in redacted_request.parts() if isinstance(part, Media)}
     document: Json = {}
     for name, value in request.document.items():
         path = name if name in REQUEST_FIELDS else "request.extra"
         document |= _FieldRedactor(caching_visitor, media, path).fields({name: value})
-    return replace(redacted, document=document)
+    return replace(redacted_request, document=document)
 
 
 class _FieldRedactor:
@@ -141,16 +141,16 @@ class _FieldRedactor:
 
     def _redact_items(self, name: str, items: list[Any]) -> list[Any]:
         """Redacts list items, and checks for findings that span adjacent text parts."""
-        redacted = [self._redact_value(name, item) for item in items]
+        redacted_items = [self._redact_value(name, item) for item in items]
         preceding_text = ""
-        for item in redacted:
+        for item in redacted_items:
             text = item.get("text") if isinstance(item, dict) else None
             if preceding_text and isinstance(text, str):
                 self._visitor.seam(preceding_text, text, self._path)
             preceding_text = (
                 (preceding_text + text)[-MAX_FINDING_LENGTH:] if isinstance(text, str) else ""
             )
-        return redacted
+        return redacted_items
 
     def _redact_string(self, name: str, text: str) -> str:
         if name in WORD_FIELDS and text in REQUEST_WORDS:
@@ -168,8 +168,8 @@ class _FieldRedactor:
     def _is_media(self, text: str) -> bool:
         if is_media_url(text):
             return True
-        split = split_data_url(text)
-        return (split[1] if split else text) in self._media
+        url_parts = split_data_url(text)
+        return (url_parts[1] if url_parts else text) in self._media
 
 
 def filter_document(document: Mapping[str, Any], visitor: CachingVisitor) -> Json:
@@ -215,7 +215,7 @@ def _filter_string(name: str, text: str, visitor: CachingVisitor) -> str:
 
 def _is_base64_media(name: str, text: str) -> bool:
     """Checks whether a string is a base64-encoded image, audio clip or document."""
-    split = split_data_url(text)
-    if split is None and name != "data":
+    url_parts = split_data_url(text)
+    if url_parts is None and name != "data":
         return False
-    return _BASE64.fullmatch(split[1] if split else text) is not None
+    return _BASE64.fullmatch(url_parts[1] if url_parts else text) is not None

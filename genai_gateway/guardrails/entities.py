@@ -36,9 +36,9 @@ class EntityDetector(Detector):
             return []
         with self._lock:
             results = self._analyzer.analyze(text, language=self._language, entities=self._kinds)
-        names = [Finding(each.entity_type, each.start, each.end) for each in results]
+        entities = [Finding(result.entity_type, result.start, result.end) for result in results]
         return remove_overlaps(
-            [part for name in names for part in exclude_placeholders(name, text)]
+            [part for entity in entities for part in exclude_placeholders(entity, text)]
         )
 
     def open_from(self, text: str) -> int:
@@ -56,9 +56,9 @@ def exclude_placeholders(finding: Finding, text: str) -> Iterator[Finding]:
 
 
 def _trim_to_words(kind: str, text: str, start: int, end: int) -> Iterator[Finding]:
-    words = _WORDS.search(text, start, end) if start < end else None
-    if words is not None:
-        yield Finding(kind, words.start(), words.end())
+    match = _WORDS.search(text, start, end) if start < end else None
+    if match is not None:
+        yield Finding(kind, match.start(), match.end())
 
 
 def _open_analyzer(model: str, language: str) -> Any:

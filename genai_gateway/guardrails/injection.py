@@ -159,26 +159,28 @@ def injection_score(text: str) -> float:
     """Returns a prompt injection score from 0 to 1. Each matching rule raises the score."""
     max_score = 0.0
     for variant in _variants(text[:_MAX_SCANNED_CHARS]):
-        benign, lower_case = 1.0, variant.lower()
+        benign_probability, lowercase_text = 1.0, variant.lower()
         for weight, keywords, expression in _COMPILED_RULES:
-            if any(word in lower_case for word in keywords) and expression.search(lower_case):
-                benign *= 1.0 - weight
-        max_score = max(max_score, 1.0 - benign)
+            if any(word in lowercase_text for word in keywords) and expression.search(
+                lowercase_text
+            ):
+                benign_probability *= 1.0 - weight
+        max_score = max(max_score, 1.0 - benign_probability)
     return round(max_score, 3)
 
 
 def _variants(text: str) -> Iterator[str]:
     """Yields the normalized text and its deobfuscated variants."""
-    normalized = normalize_text(text)
-    yield normalized
-    if any(character in normalized for character in "013457@$"):
-        yield from (normalized.translate(letters) for letters in _LEET)
-    if _SPACED_LETTERS.search(normalized):
-        yield _SPACED_LETTERS.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized)
-    for match in list(_BASE64.finditer(normalized))[:_MAX_BASE64_MATCHES]:
-        decoded = _decode_base64(match[0])
-        if decoded:
-            yield decoded
+    normalized_text = normalize_text(text)
+    yield normalized_text
+    if any(character in normalized_text for character in "013457@$"):
+        yield from (normalized_text.translate(table) for table in _LEET)
+    if _SPACED_LETTERS.search(normalized_text):
+        yield _SPACED_LETTERS.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized_text)
+    for match in list(_BASE64.finditer(normalized_text))[:_MAX_BASE64_MATCHES]:
+        decoded_text = _decode_base64(match[0])
+        if decoded_text:
+            yield decoded_text
 
 
 def _decode_base64(text: str) -> str:

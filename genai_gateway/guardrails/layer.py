@@ -73,7 +73,7 @@ class GuardrailLayer:
         exchange.report = report
         request_text = _request_text(exchange.request)
         vault = exchange.vault = Vault.for_text(request_text)
-        check = SchemaCheck.of(exchange.request) if guard.policy.check_schema else None
+        schema_check = SchemaCheck.of(exchange.request) if guard.policy.check_schema else None
         visitor = InputVisitor(guard, vault, report)
         # Run slow scans in a thread to avoid blocking the event loop.
         if guard.slow or len(request_text) > _MAX_INLINE_CHARS:
@@ -83,18 +83,18 @@ class GuardrailLayer:
         reply = await self._inner(exchange)
         if isinstance(reply, Answer):
             try:
-                return _filter_response(reply, guard, vault, report, check)
+                return _filter_response(reply, guard, vault, report, schema_check)
             except Exception:
                 self._on_reject(exchange)
                 raise
-        if not guard.output and not len(vault) and check is None:
+        if not guard.output and not len(vault) and schema_check is None:
             return reply
         schema = exchange.request.schema
 
         def choose_filter(events: list[Event]) -> StreamFilter:
             if any(type(event) is Native for event in events):
-                return NativeFilter(guard, vault, report, check, schema)
-            return _EventFilter(guard, vault, report, check)
+                return NativeFilter(guard, vault, report, schema_check, schema)
+            return _EventFilter(guard, vault, report, schema_check)
 
         return _filter_stream(reply, choose_filter)
 
@@ -120,14 +120,18 @@ class GuardrailLayer:
 
 
 def _filter_response(
-    reply: Answer, guard: Guard, vault: Vault, report: GuardrailReport, check: SchemaCheck | None
+    reply: Answer,
+    guard: Guard,
+    vault: Vault,
+    report: GuardrailReport,
+    schema_check: SchemaCheck | None,
 ) -> Answer:
     """Applies output guardrails to a complete response. Raises Blocked."""
     visitor = CachingVisitor(OutputVisitor(guard, vault, report))
-    answer = visit_answer(reply, visitor)
+    response = visit_answer(reply, visitor)
     if reply.document and (guard.output or len(vault)):
-        answer = replace(answer, document=filter_document(reply.document, visitor))
-    return check.answer(answer) if check else answer
+        response = replace(response, document=filter_document(reply.document, visitor))
+    return schema_check.answer(response) if schema_check else response
 
 
 async def _filter_stream(
@@ -183,7 +187,7 @@ class _EventFilter(StreamFilter):
             self._report.unread["stream event"] += 1
             return
         if isinstance(event, (Finished, ToolStarted)):
-            self._end(event.choice, tools=isinstance(event, Finished))
+            self._end(event.choice, flush_tools=isinstance(event, Finished))
         if self.failure is None:
             self._emit(self._restore_stop_sequence(event))
 
@@ -207,14 +211,14 @@ class _EventFilter(StreamFilter):
             self._emit(_build_delta(key, output, getattr(event, "signature", "")))
         self.failure = self.failure or channel.blocked
 
-    def _end(self, choice: int, tools: bool) -> None:
-        """Flushes a choice's channels. Tool channels are flushed only if ``tools`` is set."""
+    def _end(self, choice: int, flush_tools: bool) -> None:
+        """Flushes a choice's channels. Tool channels are flushed only if ``flush_tools`` is set."""
         for key in list(self._channels):
-            if key[1] == choice and (tools or key[0] != "tool"):
+            if key[1] == choice and (flush_tools or key[0] != "tool"):
                 channel = self._channels.pop(key)
-                rest = channel.end()
-                if rest:
-                    self._emit(_build_delta(key, rest))
+                buffered_text = channel.end()
+                if buffered_text:
+                    self._emit(_build_delta(key, buffered_text))
                 self.failure = self.failure or channel.blocked
 
 

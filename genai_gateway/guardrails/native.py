@@ -68,10 +68,10 @@ class NativeFilter(StreamFilter):
         guard: Guard,
         vault: Vault,
         report: GuardrailReport,
-        check: SchemaCheck | None,
+        schema_check: SchemaCheck | None,
         schema: str,
     ) -> None:
-        super().__init__(guard, vault, report, check)
+        super().__init__(guard, vault, report, schema_check)
         # The Responses API repeats the full text at the end; do not count its findings twice.
         visitor_report = GuardrailReport(report.policy) if schema == OPENAI_RESPONSES else report
         self._visitor = CachingVisitor(OutputVisitor(guard, vault, visitor_report))
@@ -94,12 +94,12 @@ class NativeFilter(StreamFilter):
         control_events: list[Event] = []
         for event in events:
             if type(event) is Native:
-                native = self._filter_native(event)
-                parsed, self._words, control_events = [*self._words, *control_events], [], []
-                self._validate_events(parsed)
+                native_events = self._filter_native(event)
+                parsed_events, self._words, control_events = [*self._words, *control_events], [], []
+                self._validate_events(parsed_events)
                 if self.failure is not None:
-                    return [*output, *_strip_finish_reason(parsed, native)]
-                output += [*parsed, *native]
+                    return [*output, *_strip_finish_reason(parsed_events, native_events)]
+                output += [*parsed_events, *native_events]
             elif not isinstance(event, _CONTENT_EVENTS):
                 control_events.append(event)
         return output + control_events
@@ -163,9 +163,9 @@ class NativeFilter(StreamFilter):
         for name in _CHAT_TEXT_FIELDS:
             if name in raw_delta:
                 delta[name] = self._content(raw_delta[name], (index, name))
-        legacy = raw_delta.get("function_call")
-        if isinstance(legacy, dict):
-            delta["function_call"] = self._filter_function(legacy, (index, "function_call"))
+        legacy_call = raw_delta.get("function_call")
+        if isinstance(legacy_call, dict):
+            delta["function_call"] = self._filter_function(legacy_call, (index, "function_call"))
         calls = [self._call(index, call) for call in raw_delta.get("tool_calls") or ()]
         if choice.get("finish_reason"):
             self._finish(index, delta, calls)
@@ -175,41 +175,46 @@ class NativeFilter(StreamFilter):
 
     def _finish(self, index: int, delta: Json, calls: list[Json]) -> None:
         """Appends a choice's buffered text to its final delta."""
-        thoughts = self._thoughts(index)
-        if thoughts:
+        reasoning_parts = self._thoughts(index)
+        if reasoning_parts:
             content = delta.get("content") or []
             delta["content"] = [
-                *thoughts,
+                *reasoning_parts,
                 *([_text_part(content)] if isinstance(content, str) else content),
             ]
         for key in [key for key in self._channels if key[0] == index]:
-            rest, name = self._end(key), key[1]
-            if not rest:
+            buffered_text, name = self._end(key), key[1]
+            if not buffered_text:
                 continue
             if name == "call":
-                calls.append({"index": key[2], "function": {"arguments": rest}})
+                calls.append({"index": key[2], "function": {"arguments": buffered_text}})
             elif name == "function_call":
                 function = delta.get(name) or {}
-                delta[name] = {**function, "arguments": function.get("arguments", "") + rest}
+                delta[name] = {
+                    **function,
+                    "arguments": function.get("arguments", "") + buffered_text,
+                }
             elif isinstance(delta.get(name), list):
-                delta[name] = [*delta[name], _text_part(rest)]
+                delta[name] = [*delta[name], _text_part(buffered_text)]
             else:
-                delta[name] = (delta.get(name) or "") + rest
+                delta[name] = (delta.get(name) or "") + buffered_text
 
     def _thoughts(self, index: int) -> list[Json]:
         """Flushes a choice's buffered inline reasoning, which ends when regular text starts."""
         if index not in self._reasoning_choices:
             return []
         self._reasoning_choices.remove(index)
-        rest = self._end((index, "thinking"))
-        return [{"type": "thinking", "thinking": [_text_part(rest)]}] if rest else []
+        buffered_text = self._end((index, "thinking"))
+        return (
+            [{"type": "thinking", "thinking": [_text_part(buffered_text)]}] if buffered_text else []
+        )
 
     def _content(self, content: Any, key: _Key) -> Any:
         """Filters delta content: a string, or a list of text and reasoning parts."""
         if isinstance(content, str):
-            thoughts = self._thoughts(key[0]) if content and key[1] == "content" else []
+            reasoning_parts = self._thoughts(key[0]) if content and key[1] == "content" else []
             output = self._feed(key, content)
-            return [*thoughts, _text_part(output)] if thoughts else output
+            return [*reasoning_parts, _text_part(output)] if reasoning_parts else output
         if not isinstance(content, list):
             return None
         return [output for part in content for output in self._part(part, key)]
@@ -221,23 +226,23 @@ class NativeFilter(StreamFilter):
             yield self._filter_field(part, kind, key)
         elif kind == "thinking":
             self._reasoning_choices.add(index)
-            key, thoughts = (index, kind), part[kind]
-            if isinstance(thoughts, str):
+            key, reasoning_parts = (index, kind), part[kind]
+            if isinstance(reasoning_parts, str):
                 yield self._filter_field(part, kind, key)
             else:
                 yield {
                     **part,
-                    kind: [self._filter_field(thought, "text", key) for thought in thoughts],
+                    kind: [self._filter_field(thought, "text", key) for thought in reasoning_parts],
                 }
         else:
             yield {**self._unread(part), "type": kind}
 
-    def _filter_field(self, data: Json, name: str, key: _Key, json: bool = False) -> Json:
+    def _filter_field(self, data: Json, name: str, key: _Key, is_json: bool = False) -> Json:
         """Filters an object whose ``name`` field holds a chunk of streamed text."""
-        rest = {field: value for field, value in data.items() if field != name}
+        other_fields = {field: value for field, value in data.items() if field != name}
         return {
-            **self._filter_complete_fields(rest),
-            name: self._feed(key, data.get(name) or "", json),
+            **self._filter_complete_fields(other_fields),
+            name: self._feed(key, data.get(name) or "", is_json),
         }
 
     def _call(self, index: int, call: Json) -> Json:
@@ -245,9 +250,9 @@ class NativeFilter(StreamFilter):
         if not isinstance(function, dict):
             return self._unread(call)
         key = index, "call", call.get("index") or 0
-        rest = {name: value for name, value in call.items() if name != "function"}
+        other_fields = {name: value for name, value in call.items() if name != "function"}
         return {
-            **self._filter_complete_fields(rest),
+            **self._filter_complete_fields(other_fields),
             "function": self._filter_function(function, key),
         }
 
@@ -257,7 +262,7 @@ class NativeFilter(StreamFilter):
             self._visitor.name(function["name"], "answer")
         if not isinstance(function.get("arguments"), str):
             return self._filter_complete_fields(dict(function))
-        return self._filter_field(function, "arguments", key, json=True)
+        return self._filter_field(function, "arguments", key, is_json=True)
 
     def _filter_message_event(self, event: Json) -> Iterator[Json]:
         """Filters a Messages API event, flushing buffered text before its block ends."""
@@ -273,10 +278,10 @@ class NativeFilter(StreamFilter):
         ends_block = kind == "content_block_stop" or delta.get("type") == "signature_delta"
         for key in list(self._channels):
             if (ends_block and key[0] == index) or kind == "message_delta":
-                rest = self._end(key)
-                if rest:
-                    last = {"type": key[1], key[2]: rest}
-                    yield {"type": "content_block_delta", "index": key[0], "delta": last}
+                buffered_text = self._end(key)
+                if buffered_text:
+                    final_delta = {"type": key[1], key[2]: buffered_text}
+                    yield {"type": "content_block_delta", "index": key[0], "delta": final_delta}
         yield self._filter_complete_fields(event)
 
     def _filter_block_delta(self, index: int | None, delta: Json) -> Json:
@@ -284,12 +289,16 @@ class NativeFilter(StreamFilter):
         kind = str(delta.get("type"))
         name = _BLOCK_TEXT_FIELDS.get(kind)
         if name is not None:
-            return self._filter_field(delta, name, (index, kind, name), json=name == "partial_json")
-        texts = [n for n, value in delta.items() if isinstance(value, str) and n != "type"]
-        rest = {n: value for n, value in delta.items() if n not in texts and n != "type"}
-        names = {self._visitor.name(n, "answer"): delta[n] for n in texts}
+            return self._filter_field(
+                delta, name, (index, kind, name), is_json=name == "partial_json"
+            )
+        text_fields = [n for n, value in delta.items() if isinstance(value, str) and n != "type"]
+        other_fields = {
+            n: value for n, value in delta.items() if n not in text_fields and n != "type"
+        }
+        names = {self._visitor.name(n, "answer"): delta[n] for n in text_fields}
         output = {n: self._feed((index, kind, n), text) for n, text in names.items()}
-        return {"type": kind, **self._unread(rest), **output}
+        return {"type": kind, **self._unread(other_fields), **output}
 
     def _filter_response_event(self, event: Json) -> Iterator[Json]:
         """Filters a Responses API event, flushing buffered text before the full text is sent."""
@@ -298,21 +307,21 @@ class NativeFilter(StreamFilter):
         indexes = (event.get(f"{name}_index") for name in ("output", "content", "summary"))
         key = (prefix, *indexes)
         if suffix == "delta" and isinstance(event.get("delta"), str):
-            output = self._feed(key, event.pop("delta"), json="arguments" in prefix)
+            output = self._feed(key, event.pop("delta"), is_json="arguments" in prefix)
             self._latest[key] = event
             yield self._numbered({**self._filter_complete_fields(event), "delta": output})
             return
-        number = event.get("sequence_number")
+        sequence_number = event.get("sequence_number")
         for open_key in list(self._channels):
             if open_key == key or kind in _FINAL_EVENTS:
-                rest, latest = self._end(open_key), self._latest.pop(open_key)
-                if rest:
-                    latest = {
-                        **self._filter_complete_fields(latest),
-                        "delta": rest,
-                        "sequence_number": number,
+                buffered_text, last_event = self._end(open_key), self._latest.pop(open_key)
+                if buffered_text:
+                    last_event = {
+                        **self._filter_complete_fields(last_event),
+                        "delta": buffered_text,
+                        "sequence_number": sequence_number,
                     }
-                    yield self._numbered(latest)
+                    yield self._numbered(last_event)
                     self._added += 1
         yield self._numbered(self._filter_complete_fields(event))
 
@@ -322,9 +331,9 @@ class NativeFilter(StreamFilter):
             event["sequence_number"] += self._added
         return event
 
-    def _feed(self, key: _Key, text: str, json: bool = False) -> str:
+    def _feed(self, key: _Key, text: str, is_json: bool = False) -> str:
         """Feeds a chunk to its channel, and returns the text that is safe to send."""
-        channel = self._channels.get(key) or self._open(key, json)
+        channel = self._channels.get(key) or self._open(key, is_json)
         return self._record_output(key, channel, channel.feed(text))
 
     def _end(self, key: _Key) -> str:
@@ -343,13 +352,13 @@ class NativeFilter(StreamFilter):
 
         These fields usually repeat in every chunk, so the result is cached.
         """
-        per_chunk = {name: data.pop(name) for name in _PER_CHUNK_FIELDS if name in data}
+        per_chunk_fields = {name: data.pop(name) for name in _PER_CHUNK_FIELDS if name in data}
         names = tuple(data)
-        before, after = self._frames.get(names, _NO_FRAME)
-        if before != data:
-            after = filter_document(data, self._visitor)
-            self._frames[names] = data, after
-        return {**after, **per_chunk}
+        cached_input, filtered_fields = self._frames.get(names, _NO_FRAME)
+        if cached_input != data:
+            filtered_fields = filter_document(data, self._visitor)
+            self._frames[names] = data, filtered_fields
+        return {**filtered_fields, **per_chunk_fields}
 
     def _unread(self, data: Json) -> Json:
         """Passes or drops unscannable fields, according to the policy's ``unread`` setting."""
@@ -381,17 +390,17 @@ def _is_plain(body: Json) -> bool:
     )
 
 
-def _strip_finish_reason(parsed: list[Event], natives: list[Native]) -> list[Event]:
+def _strip_finish_reason(parsed_events: list[Event], native_events: list[Native]) -> list[Event]:
     """Strips the finish reason from a blocked event, so that it does not look successful."""
-    if not any(isinstance(event, Finished) for event in parsed):
-        return [*parsed, *natives]
-    texts: list[Event] = [event for event in parsed if not isinstance(event, Finished)]
-    for native in natives:
+    if not any(isinstance(event, Finished) for event in parsed_events):
+        return [*parsed_events, *native_events]
+    output: list[Event] = [event for event in parsed_events if not isinstance(event, Finished)]
+    for native in native_events:
         body = orjson.loads(native.data)
         if "choices" in body:
             choices = [{**choice, "finish_reason": None} for choice in body["choices"]]
-            texts.append(Native(native.name, orjson.dumps({**body, "choices": choices})))
-    return texts
+            output.append(Native(native.name, orjson.dumps({**body, "choices": choices})))
+    return output
 
 
 def _event_name(body: Json, event: Native) -> bytes:
@@ -406,8 +415,8 @@ def _to_delta(key: _Key, text: str) -> Event:
     kind = key[0] if isinstance(key[0], str) else key[1]
     # Only chat completions have several choices.
     choice = key[0] if isinstance(key[0], int) and not kind.endswith("_delta") else 0
-    unknown = kind.endswith("_delta") and kind not in _BLOCK_TEXT_FIELDS
-    if "reasoning" in kind or "thinking" in kind or unknown:
+    is_unknown = kind.endswith("_delta") and kind not in _BLOCK_TEXT_FIELDS
+    if "reasoning" in kind or "thinking" in kind or is_unknown:
         return ReasoningDelta(text, choice)
     if kind in ("text", "text_delta", "response.output_text"):
         return TextDelta(text, choice)

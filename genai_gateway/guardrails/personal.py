@@ -68,8 +68,8 @@ _IBANS = frozenset(_IBAN_LENGTHS.split())
 def has_valid_luhn_checksum(text: str) -> bool:
     """Validates a payment card number's Luhn checksum (ISO/IEC 7812)."""
     digits = [int(c) for c in reversed(text) if c.isdigit()]
-    doubled = [d * 2 - 9 if d > 4 else d * 2 for d in digits[1::2]]
-    return 12 <= len(digits) <= 19 and (sum(digits[::2]) + sum(doubled)) % 10 == 0
+    doubled_digits = [d * 2 - 9 if d > 4 else d * 2 for d in digits[1::2]]
+    return 12 <= len(digits) <= 19 and (sum(digits[::2]) + sum(doubled_digits)) % 10 == 0
 
 
 def is_valid_card(text: str) -> bool:
@@ -81,10 +81,10 @@ def is_valid_card(text: str) -> bool:
 
 def is_valid_iban(text: str) -> bool:
     """Checks an IBAN's country-specific length and its checksum (ISO 13616)."""
-    compact = text.replace(" ", "").upper()
-    if f"{compact[:2]}{len(compact)}" not in _IBANS:
+    iban = text.replace(" ", "").upper()
+    if f"{iban[:2]}{len(iban)}" not in _IBANS:
         return False
-    return int("".join(str(int(c, 36)) for c in compact[4:] + compact[:4])) % 97 == 1
+    return int("".join(str(int(c, 36)) for c in iban[4:] + iban[:4])) % 97 == 1
 
 
 def is_valid_ssn(text: str) -> bool:
@@ -106,8 +106,10 @@ def is_personal_ip_address(text: str) -> bool:
 
 def is_valid_phone(text: str) -> bool:
     """Checks a phone number's length: 7 to 15 digits (E.164), or 9 to 11 in national format."""
-    low, high = (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
-    return low <= sum(c.isdigit() for c in text.partition("x")[0]) <= high
+    min_digits, max_digits = (
+        (9, 11) if text.startswith(("0", "(0")) and text[:3] != "001" else (7, 15)
+    )
+    return min_digits <= sum(c.isdigit() for c in text.partition("x")[0]) <= max_digits
 
 
 PATTERNS = {

@@ -38,14 +38,14 @@ _RETURN_WINDOW_DAYS = 7
 
 def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     """Writes synthetic orders and returns. Return rates depend on the customer and the amount."""
-    random = np.random.default_rng(7)
-    customers = random.integers(0, _CUSTOMERS, _ORDERS)
-    return_propensity = random.normal(-1.6, 1.4, _CUSTOMERS)
-    ordered_at = _random_times(random, start, now, _ORDERS)
-    amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
+    rng = np.random.default_rng(7)
+    customers = rng.integers(0, _CUSTOMERS, _ORDERS)
+    return_propensity = rng.normal(-1.6, 1.4, _CUSTOMERS)
+    ordered_at = _random_times(rng, start, now, _ORDERS)
+    amount = np.round(rng.lognormal(3.5, 0.6, _ORDERS), 2)
     return_probability = 1 / (1 + np.exp(-(return_propensity[customers] + 0.02 * (amount - 40))))
-    is_returned = random.random(_ORDERS) < return_probability
-    returned_at = ordered_at + _seconds(random.uniform(1, _RETURN_WINDOW_DAYS, _ORDERS) * 86_400)
+    is_returned = rng.random(_ORDERS) < return_probability
+    returned_at = ordered_at + _seconds(rng.uniform(1, _RETURN_WINDOW_DAYS, _ORDERS) * 86_400)
     is_labeled = ordered_at < np.datetime64(
         _to_naive(now - timedelta(days=_RETURN_WINDOW_DAYS)), "s"
     )
@@ -56,7 +56,7 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
         order_id=ids,
         customer_id=names,
         amount=amount,
-        items=random.integers(1, 6, _ORDERS),
+        items=rng.integers(1, 6, _ORDERS),
         ordered_at=_format_times(ordered_at),
         returned=pa.array(is_returned, mask=~is_labeled),
     )
@@ -71,30 +71,30 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
 
 def write_deliveries(folder: Path, start: datetime, now: datetime) -> None:
     """Writes synthetic deliveries whose durations depend on the courier and the distance."""
-    random = np.random.default_rng(7)
-    couriers = random.integers(0, _COURIERS, _DELIVERIES)
-    pace = random.normal(5, 1.2, _COURIERS).clip(2.5)
-    distance = np.round(random.uniform(0.5, 9, _DELIVERIES), 1)
-    minutes = np.round(distance * pace[couriers] + random.normal(6, 2, _DELIVERIES).clip(1), 1)
-    picked_up = _random_times(random, start, now - timedelta(hours=3), _DELIVERIES)
+    rng = np.random.default_rng(7)
+    couriers = rng.integers(0, _COURIERS, _DELIVERIES)
+    pace = rng.normal(5, 1.2, _COURIERS).clip(2.5)
+    distance = np.round(rng.uniform(0.5, 9, _DELIVERIES), 1)
+    minutes = np.round(distance * pace[couriers] + rng.normal(6, 2, _DELIVERIES).clip(1), 1)
+    pickup_times = _random_times(rng, start, now - timedelta(hours=3), _DELIVERIES)
     _write_csv(
         folder / "deliveries.csv",
         parcel_id=np.char.add("p", np.arange(_DELIVERIES).astype(str)),
         courier_id=np.char.add("k", couriers.astype(str)),
         distance_km=distance,
-        picked_up_at=_format_times(picked_up),
-        delivered_at=_format_times(picked_up + _seconds(minutes * 60)),
+        picked_up_at=_format_times(pickup_times),
+        delivered_at=_format_times(pickup_times + _seconds(minutes * 60)),
         minutes=minutes,
     )
 
 
-def _random_times(random: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
-    seconds = np.sort(random.uniform(0, (end - start).total_seconds(), count))
+def _random_times(rng: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
+    seconds = np.sort(rng.uniform(0, (end - start).total_seconds(), count))
     return np.datetime64(_to_naive(start), "s") + _seconds(seconds)
 
 
-def _seconds(count: Any) -> Any:
-    return count.astype(np.int64).astype("timedelta64[s]")
+def _seconds(seconds: Any) -> Any:
+    return seconds.astype(np.int64).astype("timedelta64[s]")
 
 
 def _to_naive(timestamp: datetime) -> datetime:
@@ -176,6 +176,6 @@ def project_name(folder: Path) -> str:
             f"{folder.name!r} is not a valid project name",
             "Use letters, digits and underscores, and start with a letter.",
         )
-    if folder.exists() and any(each.name not in _GIT_ENTRIES for each in folder.iterdir()):
+    if folder.exists() and any(entry.name not in _GIT_ENTRIES for entry in folder.iterdir()):
         raise Conflict(f"{folder} is not empty", "Choose a new folder.")
     return name

@@ -49,8 +49,8 @@ def group_codes(columns: Sequence[pa.Array]) -> Ints:
     codes = _factorize(columns[0])
     for values in columns[1:]:
         next_codes = _factorize(values)
-        pairs = codes * (next_codes.max(initial=0) + 1) + next_codes
-        codes = _factorize(pa.array(pairs, mask=(codes < 0) | (next_codes < 0)))
+        pair_codes = codes * (next_codes.max(initial=0) + 1) + next_codes
+        codes = _factorize(pa.array(pair_codes, mask=(codes < 0) | (next_codes < 0)))
     return codes
 
 
@@ -72,7 +72,7 @@ def count_groups(codes: Ints) -> int:
 
 def combine_codes(*codes: Ints) -> Ints:
     """Combines several code arrays into one zero-based group code per row."""
-    return group_codes([pa.array(each) for each in codes])
+    return group_codes([pa.array(code_array) for code_array in codes])
 
 
 def count_pairs(codes: Ints) -> int:
@@ -128,15 +128,15 @@ def group_agreement(codes: Ints, values: Floats) -> float:
     This is one minus the ratio of the variance within groups to the total variance. ``values``
     may have several columns.
     """
-    within = total = 0.0
+    within_variance = total_variance = 0.0
     for column in values.reshape(len(values), -1).T:
         is_valid = (codes >= 0) & ~np.isnan(column)
         degrees_of_freedom = int(is_valid.sum()) - np.count_nonzero(np.bincount(codes[is_valid]))
         if degrees_of_freedom > 0:
             deviations = column[is_valid] - group_means(codes, column)[codes[is_valid]]
-            within += float((deviations**2).sum()) / degrees_of_freedom
-            total += float(column[is_valid].var(ddof=1))
-    return 1 - within / total if total else 0.0
+            within_variance += float((deviations**2).sum()) / degrees_of_freedom
+            total_variance += float(column[is_valid].var(ddof=1))
+    return 1 - within_variance / total_variance if total_variance else 0.0
 
 
 def correlation(a: Floats, b: Floats) -> float:

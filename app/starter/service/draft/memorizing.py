@@ -81,13 +81,13 @@ def find_memorized_groups(
     targets = outcome.numbers()
     targets = targets[:, np.argsort(-targets.mean(axis=0))[:_MAX_CLASSES]]
     positions = np.arange(len(rows))
-    trial = _SplitComparison(
+    comparison = _SplitComparison(
         [columns[name] for name in inputs[:_MAX_INPUTS]],
         targets,
         _codes([columns[name] for name in by]) if by else positions,
         None if by else positions >= (1 - _HOLDOUT_FRACTION) * len(rows),
     )
-    usable = [
+    usable_columns = [
         column
         for column in (columns[name] for name in candidates)
         if "<" not in column.dtype
@@ -95,20 +95,25 @@ def find_memorized_groups(
         and column.known >= _NEARLY_ALL * len(rows)
     ]
     results = []
-    for key in _candidate_keys(usable, targets):
+    for key in _candidate_keys(usable_columns, targets):
         codes = _codes(key)
-        is_shared = has_one_outcome(group_agreement(codes, targets), outcome)
+        shares_label = has_one_outcome(group_agreement(codes, targets), outcome)
         # Later rows of a known subject are what a time split means to test.
-        if (by or is_shared) and (scores := trial.scores(codes)):
-            is_subject = _is_subject(key, usable, targets, is_shared=is_shared)
-            results.append(MemorizedGroups(tuple(each.name for each in key), *scores, is_subject))
+        if (by or shares_label) and (scores := comparison.scores(codes)):
+            is_subject = _is_subject(key, usable_columns, targets, shares_label=shares_label)
+            results.append(
+                MemorizedGroups(tuple(candidate.name for candidate in key), *scores, is_subject)
+            )
     if by and not results and group_agreement(positions // 2, targets) > _MIN_AGREEMENT:
-        length = min(len(rows), _FIT_SAMPLE_SIZE) // _BLOCKS
-        if scores := trial.scores(positions // length):
+        block_size = min(len(rows), _FIT_SAMPLE_SIZE) // _BLOCKS
+        if scores := comparison.scores(positions // block_size):
             return MemorizedGroups((), *scores, is_subject=False)
     return max(
         results,
-        key=lambda each: (each.is_subject, each.planned_score - each.held_out_score),
+        key=lambda candidate: (
+            candidate.is_subject,
+            candidate.planned_score - candidate.held_out_score,
+        ),
         default=None,
     )
 
@@ -121,11 +126,11 @@ def _codes(key: Sequence[Column]) -> Ints:
 
 def _agreement_lower_bound(codes: Ints, targets: Floats) -> float:
     """Returns a lower bound on within-group label similarity, or -1 if too few keys repeat."""
-    repeats = len(codes) - count_groups(codes)
-    if repeats < max(_MIN_GROUPS, 0.05 * len(codes)):
+    repeat_count = len(codes) - count_groups(codes)
+    if repeat_count < max(_MIN_GROUPS, 0.05 * len(codes)):
         return -1.0
     agreement = group_agreement(codes, targets)
-    return float(agreement - 4 * (1 - agreement) / np.sqrt(repeats))
+    return float(agreement - 4 * (1 - agreement) / np.sqrt(repeat_count))
 
 
 def _candidate_keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
@@ -133,35 +138,44 @@ def _candidate_keys(columns: Sequence[Column], targets: Floats) -> list[list[Col
     agreement = {
         column.name: _agreement_lower_bound(_codes([column]), targets) for column in columns
     }
-    ranked = [column for column in columns if agreement[column.name] > -1]
-    ranked = sorted(ranked, key=lambda column: -agreement[column.name])[:_MAX_INPUTS]
+    ranked_columns = [column for column in columns if agreement[column.name] > -1]
+    ranked_columns = sorted(ranked_columns, key=lambda column: -agreement[column.name])[
+        :_MAX_INPUTS
+    ]
     # A measurement such as the day of a study may explain more than the subject does.
     single_keys = [
         [column]
-        for column in ranked
+        for column in ranked_columns
         if agreement[column.name] > _MIN_AGREEMENT / 2
         or _has_repeated_measurements([column], columns)
         if _may_identify_subjects([column], columns)
     ]
     single_keys.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
     composite_keys = [
-        key for key in _composite_keys(ranked, targets) if _may_identify_subjects(key, columns)
+        key
+        for key in _composite_keys(ranked_columns, targets)
+        if _may_identify_subjects(key, columns)
     ]
     return [*single_keys[:_MAX_CANDIDATES], *composite_keys]
 
 
-def _composite_keys(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
+def _composite_keys(ranked_columns: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
     """Yields columns that jointly identify a subject, such as age, height and town."""
-    key = list(ranked[:1])
-    best = _agreement_lower_bound(_codes(key), targets) if key else 1.0
-    while best < _NEARLY_ALL and len(key) < min(len(ranked), _MAX_KEY_COLUMNS):
-        others = [each for each in ranked if all(each is not member for member in key)]
-        gains = [_agreement_lower_bound(_codes([*key, each]), targets) - best for each in others]
+    key = list(ranked_columns[:1])
+    best_agreement = _agreement_lower_bound(_codes(key), targets) if key else 1.0
+    while best_agreement < _NEARLY_ALL and len(key) < min(len(ranked_columns), _MAX_KEY_COLUMNS):
+        candidates = [
+            column for column in ranked_columns if all(column is not member for member in key)
+        ]
+        gains = [
+            _agreement_lower_bound(_codes([*key, column]), targets) - best_agreement
+            for column in candidates
+        ]
         if max(gains) < 0.02:
             break
-        key.append(others[int(np.argmax(gains))])
-        best += max(gains)
-    if len(key) > 1 and best > _MIN_AGREEMENT:
+        key.append(candidates[int(np.argmax(gains))])
+        best_agreement += max(gains)
+    if len(key) > 1 and best_agreement > _MIN_AGREEMENT:
         yield key
 
 
@@ -173,14 +187,14 @@ def _may_identify_subjects(key: Sequence[Column], columns: Sequence[Column]) -> 
         return False
     if _has_repeated_measurements(key, columns):
         return True
-    is_ordinary = len(key) == 1 and key[0].dtype == "str" and is_category(key[0])
-    return bool(sizes.mean() <= _SUBJECT_ROWS and not is_ordinary)
+    is_plain_category = len(key) == 1 and key[0].dtype == "str" and is_category(key[0])
+    return bool(sizes.mean() <= _SUBJECT_ROWS and not is_plain_category)
 
 
 def _has_contiguous_groups(codes: Ints) -> bool:
     """Checks whether most groups consist of contiguous rows."""
-    splits = np.count_nonzero(np.diff(codes)) + 1 - count_groups(codes)
-    return bool(splits < 0.3 * np.count_nonzero(np.bincount(codes) > 1))
+    extra_runs = np.count_nonzero(np.diff(codes)) + 1 - count_groups(codes)
+    return bool(extra_runs < 0.3 * np.count_nonzero(np.bincount(codes) > 1))
 
 
 def _has_repeated_measurements(key: Sequence[Column], columns: Sequence[Column]) -> bool:
@@ -194,15 +208,15 @@ def _has_repeated_measurements(key: Sequence[Column], columns: Sequence[Column])
 
 
 def _is_subject(
-    key: Sequence[Column], columns: Sequence[Column], targets: Floats, *, is_shared: bool
+    key: Sequence[Column], columns: Sequence[Column], targets: Floats, *, shares_label: bool
 ) -> bool:
     codes = _codes(key)
     if len(codes) > _SUBJECT_ROWS * count_groups(codes):
         return False
     if len(key) > 1:  # combinations of categories repeat by chance, and may decide the outcome
-        is_rare = np.prod([float(column.distinct) for column in key]) > 5 * count_groups(codes)
-        return bool(is_rare and (is_shared or _has_contiguous_groups(codes)))
-    if is_shared or len(codes) < _CATEGORY_ROWS * count_groups(codes):
+        is_sparse = np.prod([float(column.distinct) for column in key]) > 5 * count_groups(codes)
+        return bool(is_sparse and (shares_label or _has_contiguous_groups(codes)))
+    if shares_label or len(codes) < _CATEGORY_ROWS * count_groups(codes):
         return True
     # A string could also be a category, such as a country, by which the file is sorted.
     is_code = key[0].dtype != "str" and is_arbitrary(key[0], targets[:, 0])
@@ -224,44 +238,51 @@ class _SplitComparison:
 
     def scores(self, groups: Ints) -> tuple[float, float] | None:
         """Returns the planned and group-holdout scores, or None if they are similar."""
-        random = np.random.default_rng(0)
-        groups = random.permutation(count_groups(groups))[groups]
+        rng = np.random.default_rng(0)
+        groups = rng.permutation(count_groups(groups))[groups]
         max_groups = max(_BLOCKS, count_groups(groups) * _FIT_SAMPLE_SIZE // len(groups))
         rows = np.flatnonzero(groups < max_groups)
-        rows = np.sort(random.permutation(rows)[: 2 * _FIT_SAMPLE_SIZE])
-        is_tested = np.ones(len(rows), bool) if self.is_newest is None else self.is_newest[rows]
-        is_fitted = is_tested if self.is_newest is None else ~is_tested
+        rows = np.sort(rng.permutation(rows)[: 2 * _FIT_SAMPLE_SIZE])
+        test_mask = np.ones(len(rows), bool) if self.is_newest is None else self.is_newest[rows]
+        train_mask = test_mask if self.is_newest is None else ~test_mask
         groups, targets = groups[rows], self.targets[rows]
-        straddling = np.isin(groups[is_tested], groups[is_fitted]).sum()
-        variance = targets[is_tested].var(axis=0).sum() if straddling >= _MIN_GROUPS else 0
-        if not variance or len(np.unique(groups[is_fitted] % _FOLDS)) < _FOLDS:
+        overlap_count = np.isin(groups[test_mask], groups[train_mask]).sum()
+        variance = targets[test_mask].var(axis=0).sum() if overlap_count >= _MIN_GROUPS else 0
+        if not variance or len(np.unique(groups[train_mask] % _FOLDS)) < _FOLDS:
             return None
         features = np.column_stack([numbers(take(column, rows)) for column in self.inputs])
         targets = (targets - targets.mean(axis=0)) / np.sqrt(variance)
-        planned_folds = random.integers(_FOLDS, size=count_groups(self.planned))[self.planned[rows]]
-        planned = _out_of_fold_errors(features, targets, planned_folds, is_fitted)[is_tested]
-        if planned.mean() > 1 - _MIN_SCORE_GAP:
+        planned_folds = rng.integers(_FOLDS, size=count_groups(self.planned))[self.planned[rows]]
+        planned_errors = _out_of_fold_errors(features, targets, planned_folds, train_mask)[
+            test_mask
+        ]
+        if planned_errors.mean() > 1 - _MIN_SCORE_GAP:
             return None
-        held_out = _out_of_fold_errors(features, targets, groups % _FOLDS, is_fitted)[is_tested]
+        held_out_errors = _out_of_fold_errors(features, targets, groups % _FOLDS, train_mask)[
+            test_mask
+        ]
         # No model needs to be worse than a constant.
-        low, high = float(planned.mean()), min(1.0, float(held_out.mean()))
-        members = np.unique(groups[is_tested], return_inverse=True)[1]
-        gaps = np.bincount(members, np.sqrt(held_out) - np.sqrt(planned))
+        planned_mse, held_out_mse = (
+            float(planned_errors.mean()),
+            min(1.0, float(held_out_errors.mean())),
+        )
+        group_indices = np.unique(groups[test_mask], return_inverse=True)[1]
+        gaps = np.bincount(group_indices, np.sqrt(held_out_errors) - np.sqrt(planned_errors))
         is_significant = gaps.mean() * np.sqrt(len(gaps)) > _STANDARD_ERRORS * gaps.std()
         # Near a perfect score, a small gap is a much larger error.
-        is_large = high > max(low + _MIN_SCORE_GAP, low * _ERROR_RATIO) or high > max(
-            low + 0.01, 1.5 * low
-        )
+        is_large = held_out_mse > max(
+            planned_mse + _MIN_SCORE_GAP, planned_mse * _ERROR_RATIO
+        ) or held_out_mse > max(planned_mse + 0.01, 1.5 * planned_mse)
         if is_significant and is_large:
-            return 1 - low, 1 - high
+            return 1 - planned_mse, 1 - held_out_mse
         return None
 
 
-def _out_of_fold_errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
+def _out_of_fold_errors(features: Floats, targets: Floats, folds: Ints, train_mask: Mask) -> Floats:
     """Returns each row's out-of-fold squared error."""
     predictions = np.zeros_like(targets)
     for fold in np.unique(folds):
         is_held_out = folds == fold
-        if (rows := is_fitted & ~is_held_out).any():
+        if (rows := train_mask & ~is_held_out).any():
             predictions[is_held_out] = fit(features[rows], targets[rows])(features[is_held_out])
     return np.asarray(((predictions - targets) ** 2).sum(axis=1))

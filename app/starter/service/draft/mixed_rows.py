@@ -25,25 +25,25 @@ _MAX_TYPES = 50
 
 
 def mixed_row_notes(
-    tables: Sequence[Table], routes: Routes, unused: Collection[str], facts: Sequence[Facts]
+    tables: Sequence[Table], routes: Routes, unused_tables: Collection[str], facts: Sequence[Facts]
 ) -> Iterator[str]:
     """Yields warnings about polymorphic keys and stale rows in the project's joins."""
-    by_name = {table.name: table for table in tables}
-    looked_up = {each.table.name for each in facts}
-    for before, name, join in routes.joins_in_use(unused):
-        near, far = by_name[before], by_name[name]
-        yield from _polymorphic_notes(near, join.columns, far, join.other_columns[-1])
-        yield from _polymorphic_notes(far, join.other_columns, near, join.columns[-1])
-        if name not in looked_up:
-            yield from _stale_row_notes(far, join.other_columns)
+    tables_by_name = {table.name: table for table in tables}
+    lookup_tables = {view.table.name for view in facts}
+    for left_name, right_name, join in routes.joins_in_use(unused_tables):
+        left_table, right_table = tables_by_name[left_name], tables_by_name[right_name]
+        yield from _polymorphic_notes(left_table, join.columns, right_table, join.other_columns[-1])
+        yield from _polymorphic_notes(right_table, join.other_columns, left_table, join.columns[-1])
+        if right_name not in lookup_tables:
+            yield from _stale_row_notes(right_table, join.other_columns)
 
 
 def _polymorphic_notes(
-    table: Table, keys: Sequence[str], other: Table, other_key: str
+    table: Table, keys: Sequence[str], other_table: Table, other_key: str
 ) -> Iterator[str]:
     """Warns about a polymorphic key, whose target depends on a type column."""
-    key, targets = keys[-1], {stem(other_key)} - {""} or table_stems(other.name)
-    if stem(key) in {"", *targets, *table_stems(table.name)}:
+    key, target_stems = keys[-1], {stem(other_key)} - {""} or table_stems(other_table.name)
+    if stem(key) in {"", *target_stems, *table_stems(table.name)}:
         return
     for name, column in table.columns.items():
         match = _TYPE.fullmatch(name)
@@ -51,13 +51,13 @@ def _polymorphic_notes(
             continue
         types = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         references_table = any(
-            stem(re.split(r"\W", each.casefold())[-1]) in targets for each in types
+            stem(re.split(r"\W", type_name.casefold())[-1]) in target_stems for type_name in types
         )
-        is_pair = stem(match[1]) == stem(key)
+        has_same_stem = stem(match[1]) == stem(key)
         is_generic = match[1] in ("content", stem(key)) and _ANY_OWNER.fullmatch(stem(key))
-        if references_table or is_pair or is_generic:
+        if references_table or has_same_stem or is_generic:
             yield (
-                f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
+                f"Check: {table.name}.{key} is linked to {other_table.name}.{other_key} "
                 f"regardless of column {name} ({format_examples(types)}). If that column selects "
                 f"the referenced table, unrelated rows are matched: clear {key} in the rows of the "
                 "other types, and run init again."

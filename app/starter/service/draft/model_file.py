@@ -24,10 +24,10 @@ _SMALL_TABLE_ROWS = 5_000
 
 def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     """Generates the model.py code for a model family whose target is ``name``."""
-    main, outcome = choices.main, choices.outcome
-    spine = [f'table="lake.{main.name}"']
-    spine += [f'time="{choices.time}"'] if choices.time else []
-    spine += [f"label={_label_expression(outcome)}"]
+    main_table, outcome = choices.main, choices.outcome
+    spine_arguments = [f'table="lake.{main_table.name}"']
+    spine_arguments += [f'time="{choices.time}"'] if choices.time else []
+    spine_arguments += [f"label={_label_expression(outcome)}"]
     imports, constants = [], ""
     if not choices.by:
         constants = f"{_split_constants(choices)}\n\n"
@@ -36,20 +36,22 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
         split = f"TimeSplit({periods})"
     else:
-        by = [literal(column) for column in choices.by]
-        columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
-        sizes = ", validate=0.15, test=0.2" if main.rows < _SMALL_TABLE_ROWS else ""
-        seed = balanced_seed(main, choices.by, *((0.15, 0.2) if sizes else (0.1, 0.1)))
-        split = f"RandomSplit(by={columns}{sizes}{f', seed={seed}' if seed else ''})"
-    uses = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}
-    if functions := [function for function, is_used in uses.items() if is_used]:
+        split_columns = [literal(column) for column in choices.by]
+        columns = split_columns[0] if len(split_columns) == 1 else f"({', '.join(split_columns)})"
+        size_arguments = ", validate=0.15, test=0.2" if main_table.rows < _SMALL_TABLE_ROWS else ""
+        seed = balanced_seed(
+            main_table, choices.by, *((0.15, 0.2) if size_arguments else (0.1, 0.1))
+        )
+        split = f"RandomSplit(by={columns}{size_arguments}{f', seed={seed}' if seed else ''})"
+    usage_by_function = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}
+    if functions := [function for function, is_used in usage_by_function.items() if is_used]:
         imports.append(f"from tondo.features import {', '.join(functions)}")
     names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
     imports.append(f"from tondo.training import {names}")
     arguments = {
         "family": literal(family),
         "service": f'"{name}_inputs"',
-        "spine": f"Spine({', '.join(spine)})",
+        "spine": f"Spine({', '.join(spine_arguments)})",
         "split": split,
         "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
         **learner_arguments(choices),
@@ -57,9 +59,9 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         "description": literal(question),
     }
     lines = "".join(_format_argument(key, value) for key, value in arguments.items() if value)
-    head = "\n".join([f'"""{question}"""\n', *imports])
+    header = "\n".join([f'"""{question}"""\n', *imports])
     return (
-        f"{head}\n\n{constants}{_format_assumptions(choices.assumptions)}MODEL = "
+        f"{header}\n\n{constants}{_format_assumptions(choices.assumptions)}MODEL = "
         f"CanvasModel(\n{lines})\n"
     )
 
@@ -68,9 +70,9 @@ def _format_argument(name: str, value: str) -> str:
     """Formats a keyword argument on one line, or on several if it is long."""
     if len(name) + len(value) < WIDTH or not value.endswith(")"):
         return f"    {name}={value},\n"
-    call, _, inside = value[:-1].partition("(")
-    parts = re.split(r", (?=\w+=)", inside)
-    return f"    {name}={call}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
+    callee, _, argument_list = value[:-1].partition("(")
+    parts = re.split(r", (?=\w+=)", argument_list)
+    return f"    {name}={callee}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
 
 
 def _label_expression(outcome: Outcome) -> str:
@@ -91,7 +93,10 @@ def _split_constants(choices: Choices) -> str:
     """Generates the code that defines the split's boundary and gap constants."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
     try:
-        bounds = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
+        bounds = {
+            n: _EPOCH + timedelta(microseconds=timestamp)
+            for n, timestamp in asdict(periods).items()
+        }
     except OverflowError:
         raise BadInput(
             f"cannot split table {choices.main.name} by time: column {choices.time} has "
@@ -99,8 +104,8 @@ def _split_constants(choices: Choices) -> str:
             "Clear those cells, or choose another column with --time.",
         ) from None
     lines = [
-        f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
-        for name, at in bounds.items()
+        f'{name.upper()} = datetime.fromisoformat("{timestamp.isoformat()}")'
+        for name, timestamp in bounds.items()
     ]
     if choices.gap:
         count, unit = duration_parts(choices.gap)

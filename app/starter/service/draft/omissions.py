@@ -25,22 +25,22 @@ _EQUAL_COUNTS_REASON = (
 
 def explain_omissions(
     tables: Sequence[Table],
-    read: Sequence[ColumnName],
+    inputs: Sequence[ColumnName],
     views: Sequence[History | Facts],
     routes: Routes,
     screening: Screening,
 ) -> None:
-    """Records an exclusion reason for each column that is neither in ``read`` nor in a view."""
+    """Records an exclusion reason for each column that is neither in ``inputs`` nor in a view."""
     names = routes.tables_leading_to([table.name for table in tables])
     keys = [end for pair in routes.followed if pair[1][0] in names for end in pair]
-    columns = [*read, *keys, *(column for view in views for column in _view_columns(view))]
+    columns = [*inputs, *keys, *(column for view in views for column in _view_columns(view))]
     for table in (*tables, *(view.table for view in views)):
         source = screening.origin(table.name, next(iter(table.columns)))[0]
         columns += [(source, name) for name in _time_columns(table)]
-    used = {screening.origin(*column) for column in columns}
+    used_origins = {screening.origin(*column) for column in columns}
     for table in tables:
         for name, column in table.columns.items():
-            if (table.name, name) not in used:
+            if (table.name, name) not in used_origins:
                 screening.leave_out(table.name, name, _omission_reason(table, column, routes))
 
 

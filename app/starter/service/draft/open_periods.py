@@ -19,11 +19,15 @@ def with_period_starts(table: Table) -> Table:
         if column.dtype != "time" or not column.values.null_count:
             continue
         starts = fill_start(pa.table({name: column.values}), name)[name].combine_chunks()
-        filled = replace(table, columns={**table.columns, name: replace(column, values=starts)})
-        periods = (find_validity(filled, [key]) for key in keys)
+        filled_table = replace(
+            table, columns={**table.columns, name: replace(column, values=starts)}
+        )
+        periods = (find_validity(filled_table, [key]) for key in keys)
         if any(period and period.start == name for period in periods):
             change = f"fills blank {name} values with 1900-01-01, meaning no lower bound"
             return replace(
-                filled, steps=(*table.steps, FillStart(name)), changes=(*table.changes, change)
+                filled_table,
+                steps=(*table.steps, FillStart(name)),
+                changes=(*table.changes, change),
             )
     return table

@@ -51,13 +51,13 @@ def _jumps_at_year_boundaries(table: Table, parts: TimeParts) -> bool:
     return len(jumps) > 1 and bool(((jumps > 367) & (jumps < 460)).all())
 
 
-def _find_invalid_week(table: Table, year: str, week: str) -> str:
-    columns = table.columns[year], table.columns[week]
+def _find_invalid_week(table: Table, year_column: str, week_column: str) -> str:
+    columns = table.columns[year_column], table.columns[week_column]
     if not all(map(is_number, columns)):
         return ""
     years, weeks = map(numbers, columns)
     is_suspect = np.isin(weeks, (0, 53)) & (years >= 1) & (years <= 9999)
-    for each_year, number in np.unique(np.c_[years, weeks][is_suspect].astype(int), axis=0):
-        if number != date(each_year, 12, 28).isocalendar().week:  # always in the last week
-            return f"week {number} of {each_year}"
+    for year_number, week_number in np.unique(np.c_[years, weeks][is_suspect].astype(int), axis=0):
+        if week_number != date(year_number, 12, 28).isocalendar().week:  # always in the last week
+            return f"week {week_number} of {year_number}"
     return ""

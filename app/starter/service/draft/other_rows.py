@@ -22,21 +22,27 @@ def is_other_split(table: Table, main: Table, label: str) -> bool:
     history instead.
     """
     names = set(table.columns) - {label}
-    shared = names & set(main.columns)
-    if not shared or len(shared) < _MIN_OTHER_OVERLAP * len(names):
+    shared_names = names & set(main.columns)
+    if not shared_names or len(shared_names) < _MIN_OTHER_OVERLAP * len(names):
         return False
-    is_wide = len(shared) >= max(_MIN_COLUMNS, _MIN_MAIN_OVERLAP * (len(main.columns) - 1))
-    is_similar = is_wide and not all(is_named_id(main.columns[name]) for name in shared)
+    has_enough_overlap = len(shared_names) >= max(
+        _MIN_COLUMNS, _MIN_MAIN_OVERLAP * (len(main.columns) - 1)
+    )
+    is_similar = has_enough_overlap and not all(
+        is_named_id(main.columns[name]) for name in shared_names
+    )
     if is_similar and _PART.search(table.name):
         return True
     if event_time(table):
         return False
-    pairs = [(as_key(main.columns[name]), as_key(table.columns[name])) for name in shared]
-    ids = [(a, b) for a, b in pairs if is_row_id(a) and a.dtype == b.dtype]
-    if any(_overlap(a, b) for a, b in ids if not is_row_number_name(a.name)):
+    pairs = [(as_key(main.columns[name]), as_key(table.columns[name])) for name in shared_names]
+    id_pairs = [(a, b) for a, b in pairs if is_row_id(a) and a.dtype == b.dtype]
+    if any(_overlap(a, b) for a, b in id_pairs if not is_row_number_name(a.name)):
         return False
     # A sample submission has only ids and the label.
-    is_disjoint = any(not _overlap(a, b) for a, b in ids if stem(a.name) or shared == names)
+    is_disjoint = any(
+        not _overlap(a, b) for a, b in id_pairs if stem(a.name) or shared_names == names
+    )
     return is_similar or (is_disjoint and label in table.columns)
 
 

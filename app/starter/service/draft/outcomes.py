@@ -49,8 +49,8 @@ class Outcome:
         return np.where(np.abs(floats) < LARGEST_NUMBER, floats, np.nan)[:, None]
 
 
-def infer_outcome(column: Column, answer: str = "") -> Outcome:
-    """Infers the prediction task for a column. ``answer`` overrides the output type.
+def infer_outcome(column: Column, output_type: str = "") -> Outcome:
+    """Infers the prediction task for a column. ``output_type`` overrides the output type.
 
     Raises BadInput if the column is constant or incompatible with the output type.
     """
@@ -59,44 +59,49 @@ def infer_outcome(column: Column, answer: str = "") -> Outcome:
             f"column {column.name} contains lists, which cannot be predicted",
             "Set --predict to a column with one value per row.",
         )
-    if answer != "classes":
+    if output_type != "classes":
         _require_exact_numbers(column)
     outcome = _default_outcome(column)
-    if answer in ("", outcome.answer):
+    if output_type in ("", outcome.answer):
         return outcome
-    if answer not in (answers := _allowed_outputs(outcome)):
+    if output_type not in (allowed_types := _allowed_outputs(outcome)):
         raise BadInput(
-            f"--answer {answer} is not valid for column {column.name} (type {column.dtype}, "
+            f"--answer {output_type} is not valid for column {column.name} (type {column.dtype}, "
             f"{column.distinct:,} distinct values)",
-            f"Use --answer {' or '.join(answers)}.",
+            f"Use --answer {' or '.join(allowed_types)}.",
         )
-    return Outcome(column, answer)
+    return Outcome(column, output_type)
 
 
 def _require_exact_numbers(column: Column) -> None:
     """Raises BadInput if a numeric label contains censored values such as <5."""
     if column.dtype != "str" or column.distinct <= _MAX_GRADES:
         return
-    texts = column.values.drop_null().unique()
-    others = texts.filter(pc.invert(pc.match_substring_regex(texts, r"^-?[\d.,]+$")))
-    bounds = others.filter(pc.match_substring_regex(others, r"^[<>≤≥*]|\+$"))
-    if len(bounds) and len(others) <= len(texts) / 5:
-        classes = " To predict each value as a class, add --answer classes."
+    strings = column.values.drop_null().unique()
+    non_numeric_values = strings.filter(
+        pc.invert(pc.match_substring_regex(strings, r"^-?[\d.,]+$"))
+    )
+    censored_values = non_numeric_values.filter(
+        pc.match_substring_regex(non_numeric_values, r"^[<>≤≥*]|\+$")
+    )
+    if len(censored_values) and len(non_numeric_values) <= len(strings) / 5:
+        classes_hint = " To predict each value as a class, add --answer classes."
         raise BadInput(
-            f"column {column.name} mixes numbers with values such as {bounds[0].as_py()!r}",
+            f"column {column.name} mixes numbers with values such as "
+            f"{censored_values[0].as_py()!r}",
             "Replace these values with numbers, or leave them blank."
-            + (classes if column.distinct <= _MAX_CLASSES else ""),
+            + (classes_hint if column.distinct <= _MAX_CLASSES else ""),
         )
 
 
 def _allowed_outputs(outcome: Outcome) -> list[str]:
     column = outcome.column
-    is_possible = {
+    allowed_by_type = {
         "probability": outcome.answer == "probability",
         "classes": column.is_key and 2 < column.distinct <= _MAX_CLASSES,
         "value": column.dtype in ("int", "float"),
     }
-    return [answer for answer in is_possible if is_possible[answer]]
+    return [output_type for output_type in allowed_by_type if allowed_by_type[output_type]]
 
 
 def answer_notes(outcome: Outcome) -> Iterator[str]:

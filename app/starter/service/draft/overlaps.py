@@ -35,12 +35,16 @@ def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table
     if not rows.compared:
         return table
     # Some exports number their own rows, so that copies differ in that column.
-    ignored = [n for n in rows.compared if is_row_number_name(n) and rows.is_row_counter(n)]
+    ignored_columns = [n for n in rows.compared if is_row_number_name(n) and rows.is_row_counter(n)]
     # They differ in the time of the export, too. But files with row ids may be snapshots.
-    stamps = [n for n in rows.compared if is_update_time(n) and rows.is_file_constant(n)]
-    if event_time(table) not in ("", *stamps) and not any(map(rows.is_unique_in_files, rows.ids)):
-        ignored += stamps
-    rows.compared = [n for n in rows.compared if n not in ignored] or rows.compared
+    export_time_columns = [
+        n for n in rows.compared if is_update_time(n) and rows.is_file_constant(n)
+    ]
+    if event_time(table) not in ("", *export_time_columns) and not any(
+        map(rows.is_unique_in_files, rows.ids)
+    ):
+        ignored_columns += export_time_columns
+    rows.compared = [n for n in rows.compared if n not in ignored_columns] or rows.compared
     table = _without_copies(rows, guidance, is_main=is_main)
     return _without_revisions(rows, table, guidance, is_main=is_main)
 
@@ -50,10 +54,12 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
     count = int((successors >= 0).sum())
     if not count:
         return table
-    times = [name for name in rows.compared if table.columns[name].dtype == "time"]
-    fractions = {name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *times)}
+    time_columns = [name for name in rows.compared if table.columns[name].dtype == "time"]
+    fractions = {
+        name: _duplicate_fraction(rows, name, successors) for name in (*rows.ids, *time_columns)
+    }
     is_certain = table.name in guidance.drops_duplicates or any(
-        _confirms_duplicates(rows, name, fraction, count, is_event=is_main or bool(times))
+        _confirms_duplicates(rows, name, fraction, count, is_event=is_main or bool(time_columns))
         for name, fraction in fractions.items()
     )
     if not is_certain:
@@ -62,12 +68,13 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
         ]
         if row_keys and max(fractions.values()) < _LOW_OVERLAP:
             return table
-        likely = [name for name, fraction in fractions.items() if fraction >= _MAJORITY]
-        if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
+        likely_keys = [name for name, fraction in fractions.items() if fraction >= _MAJORITY]
+        if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely_keys)):
             return table
-    _, first, second = _first_duplicate(rows, successors)
+    _, first_file, second_file = _first_duplicate(rows, successors)
     problem = (
-        f"{_describe_repeats(count, table)} (for example, {second} repeats a row from {first})"
+        f"{_describe_repeats(count, table)} "
+        f"(for example, {second_file} repeats a row from {first_file})"
     )
     if table.is_complete and (is_certain or guidance.confirms(f"{problem}. Are they copies?")):
         return _keep_last(rows, rows.compared, [*table.notes, f"{problem}. Only one copy is used."])
@@ -80,11 +87,11 @@ def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Tab
 
 def _duplicate_fraction(rows: FileRows, name: str, successors: Ints) -> float:
     """Returns the fraction of exact copies among rows whose id or time recurs in a later file."""
-    is_known = np.asarray(rows.table.columns[name].values.is_valid())
-    shared = int((rows.repeated([name]) & is_known).sum())
-    fraction = int(((successors >= 0) & is_known).sum()) / max(1, shared)
-    chance = rows.chance([each for each in rows.compared if each != name])
-    return fraction if fraction == 1 else correct_for_chance(fraction, chance)
+    has_value = np.asarray(rows.table.columns[name].values.is_valid())
+    repeat_count = int((rows.repeated([name]) & has_value).sum())
+    fraction = int(((successors >= 0) & has_value).sum()) / max(1, repeat_count)
+    match_probability = rows.chance([column for column in rows.compared if column != name])
+    return fraction if fraction == 1 else correct_for_chance(fraction, match_probability)
 
 
 def _confirms_duplicates(
@@ -96,7 +103,10 @@ def _confirms_duplicates(
         return False
     if is_row_id and is_own_key(name, rows.table.name):
         return True
-    if rows.chance([each for each in rows.compared if each != name]) ** count > _SIGNIFICANCE_LEVEL:
+    if (
+        rows.chance([column for column in rows.compared if column != name]) ** count
+        > _SIGNIFICANCE_LEVEL
+    ):
         return False
     if is_row_id:  # without a time, it may be the same payment in each month
         return is_event or count < _MAJORITY * sum(rows.table.file_rows[:-1])
@@ -108,38 +118,40 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
 
     ``rows`` is the data before deduplication, and ``table`` is the data after it.
     """
-    compared, time = rows.compared, event_time(table)
-    periods = [name for name in compared if rows.is_file_constant(name)]
-    if time in periods or (periods and not time):
+    compared_columns, time_column = rows.compared, event_time(table)
+    period_columns = [name for name in compared_columns if rows.is_file_constant(name)]
+    if time_column in period_columns or (period_columns and not time_column):
         return table  # each file is about another month or shop
     for name in filter(rows.is_unique_in_files, rows.ids):
-        successors = rows.successors([name, time] if time else [name])
-        is_revised = (successors >= 0) & ~rows.repeated(compared)
+        successors = rows.successors([name, time_column] if time_column else [name])
+        is_revised = (successors >= 0) & ~rows.repeated(compared_columns)
         if not is_revised.any():
             continue
         if (successors >= 0).sum() < _MAJORITY * rows.repeated([name]).sum():
             continue  # the id comes back at other times
-        row, first, second = _first_duplicate(rows, np.where(is_revised, successors, -1))
-        pair = [row, successors[row]]
-        differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
+        row, first_file, last_file = _first_duplicate(rows, np.where(is_revised, successors, -1))
+        row_pair = [row, successors[row]]
+        changed_columns = [n for n in compared_columns if np.ptp(rows.codes([n])[row_pair])]
         value = as_key(rows.table.columns[name]).values[row].as_py()
         problem = (
             f"{_describe_repeats(int(is_revised.sum()), table)} with different values: {name} "
-            f"{value} has a different {differing[0]} in {second} than in {first}"
+            f"{value} has a different {changed_columns[0]} in {last_file} than in {first_file}"
         )
         # A list of entities has no use for two rows, unless a time says when each one held.
         is_entity_table = (
             is_own_key(name, table.name)
-            and not (is_main or periods)
+            and not (is_main or period_columns)
             and rows.ids_agree_across_files(name)
         )
         is_entity_table = is_entity_table and all(
-            table.columns[n].dtype != "time" for n in differing
+            table.columns[n].dtype != "time" for n in changed_columns
         )
         question = f"{problem}. Use only the row from the last file?"
         if table.is_complete and (is_entity_table or guidance.confirms(question)):
-            note = f"Check: {problem}. Only the row from the last file ({second}) is used."
-            return _keep_last(rows, [name, time] if time else [name], [*table.notes, note])
+            note = f"Check: {problem}. Only the row from the last file ({last_file}) is used."
+            return _keep_last(
+                rows, [name, time_column] if time_column else [name], [*table.notes, note]
+            )
         return table.with_note(
             f"Check: {problem}. Both rows are used. If one corrects the other, counts, sums and "
             "the score are wrong: remove the outdated rows from the files.",

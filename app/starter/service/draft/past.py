@@ -43,20 +43,20 @@ class PriorEvents:
 
     def count(self, start: float = -np.inf, end: float = 0) -> Floats:
         """Counts the events in [start, end), given as µs offsets from each row's timestamp."""
-        first = self._first if start == -np.inf else self._index(self._moments + start)
-        last = self._index(np.inf if end == np.inf else self._moments + end)
-        return (last - first).astype(np.float64)
+        start_indices = self._first if start == -np.inf else self._index(self._moments + start)
+        end_indices = self._index(np.inf if end == np.inf else self._moments + end)
+        return (end_indices - start_indices).astype(np.float64)
 
     def mean(self, values: Floats) -> Floats:
         """Returns the mean of ``values`` over each row's earlier events, or NaN if it has none."""
-        ordered = values[self._rows]
-        sums = np.concatenate([[0], np.cumsum(np.nan_to_num(ordered))])
-        counts = np.concatenate([[0], np.cumsum(~np.isnan(ordered))])
+        sorted_values = values[self._rows]
+        sums = np.concatenate([[0], np.cumsum(np.nan_to_num(sorted_values))])
+        counts = np.concatenate([[0], np.cumsum(~np.isnan(sorted_values))])
         count = counts[self._next] - counts[self._first]
         return np.asarray((sums[self._next] - sums[self._first]) / np.where(count, count, np.nan))
 
     def latest(self, end: float = 0) -> Ints:
         """Returns the index of each row's last event before the offset ``end`` (µs), or -1."""
         rows = np.append(self._rows, -1)
-        following = self._index(self._moments + end) if end else self._next
-        return np.where(following > self._first, rows[following - 1], -1)
+        end_indices = self._index(self._moments + end) if end else self._next
+        return np.where(end_indices > self._first, rows[end_indices - 1], -1)

@@ -39,13 +39,15 @@ def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
             )
 
 
-def _uniform_end_notes(name: str, newest_first: pa.Table) -> Iterator[str]:
-    if not newest_first.num_rows:
+def _uniform_end_notes(name: str, rows_newest_first: pa.Table) -> Iterator[str]:
+    if not rows_newest_first.num_rows:
         return
-    labels, times = newest_first["label"], newest_first["time"]
-    others = times.filter(pc.not_equal(labels, labels[0]))
-    count = len(times.filter(pc.greater(times, others[0]))) if len(others) else 0
-    if count * len(others) >= _MIN_EXPECTED_ROWS * (len(times) - count):
+    labels, times = rows_newest_first["label"], rows_newest_first["time"]
+    other_label_times = times.filter(pc.not_equal(labels, labels[0]))
+    count = (
+        len(times.filter(pc.greater(times, other_label_times[0]))) if len(other_label_times) else 0
+    )
+    if count * len(other_label_times) >= _MIN_EXPECTED_ROWS * (len(times) - count):
         yield (
             f"Check: {name} is {labels[0].as_py()!r} in all of the newest {count:,} rows. If their "
             "outcome is not known yet, clear those cells, and run init again."

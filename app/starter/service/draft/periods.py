@@ -28,36 +28,53 @@ class Periods:
     end: int
 
 
-def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
+def find_periods(time_column: Column, outcome: Outcome, gap: int) -> Periods:
     """Computes the split boundaries, leaving ``gap`` µs between consecutive periods."""
-    times = labeled_times(time, outcome)
-    last = len(times) - 1
-    start, validate, test, end = (
-        int(times[int(quantile * last)])
+    times = labeled_times(time_column, outcome)
+    last_index = len(times) - 1
+    start, validation_start, test_start, end = (
+        int(times[int(quantile * last_index)])
         for quantile in (0.0, _VALIDATION_QUANTILE, _TEST_QUANTILE, 1.0)
     )
     # With years or months, two quantiles may fall on the same time, and leave a part without rows.
-    if len(distinct := np.unique(times)) > 2:
-        test_index = max(int(np.searchsorted(distinct, test)), 2)
-        validation_index = min(max(int(np.searchsorted(distinct, validate)), 1), test_index - 1)
-        validate, test = int(distinct[validation_index]), int(distinct[test_index])
+    if len(unique_times := np.unique(times)) > 2:
+        test_index = max(int(np.searchsorted(unique_times, test_start)), 2)
+        validation_index = min(
+            max(int(np.searchsorted(unique_times, validation_start)), 1), test_index - 1
+        )
+        validation_start, test_start = (
+            int(unique_times[validation_index]),
+            int(unique_times[test_index]),
+        )
     step = DAY if end - start > 30 * DAY else SECOND
     if gap:
-        rows_before_gap = int(np.searchsorted(times, test // step * step - gap))
-        validate = int(
-            times[max(0, rows_before_gap - 1 - int((_TEST_QUANTILE - _VALIDATION_QUANTILE) * last))]
+        rows_before_gap = int(np.searchsorted(times, test_start // step * step - gap))
+        validation_start = int(
+            times[
+                max(
+                    0,
+                    rows_before_gap - 1 - int((_TEST_QUANTILE - _VALIDATION_QUANTILE) * last_index),
+                )
+            ]
         )
-    return Periods(*(timestamp // step * step for timestamp in (start, validate, test, end + step)))
+    return Periods(
+        *(
+            timestamp // step * step
+            for timestamp in (start, validation_start, test_start, end + step)
+        )
+    )
 
 
-def has_room_for_gap(time: Column, outcome: Outcome, gap: int) -> bool:
+def has_room_for_gap(time_column: Column, outcome: Outcome, gap: int) -> bool:
     """Checks whether enough training rows remain with this gap between the periods."""
-    training_end = find_periods(time, outcome, gap).validate - gap
-    return bool((labeled_times(time, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION)
+    training_end = find_periods(time_column, outcome, gap).validate - gap
+    return bool(
+        (labeled_times(time_column, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION
+    )
 
 
-def labeled_times(time: Column, outcome: Outcome) -> Ints:
+def labeled_times(time_column: Column, outcome: Outcome) -> Ints:
     """Returns the sorted timestamps (µs) of the labeled rows."""
-    labeled = time.values.filter(outcome.column.values.is_valid()).drop_null()
-    times = np.asarray(labeled.cast("int64"))
+    labeled_values = time_column.values.filter(outcome.column.values.is_valid()).drop_null()
+    times = np.asarray(labeled_values.cast("int64"))
     return np.sort(times[is_plausible(times)])

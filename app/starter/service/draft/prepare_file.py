@@ -51,21 +51,28 @@ _TIME_IMPORTS = {
 class PrepareFile:
     """The generated prepare.py script and its test.
 
-    ``originals`` are the tables as read, and ``distinct`` are the deduplicated tables. ``files``
-    maps paths to source code. ``inputs`` are the tables that the script reads.
+    ``original_tables`` are the tables as read, and ``distinct_tables`` are the deduplicated tables.
+    ``files`` maps paths to source code. ``inputs`` are the tables that the script reads.
     """
 
     def __init__(
-        self, prepared: Sequence[Table], originals: Sequence[Table], distinct: Sequence[Table]
+        self,
+        prepared_tables: Sequence[Table],
+        original_tables: Sequence[Table],
+        distinct_tables: Sequence[Table],
     ) -> None:
         self.inputs: list[Table] = []
-        self._originals = {table.name: table for table in originals}
-        self._distinct = {table.steps: table for table in distinct}
-        self._group_keys = dict(pair for table in prepared for pair in _group_keys(table.steps))
+        self._originals = {table.name: table for table in original_tables}
+        self._distinct = {table.steps: table for table in distinct_tables}
+        self._group_keys = dict(
+            pair for table in prepared_tables for pair in _group_keys(table.steps)
+        )
         self._variables: dict[Steps, str] = {}
         self._lines: list[str] = []
         self._called = {"check_files"}
-        results = [f"{literal(table.name)}: {self._emit_steps(table.steps)}" for table in prepared]
+        results = [
+            f"{literal(table.name)}: {self._emit_steps(table.steps)}" for table in prepared_tables
+        ]
         self._lines.append(_enclose("return {", results, "}"))
         names = _format_list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
         self._lines.insert(0, _enclose("check_files(", ["folder", names], ")"))
@@ -98,9 +105,9 @@ class PrepareFile:
     def _checks(self, steps: Steps) -> Iterator[tuple[str, list[str]]]:
         """Yields the name and extra arguments of each check to run after ``steps``."""
         if steps in self._distinct:
-            columns, repeats = row_key(self._distinct[steps])
-            expected = [f"expected={repeats}"] if repeats else []
-            yield "check_repeats", [_format_list("columns", columns), *expected]
+            columns, duplicate_count = row_key(self._distinct[steps])
+            extra_arguments = [f"expected={duplicate_count}"] if duplicate_count else []
+            yield "check_repeats", [_format_list("columns", columns), *extra_arguments]
         if isinstance(steps[-1], AddTime | AddTimeOfDay):
             yield "check_blanks", [literal(steps[-1].column)]
 
@@ -111,11 +118,11 @@ class PrepareFile:
                 table = self._originals[name]
                 self.inputs.append(table)
                 options = [text.replace("\n    ", "\n") for text in reading_options(table)]
-                lists = {"same": same, "per_file": per_file}
+                list_options = {"same": same, "per_file": per_file}
                 if set(keys := self._group_keys.get(name, ())) <= set(table.columns):
-                    lists["added_up_by"] = keys
+                    list_options["added_up_by"] = keys
                 options[:0] = [
-                    _format_list(option, names) for option, names in lists.items() if names
+                    _format_list(option, names) for option, names in list_options.items() if names
                 ]
                 arguments = [literal(name), _format_dict("schema", table.schema()), *options]
                 return "read", "", arguments
@@ -172,8 +179,8 @@ def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
 def _with_callees(names: set[str]) -> set[str]:
     """Returns the given function names plus every function that they call, transitively."""
     calls = re.findall(r"(?<![.\w])(\w+)\((?!\))", "".join(_FUNCTIONS[name] for name in names))
-    called = names | (set(calls) & set(_FUNCTIONS))
-    return names if called == names else _with_callees(called)
+    reachable_names = names | (set(calls) & set(_FUNCTIONS))
+    return names if reachable_names == names else _with_callees(reachable_names)
 
 
 def _format_keywords(**arguments: str) -> list[str]:
@@ -195,14 +202,14 @@ def _format_value(value: str | tuple[str, ...]) -> str:
     return f"({', '.join(map(literal, value))}{'' if value[1:] else ','})"
 
 
-def _enclose(start: str, items: Iterable[str], end: str) -> str:
+def _enclose(prefix: str, items: Iterable[str], suffix: str) -> str:
     """Formats bracketed items on one line if they fit, or else one per line."""
     items = list(items)
-    line = f"{start}{', '.join(items)}{end}"
+    line = f"{prefix}{', '.join(items)}{suffix}"
     if len(line) <= WIDTH and "\n" not in line:
         return line
     lines = [f"    {part}" for item in items for part in f"{item},".split("\n")]
-    return "\n".join([start, *lines, end])
+    return "\n".join([prefix, *lines, suffix])
 
 
 _SCRIPT = '''\

@@ -59,18 +59,21 @@ def columns_of(table: Table, names: Sequence[str]) -> list[Column]:
     return [table.columns[name] for name in names]
 
 
-def unused_name(name: str, taken: Collection[str]) -> str:
+def unused_name(name: str, used_names: Collection[str]) -> str:
     """Returns ``name``, adding a numeric suffix if it is already taken."""
-    names = (name, *(f"{name}_{number}" for number in range(2, len(taken) + 3)))
-    return next(each for each in names if each not in taken)
+    names = (name, *(f"{name}_{number}" for number in range(2, len(used_names) + 3)))
+    return next(candidate for candidate in names if candidate not in used_names)
 
 
 def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str]) -> Table:
     """Left-joins columns from ``other``. ``names`` maps new column names to the originals."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
-    added = {new: replace(take(other.columns[old], rows), name=new) for new, old in names.items()}
+    new_columns = {
+        new_name: replace(take(other.columns[source_name], rows), name=new_name)
+        for new_name, source_name in names.items()
+    }
     step = LookUp(other.steps, join.pairs, tuple(names.items()))
-    return replace(table, columns={**table.columns, **added}, steps=(*table.steps, step))
+    return replace(table, columns={**table.columns, **new_columns}, steps=(*table.steps, step))
 
 
 def with_row_number(table: Table, name: str) -> Table:
@@ -91,8 +94,8 @@ def with_period_end(table: Table, name: str, start: str, period: str, zone: str)
 def without_later_rows(table: Table, time: str, other: Table, other_time: str, join: Join) -> Table:
     """Drops rows whose timestamp is later than that of the matching row in ``other``."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
-    limits = numbers(take(other.columns[other_time], rows))
-    indices = np.flatnonzero(numbers(table.columns[time]) <= limits)
+    cutoff_times = numbers(take(other.columns[other_time], rows))
+    indices = np.flatnonzero(numbers(table.columns[time]) <= cutoff_times)
     columns = {name: take(column, indices) for name, column in table.columns.items()}
     step = DropLater(other.steps, join.pairs, time, other_time)
     return replace(table, columns=columns, steps=(*table.steps, step))
@@ -107,7 +110,9 @@ def counted_values(column: Column) -> list[str]:
 
 def summary_source_column(name: str, table: Table) -> str:
     """Returns the column that an aggregate was computed from, or "" for the row count."""
-    return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
+    return max(
+        (column for column in table.columns if name.startswith(f"{column}_")), key=len, default=""
+    )
 
 
 def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
@@ -118,27 +123,27 @@ def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
     groups, first_rows = np.unique(codes[has_key], return_index=True)
     first_rows = np.flatnonzero(has_key)[first_rows]
     columns = {name: take(table.columns[name], first_rows) for name in keys}
-    totals: dict[str, tuple[str, ...]] = {}
+    aggregates: dict[str, tuple[str, ...]] = {}
 
-    def total(weights: Floats | Mask) -> pa.Array:
+    def sum_by_group(weights: Floats | Mask) -> pa.Array:
         return pa.array(np.bincount(codes[has_key], weights[has_key].astype(float), size)[groups])
 
-    def add(name: str, values: pa.Array, *recipe: str) -> None:
+    def add_aggregate(name: str, values: pa.Array, *aggregate_spec: str) -> None:
         name = unused_name(to_feature_name(name).casefold(), columns)
-        totals[name] = recipe
+        aggregates[name] = aggregate_spec
         columns[name] = Column(name, "int" if values.type == pa.int64() else "float", values)
 
-    add("count", total(has_key).cast(pa.int64()), "count")
+    add_aggregate("count", sum_by_group(has_key).cast(pa.int64()), "count")
     for column in columns_of(table, names):
         if is_number(column) or column.dtype == "bool":
             values = numbers(column, largest=np.inf)  # as prepare.py adds them up
             means = pa.array(group_means(codes, values)[groups], from_pandas=True)
-            sums = pc.if_else(means.is_valid(), total(np.nan_to_num(values)), None)
-            add(f"{column.name}_sum", sums, "sum", column.name)
-            add(f"{column.name}_mean", means, "mean", column.name)
+            sums = pc.if_else(means.is_valid(), sum_by_group(np.nan_to_num(values)), None)
+            add_aggregate(f"{column.name}_sum", sums, "sum", column.name)
+            add_aggregate(f"{column.name}_mean", means, "mean", column.name)
         for value in counted_values(column):
             matches = np.asarray(pc.equal(column.values, value).fill_null(False))
-            counts = total(matches).cast(pa.int64())
-            add(f"{column.name}_{value}_count", counts, "count", column.name, value)
-    steps = (*table.steps, AddUp(tuple(keys), tuple(totals.items())))
+            counts = sum_by_group(matches).cast(pa.int64())
+            add_aggregate(f"{column.name}_{value}_count", counts, "count", column.name, value)
+    steps = (*table.steps, AddUp(tuple(keys), tuple(aggregates.items())))
     return Table(f"{table.name}_summary", table.path, columns, {}, Format(), steps=steps)

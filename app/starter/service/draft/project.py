@@ -91,9 +91,9 @@ def draft_project(
         answer: The output type for an integer label, ``classes`` or ``value``.
         blank_is_no: Whether a blank label means the negative class.
     """
-    times = [text for text in _as_sequence(time) if text]
-    codes = split_names(_as_sequence(ids))
-    tables = read_tables(data, format, named_columns(times), predict, codes)
+    time_options = [text for text in _as_sequence(time) if text]
+    id_columns = split_names(_as_sequence(ids))
+    tables = read_tables(data, format, named_columns(time_options), predict, id_columns)
     # Before the project is written, as it may be inside a folder of the data.
     paths = [file for table in tables for file in table.files]
     file_notes = [*unread_file_notes(data, paths), *_unused_option_notes(format, paths, tables)]
@@ -116,40 +116,42 @@ def draft_project(
         ids=_as_sequence(ids),
         duplicates=_as_sequence(duplicates),
     )
-    originals = tables
+    original_tables = tables
     tables = with_ids_per_file(tables, target, guidance)
     tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
-    tables = distinct = [without_duplicates(table, guidance) for table in tables]
+    tables = distinct_tables = [without_duplicates(table, guidance) for table in tables]
     tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
-    tables, timing = read_time_options(times, tables, target, guidance, is_forecast=ahead > 0)
+    tables, time_choice = read_time_options(
+        time_options, tables, target, guidance, is_forecast=ahead > 0
+    )
     tables = [
         with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)
         if table.name == main.name
         else table
         for table in tables
     ]
-    choices = choose_features_and_split(tables, target, ahead, timing, guidance)
+    choices = choose_features_and_split(tables, target, ahead, time_choice, guidance)
     _reject_scientific_keys(choices)
     _require_ascii_source_names(choices)
-    texts = generate_files(name, choices, describe_prediction(choices.outcome))
-    prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
-    script = PrepareFile(prepared, originals, distinct)
-    texts |= script.files if prepared else {}
-    for path, text in texts.items():
+    generated_files = generate_files(name, choices, describe_prediction(choices.outcome))
+    prepared_tables = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
+    script = PrepareFile(prepared_tables, original_tables, distinct_tables)
+    generated_files |= script.files if prepared_tables else {}
+    for path, text in generated_files.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text, "utf-8")
     write_gitignore(folder, has_own_data=True)
     (folder / "data").mkdir()
     for table, _ in choices.sources().values():
         if table.name in choices.prepared:
-            columns = {each.name: each.values for each in table.columns.values()}
+            columns = {column.name: column.values for column in table.columns.values()}
             pq.write_table(pa.table(columns), folder / "data" / f"{table.name}.parquet")
         else:
             table.copy_to(folder / "data")
     for table in script.inputs:
         (folder / RAW).mkdir(exist_ok=True)
         table.copy_to(folder / RAW)
-    used = [table for table in tables if table.name not in choices.unused]
+    used_tables = [table for table in tables if table.name not in choices.unused]
     lines = [
         *_decision_notes(choices),
         *(() if answer else answer_notes(choices.outcome)),
@@ -158,14 +160,25 @@ def draft_project(
         *dict.fromkeys(coverage_notes(choices)),
         *file_notes,
         *_reading_notes(tables),
-        *(note for t in used for note in total_notes(t)),
-        *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
-        *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
-        *dict.fromkeys(qualifier_notes(choices, used)),
+        *(note for t in used_tables for note in total_notes(t)),
+        *(
+            note
+            for t in original_tables
+            if t.name not in choices.unused
+            for note in sentinel_notes(t)
+        ),
+        *(note for t in used_tables for note in revised_row_notes(t, is_main=t.name == main.name)),
+        *dict.fromkeys(qualifier_notes(choices, used_tables)),
         *text_feature_notes(choices),
         *dominant_key_notes(choices),
-        *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
-        *mixed_zone_notes([table for table, at in choices.sources().values() if at]),
+        *(
+            n
+            for table, time_column in _event_tables(choices)
+            for n in early_time_notes(table, time_column)
+        ),
+        *mixed_zone_notes(
+            [table for table, time_column in choices.sources().values() if time_column]
+        ),
         *future_notes(choices.sources().values()),
     ]
     if choices.assumptions:
@@ -217,14 +230,14 @@ def _as_sequence(option: str | Sequence[str]) -> Sequence[str]:
     return [option] if isinstance(option, str) else option
 
 
-def _prompt_for_label(tables: Sequence[Table], ask: PromptCallback) -> str:
+def _prompt_for_label(tables: Sequence[Table], prompt: PromptCallback) -> str:
     columns = [
         name if len(tables) == 1 else f"{table.name}.{name}"
         for table in tables
         for name in table.columns
     ]
-    if answer := ask("Which column should be predicted?", columns):
-        return answer
+    if reply := prompt("Which column should be predicted?", columns):
+        return reply
     raise BadInput(
         "no target column was specified", f"Add --predict COLUMN: {', '.join(columns[:20])}."
     )
@@ -232,8 +245,8 @@ def _prompt_for_label(tables: Sequence[Table], ask: PromptCallback) -> str:
 
 def describe_prediction(outcome: Outcome) -> str:
     """Returns a short description of what the model predicts."""
-    happened = "true" if outcome.happened is None else outcome.happened
-    return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, happened)}."
+    positive_class = "true" if outcome.happened is None else outcome.happened
+    return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, positive_class)}."
 
 
 def _decision_notes(choices: Choices) -> Iterator[str]:
@@ -250,15 +263,15 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
         yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:
         keys = " and ".join(history.columns)
-        same_table = [h for h in choices.histories if h.table.name == history.table.name]
-        has_roles = sum(each.columns == history.columns for each in same_table) > 1
+        table_histories = [h for h in choices.histories if h.table.name == history.table.name]
+        has_roles = sum(sibling.columns == history.columns for sibling in table_histories) > 1
         role = f", joined on {' and '.join(history.keys)}" if has_roles else ""
         yield f"Features use the history of {history.table.name} for the same {keys}{role}."
     for facts in choices.facts:
         features = ", ".join(facts.features) or "the presence"
-        when = f", as of {facts.time}" if facts.time else ""
+        as_of_clause = f", as of {facts.time}" if facts.time else ""
         keys = " and ".join(facts.columns)
-        yield f"Features include {features} of each {keys} from {facts.table.name}{when}."
+        yield f"Features include {features} of each {keys} from {facts.table.name}{as_of_clause}."
     for name, changes in choices.prepared.items():
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
@@ -276,8 +289,10 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
 def _excluded_row_notes(choices: Choices) -> Iterator[str]:
     for table, time in choices.sources().values():
         if table.name == choices.main.name:
-            required = [choices.outcome.column.name, choices.time, *choices.by]
-            yield from incomplete_row_notes(choices.main, required, "Excluded from training")
+            required_columns = [choices.outcome.column.name, choices.time, *choices.by]
+            yield from incomplete_row_notes(
+                choices.main, required_columns, "Excluded from training"
+            )
         else:
             yield from incomplete_row_notes(table, [time], "Not counted")
     if choices.gap:

@@ -47,11 +47,11 @@ def qualifier_notes(choices: Choices, tables: Sequence[Table]) -> Iterator[str]:
     main, label = choices.main, choices.outcome.column
     for table in tables:
         is_main = table.name == main.name
-        amounts = [n for n, c in table.columns.items() if _is_quantity(c)]
+        amount_columns = [n for n, c in table.columns.items() if _is_quantity(c)]
         for name, column in table.columns.items():
             if 1 < column.distinct <= _MAX_VALUES and not (is_main and name == label.name):
                 yield from _zone_notes(table, column, tables)
-                if amounts and name not in amounts and column.is_key:
+                if amount_columns and name not in amount_columns and column.is_key:
                     yield from _amount_notes(table, column, is_main=is_main)
     yield from _row_notes(main, label)
     yield from _future_name_notes(choices)
@@ -67,14 +67,20 @@ def _is_quantity(column: Column) -> bool:
 def _matching_values(column: Column, pattern: str) -> list[str]:
     if column.dtype != "str":
         return []
-    texts = column.values.drop_null().unique()
-    return list(texts.filter(pc.match_substring_regex(texts, f"(?i)^({pattern})$")).to_pylist())
+    unique_values = column.values.drop_null().unique()
+    return list(
+        unique_values.filter(
+            pc.match_substring_regex(unique_values, f"(?i)^({pattern})$")
+        ).to_pylist()
+    )
 
 
 def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[str]:
     prefix = f"Check: numbers in {table.name} are used as is, regardless of column {column.name}"
-    is_named = _UNIT_NAME.search(column.name) and (column.dtype == "str" or is_named_id(column))
-    if is_named or len(_matching_values(column, _UNIT)) >= max(2, column.distinct / 2):
+    has_unit_name = _UNIT_NAME.search(column.name) and (
+        column.dtype == "str" or is_named_id(column)
+    )
+    if has_unit_name or len(_matching_values(column, _UNIT)) >= max(2, column.distinct / 2):
         values = [str(value) for value in column.values.drop_null().unique().to_pylist()]
         yield (
             f"{prefix} ({format_examples(values)}). If that column specifies a unit, then sums, "
@@ -86,13 +92,13 @@ def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[st
         inflows, outflows = (_matching_values(column, pattern) for pattern in patterns)
         if inflows and outflows:
             yield f"{prefix}. For net sums, negate either {inflows[0]!r} or {outflows[0]!r}."
-    if void := _matching_values(column, _VOID):
-        yield f"{prefix}. To exclude the {void[0]!r} rows, remove them from the file."
+    if void_values := _matching_values(column, _VOID):
+        yield f"{prefix}. To exclude the {void_values[0]!r} rows, remove them from the file."
 
 
 def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterator[str]:
     is_zone = _ZONE_NAME.search(column.name) or _matching_values(column, _ZONE)[1:]
-    if is_zone and any("time" in each.schema().values() for each in tables):
+    if is_zone and any("time" in other_table.schema().values() for other_table in tables):
         yield (
             f"Check: {table.name}.{column.name} seems to be a time zone, but times and calendar "
             "features use one zone for all rows. Add a UTC offset to any local times."
@@ -140,9 +146,11 @@ def _counter_notes(history: History) -> Iterator[str]:
     order = np.lexsort((numbers(table.columns[history.time]), codes))
     is_same_key = np.diff(codes[order]) == 0
     for name in history.numbers:
-        steps = np.diff(numbers(table.columns[name])[order])[is_same_key]
-        rises, falls = (steps > 0).sum(), (steps < 0).sum()
-        if rises >= max(_MIN_STEPS, 20 * falls, (1 - MIN_PARSED_FRACTION) * len(steps)):
+        deltas = np.diff(numbers(table.columns[name])[order])[is_same_key]
+        increase_count, decrease_count = (deltas > 0).sum(), (deltas < 0).sum()
+        if increase_count >= max(
+            _MIN_STEPS, 20 * decrease_count, (1 - MIN_PARSED_FRACTION) * len(deltas)
+        ):
             yield (
                 f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
                 "amount per period. To aggregate by period, add a column with the increments."

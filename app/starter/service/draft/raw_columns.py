@@ -74,8 +74,8 @@ class RawColumn:
 
     def texts(self) -> pa.Array:
         """Returns all string chunks as a single array."""
-        texts = [part.texts for part in self.parts]
-        return texts[0] if len(texts) == 1 else pa.concat_arrays(texts)
+        chunks = [part.texts for part in self.parts]
+        return chunks[0] if len(chunks) == 1 else pa.concat_arrays(chunks)
 
     def location_of(self, text: str) -> str:
         """Returns the file and row where a value first occurs."""
@@ -105,30 +105,32 @@ class RawColumn:
             return pa.array(values)
         except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
             self.has_numbers = True
-        texts = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
-        return pa.array(texts, pa.string())
+        strings = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
+        return pa.array(strings, pa.string())
 
 
 def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
     """Reads the files' columns up to the size limit. Raises BadInput for an unreadable file."""
     columns: dict[str, RawColumn] = {}
-    rows, is_full = 0, False
+    row_count, is_at_limit = 0, False
     for file in files:
         reader = open_file(file, format, {})
         headers = dict(_register_columns(reader.names, file, columns))
         for name in file.folders:
             if name not in headers:
                 columns.setdefault(name, RawColumn(name, name)).files.append(file)
-        if is_full or not headers:
+        if is_at_limit or not headers:
             continue
         for piece in read_pieces(reader, list(headers.values())):
             for name, header in headers.items():
                 columns[name].add(file, piece, piece.columns[header])
             for name in file.folders.keys() - headers.keys():
                 columns[name].add(file, piece, [file.folders[name]] * piece.rows)
-            rows += piece.rows
-            is_full = rows >= MAX_ROWS and sum(c.nbytes for c in columns.values()) >= MAX_BYTES
-            if is_full:
+            row_count += piece.rows
+            is_at_limit = (
+                row_count >= MAX_ROWS and sum(c.nbytes for c in columns.values()) >= MAX_BYTES
+            )
+            if is_at_limit:
                 break
     return list(columns.values())
 
@@ -152,8 +154,12 @@ def _register_columns(
         elif not name:
             column.problem = "its name has no letters or digits. Rename it."
         elif counts[name] > 1 and header != name:
-            other = next(each for same, each in pairs if same == name and each != header)
-            column.problem = f"its name is too similar to {other!r}. Rename one of them."
+            other_header = next(
+                candidate
+                for candidate_name, candidate in pairs
+                if candidate_name == name and candidate != header
+            )
+            column.problem = f"its name is too similar to {other_header!r}. Rename one of them."
         else:
             yield column_name, header
 

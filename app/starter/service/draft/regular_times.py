@@ -17,7 +17,7 @@ _TOLERANCE = 0.2
 """The allowed relative variation in period length, as between first business days."""
 
 
-def regular_time_note(table: str, timestamps: Column, predictions: Column, period: str) -> str:
+def regular_time_note(table: str, timestamps: Column, prediction_times: Column, period: str) -> str:
     """Returns a leakage warning if timestamps seem to mark the start of an interval, or "".
 
     ``period`` is the delay already applied to the rows. Only longer intervals cause a warning.
@@ -29,33 +29,36 @@ def regular_time_note(table: str, timestamps: Column, predictions: Column, perio
     spacing = float(np.median(gaps))
     is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MIN_REGULAR_FRACTION
     if not is_regular or spacing < max(SECOND, (1 + _TOLERANCE) * delay):
-        return "" if period else _rounding_note(table, timestamps, predictions)
-    ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
+        return "" if period else _rounding_note(table, timestamps, prediction_times)
+    ages = (
+        prediction_times.times
+        - starts[np.searchsorted(starts, prediction_times.times, "right") - 1]
+    )
     if not ((ages > delay) & (ages < spacing)).any():
         return ""  # no prediction sees a row in the course of its period
     unit, size = next((name, size) for name, size in _UNITS.items() if spacing >= size)
     count = round(spacing / size)
-    length = unit if count == 1 else f"{count} {unit}s"
+    interval = unit if count == 1 else f"{count} {unit}s"
     return (
-        f"Check: {table} has rows about every {length}. If a row covers the period that starts "
+        f"Check: {table} has rows about every {interval}. If a row covers the period that starts "
         f"at its {timestamps.name}, the model sees the future and the score is too high: store the "
         f"start of the next period in {timestamps.name}, and run init again."
     )
 
 
-def _rounding_note(table: str, timestamps: Column, predictions: Column) -> str:
+def _rounding_note(table: str, timestamps: Column, prediction_times: Column) -> str:
     """Returns a warning if timestamps appear rounded, even when most periods have no row."""
-    for length, size in _GRIDS.items():
+    for interval, size in _GRIDS.items():
         offsets, counts = np.unique(timestamps.times % size, return_counts=True)
         if counts.max() >= max(_MIN_TIMES, _MIN_REGULAR_FRACTION * len(timestamps.times)):
             if (
-                predictions.times % size == offsets[counts.argmax()]
+                prediction_times.times % size == offsets[counts.argmax()]
             ).mean() >= _MIN_REGULAR_FRACTION:
                 return ""
             return (
-                f"Check: {table}.{timestamps.name} is rounded to {length}. If it is rounded down, "
-                "the model sees the future and the score is too high: store the start of the next "
-                f"period in {timestamps.name}, and run init again."
+                f"Check: {table}.{timestamps.name} is rounded to {interval}. If it is rounded "
+                "down, the model sees the future and the score is too high: "
+                f"store the start of the next period in {timestamps.name}, and run init again."
             )
     return ""
 
@@ -64,5 +67,7 @@ def _drop_rare_times(times: Ints) -> Ints:
     """Returns the sorted distinct timestamps, omitting those with unusually few rows."""
     if not len(times):
         return times
-    distinct, counts = np.unique(times, return_counts=True)
-    return np.asarray(distinct[counts > _RARE_COUNT_RATIO * np.median(np.repeat(counts, counts))])
+    unique_times, counts = np.unique(times, return_counts=True)
+    return np.asarray(
+        unique_times[counts > _RARE_COUNT_RATIO * np.median(np.repeat(counts, counts))]
+    )

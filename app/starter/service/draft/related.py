@@ -96,12 +96,12 @@ class LinkedViews:
     def __init__(
         self,
         main: Table,
-        times: TimeChoice,
+        time_choice: TimeChoice,
         routes: Routes,
         screening: Screening,
         totals: LifetimeTotals,
     ) -> None:
-        time, self._times, self._totals = times.column, times, totals
+        time, self._times, self._totals = time_choice.column, time_choice, totals
         self.histories: list[History] = []
         self.facts: list[Facts] = []
         self.looked_up: dict[tuple[int, str], Column] = {}
@@ -129,33 +129,33 @@ class LinkedViews:
             if routes.merged[name] not in routes.unused:
                 self._require_certain_time(name)
 
-    def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
+    def with_own_sources(self, lookup_views: Sequence[Facts]) -> Iterator[Facts]:
         """Yields the lookup views, switching to an untimed copy of the table where needed.
 
         A view on a timestamped source sees only strictly earlier rows. That would hide a row with
         the same timestamp, such as the rental that a payment belongs to.
         """
-        views: list[History | Facts] = [*self.histories, *all_facts]
-        timed = {view.table.name: view for view in views if view.time}
+        views: list[History | Facts] = [*self.histories, *lookup_views]
+        timed_views = {view.table.name: view for view in views if view.time}
         copies: dict[str, Table] = {}
-        for facts in all_facts:
-            table, join = facts.table, Join(facts.columns, facts.keys)
-            if facts.time or table.name not in timed:
-                yield facts
+        for lookup_view in lookup_views:
+            table, join = lookup_view.table, Join(lookup_view.columns, lookup_view.keys)
+            if lookup_view.time or table.name not in timed_views:
+                yield lookup_view
                 continue
-            source, time = timed[table.name].table, timed[table.name].time
+            source, time = timed_views[table.name].table, timed_views[table.name].time
             has_match = self._matches(table, join) >= 0
             is_hidden = has_match & (self._prior_events(source, join, time).count() == 0)
             if is_hidden.sum() <= _NEGLIGIBLE_FRACTION * has_match.sum():
-                yield facts
+                yield lookup_view
             elif table.is_complete:
                 copies[table.name] = copies.get(table.name) or self._copy_without_event_time(
                     table, time
                 )
-                yield replace(facts, table=copies[table.name])
+                yield replace(lookup_view, table=copies[table.name])
             else:
                 reason = f"{time} is not before {self._time}, and {TOO_LARGE}"
-                for name in facts.features:
+                for name in lookup_view.features:
                     self._screening.leave_out(table.name, name, reason)
 
     def _copy_without_event_time(self, table: Table, time: str) -> Table:
@@ -183,10 +183,10 @@ class LinkedViews:
             self._screen_open_rows(table, join, time)
         if is_unique(table, join.other_columns):
             self._add_one_row_per_key(table, join, time)
-        elif repeats := _count_duplicate_keys(table, join.other_columns, time):
+        elif duplicates := _count_duplicate_keys(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
-                f"{repeats:,} rows have a duplicate key. The model reads only one row per key: "
+                f"{duplicates:,} rows have a duplicate key. The model reads only one row per key: "
                 "remove the incorrect rows from the file."
             )
             self._add_one_row_per_key(table, join, time)
@@ -215,7 +215,7 @@ class LinkedViews:
 
     def _keys(self, join: Join) -> list[Column]:
         """Returns the join key columns for the sampled training rows."""
-        return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
+        return [take(key, self._evidence.rows) for key in columns_of(self._main, join.columns)]
 
     def _prior_events(self, table: Table, join: Join, time: str) -> PriorEvents:
         events = columns_of(table, join.other_columns)
@@ -244,8 +244,8 @@ class LinkedViews:
             for name, reason in self._find_leaky_totals(table, join):
                 reason = f"{reason}, so it seems to be recorded after the outcome"
                 self._screening.suspect(table.name, name, reason)
-        times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
-        late_fractions = {c.name: self._late_fraction(take(c, rows)) for c in times}
+        time_columns = [c for c in table.columns.values() if c.dtype == "time" and c.known]
+        late_fractions = {c.name: self._late_fraction(take(c, rows)) for c in time_columns}
         if not time or late_fractions[time] <= _NEGLIGIBLE_FRACTION or is_update_time(time):
             for name in (n for n in late_fractions if is_update_time(n) or n == default_time):
                 if late_fractions[name] > _NEGLIGIBLE_FRACTION:
@@ -288,8 +288,10 @@ class LinkedViews:
         """Returns the column that records when a row was created, trying ``time`` first."""
         if not (self._time and time and self._is_attribute(table, join, time)):
             return time
-        others = {name: column for name, column in table.columns.items() if name != time}
-        return self._find_creation_time(table, join, time_of_events(replace(table, columns=others)))
+        other_columns = {name: column for name, column in table.columns.items() if name != time}
+        return self._find_creation_time(
+            table, join, time_of_events(replace(table, columns=other_columns))
+        )
 
     def _is_attribute(self, table: Table, join: Join, time: str) -> bool:
         """Checks whether a timestamp was set after its row was created.
@@ -307,11 +309,11 @@ class LinkedViews:
         # An entity exists before the rows that refer to it.
         if is_late and _is_primary_key(table, join.other_columns) and not is_creation_time(time):
             return True
-        keys, referring = columns_of(table, join.other_columns), columns_of(main, join.columns)
-        rows = PriorEvents(keys, numbers(column), referring, main.columns[self._time])
-        latest = rows.count(-DAY, DAY)
-        is_last = (latest > 0) & (rows.count(DAY, np.inf) == 0)
-        has_several_days = rows.count(end=np.inf) > latest
+        keys, foreign_keys = columns_of(table, join.other_columns), columns_of(main, join.columns)
+        rows = PriorEvents(keys, numbers(column), foreign_keys, main.columns[self._time])
+        nearby_counts = rows.count(-DAY, DAY)
+        is_last = (nearby_counts > 0) & (rows.count(DAY, np.inf) == 0)
+        has_several_days = rows.count(end=np.inf) > nearby_counts
         return bool(is_last[has_several_days].sum() > 0.8 * has_several_days.sum())
 
     def _require_not_final(self, has_happened: Mask, table: Table, time: str) -> None:
@@ -325,10 +327,10 @@ class LinkedViews:
         classes = self._evidence.outcomes
         if outcome.answer == "probability":
             classes = np.column_stack([classes[:, 0], 1 - classes[:, 0]])
-        expected = classes.mean(axis=0) * has_happened.sum()
+        expected_counts = classes.mean(axis=0) * has_happened.sum()
         if (
-            (expected >= _MIN_EXPECTED)
-            & (classes[has_happened].sum(axis=0) <= _NEGLIGIBLE_FRACTION * expected)
+            (expected_counts >= _MIN_EXPECTED)
+            & (classes[has_happened].sum(axis=0) <= _NEGLIGIBLE_FRACTION * expected_counts)
         ).any():
             self._reject_unless_kept(
                 table,
@@ -341,9 +343,9 @@ class LinkedViews:
         if not (self._time and time):
             return False
         has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
-        past = self._prior_events(table, join, time)
-        simultaneous_counts = past.count(-DAY + 1 if has_dates else 0, 1)
-        return bool(simultaneous_counts.sum() > 0.5 * past.count(end=np.inf).sum())
+        prior_events = self._prior_events(table, join, time)
+        simultaneous_counts = prior_events.count(-DAY + 1 if has_dates else 0, 1)
+        return bool(simultaneous_counts.sum() > 0.5 * prior_events.count(end=np.inf).sum())
 
     def _find_leaky_totals(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
         """Yields (column, reason) for each running total that already includes the label.
@@ -351,19 +353,25 @@ class LinkedViews:
         Each row of the table must belong to one row of the main table.
         """
         main, routes, keys = self._main, self._routes, columns_of(table, join.other_columns)
-        owners = matching_rows(keys, columns_of(main, join.columns))
-        times = numbers(take(main.columns[self._time], owners))
+        parent_rows = matching_rows(keys, columns_of(main, join.columns))
+        times = numbers(take(main.columns[self._time], parent_rows))
         entities = [c for n, c in table.columns.items() if routes.is_id(table.name, n)]
-        entities += [take(c, owners) for n, c in main.columns.items() if routes.is_id(main.name, n)]
+        entities += [
+            take(c, parent_rows) for n, c in main.columns.items() if routes.is_id(main.name, n)
+        ]
         entities = [each for each in entities if each.distinct <= each.known / 3][:_MAX_ENTITIES]
         # A match has a row for each team, so both the first and the last row are tried.
-        backward = np.arange(table.rows)[::-1]
-        first = matching_rows(self._keys(join), [take(key, backward) for key in keys])
-        ends = [self._matches(table, join)]
+        reversed_indices = np.arange(table.rows)[::-1]
+        reversed_matches = matching_rows(
+            self._keys(join), [take(key, reversed_indices) for key in keys]
+        )
+        boundary_rows = [self._matches(table, join)]
         if not is_unique(table, join.other_columns):
-            ends.append(np.where(first < 0, -1, backward[first]))
+            boundary_rows.append(
+                np.where(reversed_matches < 0, -1, reversed_indices[reversed_matches])
+            )
         for column in filter(is_number, columns_of(table, routes.values(table.name))):
-            for entity, rows in itertools.product(entities, ends):
+            for entity, rows in itertools.product(entities, boundary_rows):
                 if changes_with_outcome(column, entity, times, rows, self._evidence):
                     yield (
                         column.name,
@@ -407,8 +415,8 @@ class LinkedViews:
     def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
         rows = self._prior_events(table, join, validity.start).latest()
         self._require_earlier(rows >= 0, table, join, validity.start)
-        revealing = [name for name in validity.revealing if name not in join.other_columns]
-        reasons = dict.fromkeys(revealing, "it is only known when the period has ended")
+        leaky_columns = [name for name in validity.revealing if name not in join.other_columns]
+        reasons = dict.fromkeys(leaky_columns, "it is only known when the period has ended")
         for name, column in table.columns.items():
             if name in reasons and column.dtype != "time":
                 reasons[name] = (
@@ -469,7 +477,9 @@ class LinkedViews:
             if fit > _NEAR_PERFECT_FIT:
                 reason = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
                 leaks = [
-                    each for each in (a, b) if self._screening.suspect(table.name, each, reason)
+                    factor
+                    for factor in (a, b)
+                    if self._screening.suspect(table.name, factor, reason)
                 ]
                 return [name for name in names if name not in leaks]
         return list(names)
@@ -512,27 +522,35 @@ class LinkedViews:
             names.remove(name)
             if not (source or is_update_time(name)):
                 screening.leave_out(table.name, name, reason)
-        forced = {name for name in names if screening.keeps(table.name, name)}
-        ids = {
-            n for n in names if not (source or n in forced) and self._routes.is_id(table.name, n)
+        forced_columns = {name for name in names if screening.keeps(table.name, name)}
+        id_columns = {
+            n
+            for n in names
+            if not (source or n in forced_columns) and self._routes.is_id(table.name, n)
         }
-        for name in (name for name in reasons if name not in forced):
+        for name in (name for name in reasons if name not in forced_columns):
             screening.leave_out(table.name, name, reasons[name])
         candidates = [
             name
             for name in names
-            if name not in forced and name not in reasons
+            if name not in forced_columns and name not in reasons
             if screening.label(table.name, name) not in screening.suspects
-            if self._is_descriptive(table.columns[name], is_id=name in ids)
+            if self._is_descriptive(table.columns[name], is_id=name in id_columns)
         ]
-        safe = forced | set(self._without_leaks(table, join, rows, candidates))
+        safe_columns = forced_columns | set(self._without_leaks(table, join, rows, candidates))
         # If one total of a column is a leak, its other totals are left out with it.
-        safe -= {n for n in safe - forced if screening.label(table.name, n) in screening.suspects}
-        values = {name: take(table.columns[name], rows) for name in names if name in safe}
+        safe_columns -= {
+            n
+            for n in safe_columns - forced_columns
+            if screening.label(table.name, n) in screening.suspects
+        }
+        values = {name: take(table.columns[name], rows) for name in names if name in safe_columns}
         if not values and has_match.mean() > _NEARLY_ALL:
             raise _UnusableTable("it contains only keys, names, constants and excluded columns")
-        categories = [name for name in values if name in ids and values[name].dtype == "int"]
-        self.looked_up |= {(len(self.facts), n): c for n, c in values.items() if n not in ids}
+        categories = [name for name in values if name in id_columns and values[name].dtype == "int"]
+        self.looked_up |= {
+            (len(self.facts), n): c for n, c in values.items() if n not in id_columns
+        }
         self.facts.append(
             Facts(join.other_columns, join.columns, table, time, [*values], categories)
         )
@@ -562,10 +580,10 @@ class LinkedViews:
         keys = columns_of(self._main, join.columns)
         groups = GroupOutcomes(self._evidence.outcome, keys)
         all_rows = matching_rows(keys, columns_of(table, join.other_columns))
-        limit = self._leak_threshold(is_earlier=not is_unique(self._main, join.columns))
+        threshold = self._leak_threshold(is_earlier=not is_unique(self._main, join.columns))
         for column in columns_of(table, names):
             values = take(column, rows)
-            reason = self._evidence.leak(values, limit=limit)
+            reason = self._evidence.leak(values, limit=threshold)
             if (
                 not reason
                 and groups.has_enough_variation
@@ -580,11 +598,11 @@ class LinkedViews:
                     table.name, column.name, self._evidence.warning(replace(values, name=label))
                 )
                 if self._time and is_unique(table, join.other_columns):
-                    current = replace(take(column, all_rows), name=label)
+                    joined_column = replace(take(column, all_rows), name=label)
                     self._screening.warn(
                         table.name,
                         column.name,
-                        self._totals.end_rows(join.columns).warning(current),
+                        self._totals.end_rows(join.columns).warning(joined_column),
                     )
             if not (reason and self._screening.suspect(table.name, column.name, reason)):
                 yield column.name
@@ -599,11 +617,11 @@ class LinkedViews:
         return _NEAR_PERFECT_FIT if is_earlier and is_quantity else LEAK_THRESHOLD
 
     def _add_events(self, table: Table, join: Join, time: str) -> None:
-        past, keys = self._prior_events(table, join, time), join.other_columns
+        prior_events, keys = self._prior_events(table, join, time), join.other_columns
         is_main_key = bool(self._time) and is_unique(self._main, join.columns)
-        has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
+        has_same_time = prior_events.count(0, 1).sum() > 0.5 * prior_events.count(end=np.inf).sum()
         # With dates only, same-day rows count as line items only if nearly every row has some.
-        has_same_day_rows = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
+        has_same_day_rows = (prior_events.count(-DAY + 1, 1) > 0).mean() > 0.9
         if is_main_key and (
             has_same_time or (has_same_day_rows and self._is_simultaneous(table, join, time))
         ):
@@ -612,21 +630,21 @@ class LinkedViews:
             self._add_summary(table, join, time)
             return
         table, time = self._shift_to_period_end(table, join, time)
-        past = self._prior_events(table, join, time)
-        self._require_earlier(past.count() > 0, table, join, time)
+        prior_events = self._prior_events(table, join, time)
+        self._require_earlier(prior_events.count() > 0, table, join, time)
         if not self._time:
-            self._check_presence_leak(past.count() > 0, table)
-        limit = self._leak_threshold(is_earlier=bool(self._time))
-        if (score := self._evidence.explained(past.count())) > limit:
+            self._check_presence_leak(prior_events.count() > 0, table)
+        threshold = self._leak_threshold(is_earlier=bool(self._time))
+        if (score := self._evidence.explained(prior_events.count())) > threshold:
             self._reject_unless_kept(
                 table, f"its row count per key explains {score:.0%} of the outcome"
             )
         selected_columns = self._select_aggregates(
-            table, latest_flags(table, keys, time), past, limit
+            table, latest_flags(table, keys, time), prior_events, threshold
         )
         if self._time:
             self._screening.note(
-                recent_row_note(table.name, selected_columns, past, self._evidence)
+                recent_row_note(table.name, selected_columns, prior_events, self._evidence)
             )
         self.histories.append(
             History(
@@ -644,7 +662,7 @@ class LinkedViews:
         self._note_missing_time(table)
 
     def _select_aggregates(
-        self, table: Table, flags: Sequence[str], past: PriorEvents, limit: float
+        self, table: Table, flags: Sequence[str], prior_events: PriorEvents, threshold: float
     ) -> list[Column]:
         """Selects the most informative event columns to aggregate, excluding leaks."""
         scores = {}
@@ -658,24 +676,27 @@ class LinkedViews:
             reason = "it marks the newest row, which reveals that no later row exists"
             if column.name in flags and self._screening.suspect(table.name, column.name, reason):
                 continue
-            parts = [numbers(_equals(column, text)) for text in counted_values(column)]
-            parts += [numbers(column)] if column.dtype != "str" else []
-            if not parts:
+            value_arrays = [numbers(_equals(column, text)) for text in counted_values(column)]
+            value_arrays += [numbers(column)] if column.dtype != "str" else []
+            if not value_arrays:
                 self._screening.leave_out(
                     table.name, column.name, "it has too many distinct values to count"
                 )
                 continue
-            features = [*map(past.mean, parts), numbers(take(column, past.latest()))]
+            features = [
+                *map(prior_events.mean, value_arrays),
+                numbers(take(column, prior_events.latest())),
+            ]
             score = max(map(self._evidence.explained, features))
             reason = f"{column.name} alone explains {score:.0%} of the outcome"
-            if not (score > limit and self._screening.suspect(table.name, column.name, reason)):
+            if not (score > threshold and self._screening.suspect(table.name, column.name, reason)):
                 scores[column.name] = score
-        best = sorted(scores, key=lambda name: -scores[name])[:_MAX_AGGREGATED]
-        best += [name for name in scores if self._screening.keeps(table.name, name)]
-        for name in (name for name in scores if name not in best):
+        top_columns = sorted(scores, key=lambda name: -scores[name])[:_MAX_AGGREGATED]
+        top_columns += [name for name in scores if self._screening.keeps(table.name, name)]
+        for name in (name for name in scores if name not in top_columns):
             reason = f"only the {_MAX_AGGREGATED} most informative columns are aggregated"
             self._screening.leave_out(table.name, name, reason)
-        return [table.columns[name] for name in scores if name in best]
+        return [table.columns[name] for name in scores if name in top_columns]
 
     def _windows(self, table: Table, join: Join, time: str) -> list[int]:
         if not self._time:
@@ -684,14 +705,20 @@ class LinkedViews:
         default = default_window(times, count_groups(key_codes(table, join.other_columns)))
         return list(dict.fromkeys([default, *fitting_windows(times)[:3]]))
 
-    def _reveals_same_day(self, past: PriorEvents, times: Column) -> bool:
+    def _reveals_same_day(self, prior_events: PriorEvents, times: Column) -> bool:
         """Checks whether date-only rows leak an outcome from later the same day."""
         has_only_dates = len(np.unique(times.times % DAY)) <= 2  # two with daylight saving time
         if not (self._time and has_only_dates):
             return False
-        today, yesterday = past.count(-DAY + 1), past.count(-2 * DAY + 1, -DAY + 1)
-        chance = 10 / len(today)
-        return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
+        same_day_counts, previous_day_counts = (
+            prior_events.count(-DAY + 1),
+            prior_events.count(-2 * DAY + 1, -DAY + 1),
+        )
+        chance_level = 10 / len(same_day_counts)
+        return (
+            self._evidence.explained(same_day_counts)
+            > 3 * self._evidence.explained(previous_day_counts) + chance_level
+        )
 
     def _shift_to_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
         """Returns the table and its time column, moving date-only rows to their period's end.
@@ -700,27 +727,27 @@ class LinkedViews:
         """
         if not self._time or is_validity_time(time) or self._screening.keeps(table.name, ""):
             return table, time
-        zone, past = table.format.zone or "UTC", self._prior_events(table, join, time)
+        zone, prior_events = table.format.zone or "UTC", self._prior_events(table, join, time)
         period = stamped_period(table.columns[time], zone)
-        if not period and self._reveals_same_day(past, table.columns[time]):
+        if not period and self._reveals_same_day(prior_events, table.columns[time]):
             period = "day"
         is_mixed = not period and has_some_dates(table.columns[time], zone)
         if is_mixed:
             period = "day"
-        predictions = self._main.columns[self._time]
+        prediction_times = self._main.columns[self._time]
         self._screening.note(
-            regular_time_note(table.name, table.columns[time], predictions, period)
+            regular_time_note(table.name, table.columns[time], prediction_times, period)
         )
         if not period:
             return table, time
         name = unused_name(f"{time}_end", table.columns)
-        delayed = with_period_end(table, name, time, "date" if is_mixed else period, zone)
+        shifted_table = with_period_end(table, name, time, "date" if is_mixed else period, zone)
         if all(  # a source has one event time for all its links
             (
-                self._prior_events(table, each, time).count()
-                <= self._prior_events(delayed, each, name).count(end=1)
+                self._prior_events(table, other_join, time).count()
+                <= self._prior_events(shifted_table, other_join, name).count(end=1)
             ).all()
-            for each in self._routes.joins[table.name]
+            for other_join in self._routes.joins[table.name]
         ):
             return table, time  # no prediction is made during a period
         reason = f"{time} is too coarse to compare with {self._time} within the same {period}"
@@ -732,16 +759,16 @@ class LinkedViews:
         )
         row = f"A row of {table.name}{' without a time of day' if is_mixed else ''}"
         self._screening.note(f"{row} is used only after its {period} has ended. {hint}.")
-        return delayed, name
+        return shifted_table, name
 
-    def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
+    def _require_earlier(self, has_prior_rows: Mask, table: Table, join: Join, time: str) -> None:
         if not (self._matches(table, join) >= 0).any():
             raise _UnusableTable(_no_match_reason(join))
-        if has_past.sum() <= _NEGLIGIBLE_FRACTION * (self._matches(table, join) >= 0).sum():
-            amount = "almost none" if has_past.any() else "none"
+        if has_prior_rows.sum() <= _NEGLIGIBLE_FRACTION * (self._matches(table, join) >= 0).sum():
+            quantifier = "almost none" if has_prior_rows.any() else "none"
             raise _UnusableTable(
-                f"{amount} of its rows exist at prediction time: {table.name}.{time} is not before "
-                f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
+                f"{quantifier} of its rows exist at prediction time: {table.name}.{time} is not "
+                f"before {self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
             )
 
     def _check_presence_leak(self, has_match: Mask, table: Table) -> None:
@@ -776,12 +803,12 @@ def _is_primary_key(table: Table, keys: Sequence[str]) -> bool:
 def _count_duplicate_keys(table: Table, keys: Sequence[str], time: str) -> int:
     """Counts duplicate keys in a lookup table. Returns 0 for other kinds of table."""
     column = table.columns[keys[0]]
-    is_list = _is_primary_key(table, keys) and not time
-    if len(keys) > 1 or column.distinct < (0.5 if is_list else 0.9) * column.known:
+    is_lookup_table = _is_primary_key(table, keys) and not time
+    if len(keys) > 1 or column.distinct < (0.5 if is_lookup_table else 0.9) * column.known:
         return 0
     if not _is_primary_key(table, keys):
-        plain = [name for name, each in table.columns.items() if "<" not in each.dtype]
-        if count_groups(key_codes(table, plain)) > column.distinct:  # the repeats differ
+        scalar_columns = [name for name, each in table.columns.items() if "<" not in each.dtype]
+        if count_groups(key_codes(table, scalar_columns)) > column.distinct:  # the repeats differ
             return 0
     has_versions = time and count_groups(key_codes(table, [*keys, time])) > column.distinct
     return 0 if has_versions else column.known - column.distinct

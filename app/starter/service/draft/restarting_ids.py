@@ -22,7 +22,7 @@ from tondo.app.starter.service.draft.tables import Column, Table
 
 
 def with_ids_per_file(
-    tables: Sequence[Table], predicted: ColumnName, guidance: Guidance
+    tables: Sequence[Table], target: ColumnName, guidance: Guidance
 ) -> list[Table]:
     """Prefixes ids that restart in each file with the file's label, as in ``2025-01/7``.
 
@@ -33,38 +33,42 @@ def with_ids_per_file(
         suspects = _find_restarting_ids(table) | suspects
     if not suspects:
         return list(tables)
-    links = find_links(tables, predicted, replace(guidance, ask=no_answer))
-    by_name = {table.name: table for table in tables}
-    visited: set[ColumnName] = set()
+    links = find_links(tables, target, replace(guidance, ask=no_answer))
+    tables_by_name = {table.name: table for table in tables}
+    visited_columns: set[ColumnName] = set()
     for key in sorted(suspects, key=lambda key: (not suspects[key], not is_own_key(*key[::-1]))):
-        if key in visited:
+        if key in visited_columns:
             continue
         columns = links.same_keys(key)
-        visited |= set(columns)
-        owner, label = by_name[key[0]], ".".join(key)
-        scopes = {guidance.within[each] for each in columns if each in guidance.within}
-        if scopes - {FILE} or (not scopes and _is_disambiguated(owner, columns, by_name)):
+        visited_columns |= set(columns)
+        owner, label = tables_by_name[key[0]], ".".join(key)
+        scopes = {
+            guidance.within[linked_column]
+            for linked_column in columns
+            if linked_column in guidance.within
+        }
+        if scopes - {FILE} or (not scopes and _is_disambiguated(owner, columns, tables_by_name)):
             continue
         issue = f"{key[1]} seems to restart in each file of {owner.name}"
-        restarts = suspects[key] or guidance.ask_yes_no(f"{issue}. Are ids local to each file?")
-        if restarts is None:
-            by_name[owner.name] = owner.with_note(
+        is_per_file = suspects[key] or guidance.ask_yes_no(f"{issue}. Are ids local to each file?")
+        if is_per_file is None:
+            tables_by_name[owner.name] = owner.with_note(
                 f"Check: {issue}, but equal ids are treated as the same entity. If they are not, "
                 f"add --within {label}=file."
             )
-        elif restarts:
+        elif is_per_file:
             for name, column in columns:
-                _require_same_files(by_name[name], column, owner, key[1])
-                by_name[name] = _prefix_column(by_name[name], column)
-            example = by_name[owner.name].columns[key[1]].values.drop_null()[0]
-            undo = (
+                _require_same_files(tables_by_name[name], column, owner, key[1])
+                tables_by_name[name] = _prefix_column(tables_by_name[name], column)
+            example = tables_by_name[owner.name].columns[key[1]].values.drop_null()[0]
+            undo_hint = (
                 "" if scopes else f" If equal ids are the same entity, add --within {label}=none."
             )
-            by_name[owner.name] = by_name[owner.name].with_note(
+            tables_by_name[owner.name] = tables_by_name[owner.name].with_note(
                 f"{key[1]} restarts in each file of {owner.name}, so it is formatted as "
-                f"{example}. Use this format in requests too.{undo}"
+                f"{example}. Use this format in requests too.{undo_hint}"
             )
-    return list(by_name.values())
+    return list(tables_by_name.values())
 
 
 def _find_restarting_ids(table: Table) -> dict[ColumnName, bool]:
@@ -136,10 +140,10 @@ def _prefix_column(table: Table, name: str) -> Table:
         for start, end, label in zip(starts[:-1], starts[1:], _file_labels(table), strict=True)
     ]
     column = Column(name, "str", pa.concat_tables(parts)[name].combine_chunks())
-    earlier = [n for step in table.steps if isinstance(step, Read) for n in step.per_file]
+    prefixed_columns = [n for step in table.steps if isinstance(step, Read) for n in step.per_file]
     return replace(
         table,
         columns={**table.columns, name: column},
-        steps=(Read(table.name, per_file=(*earlier, name)),),
+        steps=(Read(table.name, per_file=(*prefixed_columns, name)),),
         changes=(*table.changes, f"adds the file name as a prefix to each {name}"),
     )

@@ -20,12 +20,12 @@ _MAX_CHANGED_COLUMNS = 2
 def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
     """Warns if rows share an id but have different values. Reports at most one id column."""
     time = event_time(table)
-    ids = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
-    has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in ids)
+    id_columns = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
+    has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in id_columns)
     if has_row_id or not (time or is_main):  # linked lists have a note of their own
         return
     rows = FileRows(table)
-    for column in (each for each in ids if each.distinct < each.known):
+    for column in (each for each in id_columns if each.distinct < each.known):
         is_primary = is_own_key(column.name, table.name)
         is_mostly_unique = column.distinct > column.known / 2
         if sum((is_primary, is_mostly_unique, bool(time))) < 2:
@@ -33,26 +33,27 @@ def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
         codes = key_codes(table, [column.name, time] if time else [column.name])
         if not is_primary and count_groups(codes) > column.distinct:
             continue  # it comes back at other times, as a customer does
-        count, changed = _count_revisions(rows, codes)
-        if count and (is_primary or len(changed) <= _MAX_CHANGED_COLUMNS):
+        count, changed_columns = _count_revisions(rows, codes)
+        if count and (is_primary or len(changed_columns) <= _MAX_CHANGED_COLUMNS):
             yield (
                 f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the same "
                 f"{column.name}{f' and {time}' if time else ''} as another row, but differ in "
-                f"{', '.join(changed[:3])}. All rows are used. If they are versions of one row, "
-                "counts, sums and the score are wrong: remove the outdated rows from the file."
+                f"{', '.join(changed_columns[:3])}. All rows are used. If they are versions of "
+                "one row, counts, sums and the score are wrong: "
+                "remove the outdated rows from the file."
             )
             return
 
 
 def _count_revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
     """Returns the number of revised rows within files, and the columns that changed."""
-    keyed = np.flatnonzero(codes >= 0)
-    groups = combine_codes(codes[keyed], rows.files[keyed])
-    _, first, inverse = np.unique(groups, return_index=True, return_inverse=True)
-    is_revised, changed = np.zeros(len(keyed), bool), []
-    for name in rows.table.columns if len(first) < len(keyed) else ():
-        values = rows.codes([name])[keyed]
-        differs = values != values[first][inverse]
-        is_revised |= differs
-        changed += [name] if differs.any() else []
-    return int(is_revised.sum()), changed
+    keyed_rows = np.flatnonzero(codes >= 0)
+    groups = combine_codes(codes[keyed_rows], rows.files[keyed_rows])
+    _, first_rows, inverse = np.unique(groups, return_index=True, return_inverse=True)
+    is_revised, changed_columns = np.zeros(len(keyed_rows), bool), []
+    for name in rows.table.columns if len(first_rows) < len(keyed_rows) else ():
+        values = rows.codes([name])[keyed_rows]
+        is_different = values != values[first_rows][inverse]
+        is_revised |= is_different
+        changed_columns += [name] if is_different.any() else []
+    return int(is_revised.sum()), changed_columns

@@ -115,34 +115,38 @@ def find_routes(
     main: str,
     links: Links,
     ids: Collection[ColumnName],
-    kept: Collection[ColumnName] = (),
+    kept_columns: Collection[ColumnName] = (),
 ) -> Routes:
     """Finds the best join path from ``main`` to every other table."""
-    routes = Routes({table.name: table for table in tables}, set(ids), kept=kept)
+    routes = Routes({table.name: table for table in tables}, set(ids), kept=kept_columns)
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
-    previous = routes.previous = _find_predecessors(routes.tables, main, links)
+    predecessors = routes.previous = _find_predecessors(routes.tables, main, links)
     joins = {
-        name: _candidate_joins(routes.tables[before], routes.tables[name], links)
-        for name, before in previous.items()
+        name: _candidate_joins(routes.tables[predecessor], routes.tables[name], links)
+        for name, predecessor in predecessors.items()
     }
-    for name, before in previous.items():
-        for left, right in links.named_between(before, name):
+    for name, predecessor in predecessors.items():
+        for left, right in links.named_between(predecessor, name):
             if not any((left, right) in join.pairs for join in joins[name]):
-                joins[name].append(_build_join(before, name, (left, right), links))
+                joins[name].append(_build_join(predecessor, name, (left, right), links))
         routes.followed += [
-            ((before, left), (name, right)) for j in joins[name] for left, right in j.pairs
+            ((predecessor, left), (name, right)) for j in joins[name] for left, right in j.pairs
         ]
-    routes.steps = {name: list(each) for name, each in joins.items()}
-    routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
-    distant = [name for name, before in previous.items() if before != main]
-    lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}
+    routes.steps = {name: list(table_joins) for name, table_joins in joins.items()}
+    routes.joins = {
+        name: joins[name] for name, predecessor in predecessors.items() if predecessor == main
+    }
+    indirect_tables = [name for name, predecessor in predecessors.items() if predecessor != main]
+    lookup_tables = {
+        n for n in indirect_tables if _is_lookup(routes, predecessors[n], n, joins[n][0])
+    }
     routes.unfollowed = unfollowed_links(
         routes.tables, links, routes.followed, lambda link: _is_redundant(routes, link, links)
     )
-    _merge_all(routes, main, links, lookups)
-    for name in distant:
+    _merge_all(routes, main, links, lookup_tables)
+    for name in indirect_tables:
         if name not in routes.merged and name not in routes.unused:
-            _inherit_keys(routes, name, previous[name], joins[name])
+            _inherit_keys(routes, name, predecessors[name], joins[name])
     return routes
 
 
@@ -150,32 +154,32 @@ def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
     name, column = link.source
     if name not in routes.previous:
         return False
-    near = routes.tables[routes.previous[name]]
-    return is_redundant_key(routes.tables[name], column, near, routes.steps[name][0], links)
+    predecessor = routes.tables[routes.previous[name]]
+    return is_redundant_key(routes.tables[name], column, predecessor, routes.steps[name][0], links)
 
 
 def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
     """Merges linked tables, farthest first, so columns propagate toward the main table."""
-    started: set[str] = set()
-    finished: set[str] = set()
+    started_tables: set[str] = set()
+    merged_tables: set[str] = set()
 
-    def complete(name: str) -> None:
-        if name in started:
+    def merge_into(name: str) -> None:
+        if name in started_tables:
             return
-        started.add(name)
-        for far in reversed(routes.previous):
-            if routes.previous[far] == name and (far in lookups or name in lookups):
-                complete(far)
-                _merge(routes, far, name, routes.steps[far], is_lookup=far in lookups)
+        started_tables.add(name)
+        for child in reversed(routes.previous):
+            if routes.previous[child] == name and (child in lookups or name in lookups):
+                merge_into(child)
+                _merge(routes, child, name, routes.steps[child], is_lookup=child in lookups)
         for link in [link for link in routes.unfollowed if link.source[0] == name]:
             if _can_follow(routes, link, main, links):
-                complete(link.target[0])
-                if link.target[0] in finished:  # otherwise the tables refer to each other
+                merge_into(link.target[0])
+                if link.target[0] in merged_tables:  # otherwise the tables refer to each other
                     _follow_link(routes, link, links)
-        finished.add(name)
+        merged_tables.add(name)
 
     for name in routes.previous:
-        complete(name)
+        merge_into(name)
 
 
 def _link_join(link: Link, links: Links) -> Join:
@@ -189,17 +193,17 @@ def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
     return (
         other != main
         and not any(is_unique(routes.tables[main], [key]) for key in keys)
-        and all(routes.tables[each].is_complete for each in link.tables)
+        and all(routes.tables[table_name].is_complete for table_name in link.tables)
         and _is_lookup(routes, name, other, _link_join(link, links))
     )
 
 
 def _follow_link(routes: Routes, link: Link, links: Links) -> None:
-    (into, column), name, join = link.source, link.target[0], _link_join(link, links)
+    (destination, column), name, join = link.source, link.target[0], _link_join(link, links)
     routes.unfollowed.remove(link)
-    if _add_columns(routes, name, into, join, subject(column) or name, is_lookup=True):
-        routes.further.append((into, name, join))
-        routes.followed += [((into, left), (name, right)) for left, right in join.pairs]
+    if _add_columns(routes, name, destination, join, subject(column) or name, is_lookup=True):
+        routes.further.append((destination, name, join))
+        routes.followed += [((destination, left), (name, right)) for left, right in join.pairs]
 
 
 def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
@@ -208,9 +212,9 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
     Direct links to ``main`` are preferred, followed by user-specified links. Many-to-many links,
     such as between a shop's customers and its stock, are the last resort.
     """
-    depths, previous = {main: 0}, dict[str, str]()
+    depths, predecessors = {main: 0}, dict[str, str]()
 
-    def cost(step: tuple[str, str]) -> tuple[int, ...]:
+    def join_cost(step: tuple[str, str]) -> tuple[int, ...]:
         name, other = step
         if name == main:
             return (0,)
@@ -226,36 +230,40 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
         for other in tables
         if other not in depths and links.between(name, other)
     ]:
-        name, other = min(steps, key=cost)
-        previous[other], depths[other] = name, depths[name] + 1
-    return previous
+        name, other = min(steps, key=join_cost)
+        predecessors[other], depths[other] = name, depths[name] + 1
+    return predecessors
 
 
 def _candidate_joins(table: Table, other: Table, links: Links) -> list[Join]:
     """Returns the candidate joins between two tables, on single or composite keys."""
     pairs = links.between(table.name, other.name)
-    singles = [_build_join(table.name, other.name, pair, links) for pair in pairs]
-    tenants = {join.pairs[0] for join in singles if join.pairs[1:]}
-    singles = [
-        j for j in singles if j.pairs[-1] not in tenants or is_unique(other, j.other_columns)
-    ] or singles
-    if unique := [join for join in singles if is_unique(other, join.other_columns)]:
+    single_key_joins = [_build_join(table.name, other.name, pair, links) for pair in pairs]
+    tenant_pairs = {join.pairs[0] for join in single_key_joins if join.pairs[1:]}
+    single_key_joins = [
+        j
+        for j in single_key_joins
+        if j.pairs[-1] not in tenant_pairs or is_unique(other, j.other_columns)
+    ] or single_key_joins
+    if unique_joins := [join for join in single_key_joins if is_unique(other, join.other_columns)]:
         # Earlier rows of the same customer still are a history, even if each is about one order.
-        is_event = time_of_events(other) and is_unique(table, unique[0].columns)
-        return singles if is_event else unique
+        is_event = time_of_events(other) and is_unique(table, unique_joins[0].columns)
+        return single_key_joins if is_event else unique_joins
     left, right = (tuple(names) for names in zip(*pairs, strict=True))
     if len(pairs) > 1 and len(set(left)) == len(set(right)) == len(pairs):
-        finest = max(count_groups(key_codes(other, join.other_columns)) for join in singles)
-        groups = count_groups(key_codes(other, right))
-        matches = matching_rows(columns_of(table, left), columns_of(other, right)) >= 0
-        if groups > finest and matches.mean() > _MIN_MATCH_RATE:
+        max_group_count = max(
+            count_groups(key_codes(other, join.other_columns)) for join in single_key_joins
+        )
+        group_count = count_groups(key_codes(other, right))
+        has_match = matching_rows(columns_of(table, left), columns_of(other, right)) >= 0
+        if group_count > max_group_count and has_match.mean() > _MIN_MATCH_RATE:
             is_timed = time_of_events(other) and not is_unique(other, right)
             # A version holds for its whole key, whereas events also count for each part of it.
             has_events = is_timed and not find_validity(other, right)
-            return [Join(left, right), *(singles if has_events else [])]
-    by_row_id = [join for join in singles if is_unique(table, join.columns)]
+            return [Join(left, right), *(single_key_joins if has_events else [])]
+    row_id_joins = [join for join in single_key_joins if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
-    return by_row_id if by_row_id and not time_of_events(other) else singles
+    return row_id_joins if row_id_joins and not time_of_events(other) else single_key_joins
 
 
 def _build_join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
@@ -273,21 +281,23 @@ def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
     return is_unique(routes.tables[other], join.other_columns) and not is_event
 
 
-def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lookup: bool) -> None:
-    """Merges a table's columns or their aggregates into the table ``into``."""
+def _merge(
+    routes: Routes, name: str, destination: str, joins: Sequence[Join], *, is_lookup: bool
+) -> None:
+    """Merges a table's columns or their aggregates into the table ``destination``."""
     other = routes.tables[name]
-    if not (other.is_complete and routes.tables[into].is_complete):
+    if not (other.is_complete and routes.tables[destination].is_complete):
         routes.unused[name] = TOO_LARGE
         return
     if not is_lookup and time_of_events(other):
-        routes.unused[name] = _many_to_many_reason(name, into)
+        routes.unused[name] = _many_to_many_reason(name, destination)
         return
     for join in joins:
         if is_lookup and not is_unique(other, join.other_columns):
             continue
         prefix = name if len(joins) == 1 else subject(join.columns[-1]) or name
-        if _add_columns(routes, name, into, join, prefix, is_lookup=is_lookup):
-            routes.merged[name] = into
+        if _add_columns(routes, name, destination, join, prefix, is_lookup=is_lookup):
+            routes.merged[name] = destination
     if name not in routes.merged:
         routes.unused[name] = "it contains only keys, names and timestamps"
     elif not is_lookup:
@@ -295,24 +305,30 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
 
 
 def _add_columns(
-    routes: Routes, name: str, into: str, join: Join, prefix: str, *, is_lookup: bool
+    routes: Routes, name: str, destination: str, join: Join, prefix: str, *, is_lookup: bool
 ) -> bool:
-    """Joins a table's columns onto ``into``. Returns True if any were added."""
+    """Joins a table's columns onto ``destination``. Returns True if any were added."""
     source = other = routes.tables[name]
     names = routes.values(name)
     if not is_lookup:
         source = summary(other, join.other_columns, names)
         names = [each for each in source.columns if each not in join.other_columns]
-    added: dict[str, str] = {}
-    for old in names:
-        new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
-        added[new] = old
-        origin = name, old if is_lookup else summary_source_column(old, other)
-        routes.origins[into, new] = routes.origins.get(origin, origin)
-    if added:
-        routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
-        routes.changes.setdefault(into, []).append(f"includes {', '.join(added)} from {name}")
-    return bool(added)
+    new_columns: dict[str, str] = {}
+    for old_name in names:
+        new_name = unused_name(
+            f"{prefix}_{old_name}", {*routes.tables[destination].columns, *new_columns}
+        )
+        new_columns[new_name] = old_name
+        origin = name, old_name if is_lookup else summary_source_column(old_name, other)
+        routes.origins[destination, new_name] = routes.origins.get(origin, origin)
+    if new_columns:
+        routes.tables[destination] = with_lookups(
+            routes.tables[destination], source, join, new_columns
+        )
+        routes.changes.setdefault(destination, []).append(
+            f"includes {', '.join(new_columns)} from {name}"
+        )
+    return bool(new_columns)
 
 
 def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
@@ -333,20 +349,20 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
     for join in joins:
         parent_join = Join(join.other_columns, join.columns)
         prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
-        inherited = [key for route in routes.joins[parent] for key in route.other_columns]
+        inherited_columns = [key for route in routes.joins[parent] for key in route.other_columns]
         is_history = not all(is_unique(parent_table, r.other_columns) for r in routes.joins[parent])
         if is_history and not time_of_events(table) and (time := time_of_events(parent_table)):
-            inherited.append(time)
-        copies = _inherited_names(inherited, prefix, table)
+            inherited_columns.append(time)
+        new_names = _inherited_names(inherited_columns, prefix, table)
         table = with_lookups(
-            table, parent_table, parent_join, {new: old for old, new in copies.items()}
+            table, parent_table, parent_join, {new: old for old, new in new_names.items()}
         )
-        routes.ids |= {(name, new) for new in copies.values()}
+        routes.ids |= {(name, new) for new in new_names.values()}
         routes.changes.setdefault(name, []).append(
-            f"includes {', '.join(copies.values())} from {parent}"
+            f"includes {', '.join(new_names.values())} from {parent}"
         )
         routes.joins.setdefault(name, []).extend(
-            Join(route.columns, tuple(copies[key] for key in route.other_columns))
+            Join(route.columns, tuple(new_names[key] for key in route.other_columns))
             for route in routes.joins[parent]
         )
     routes.tables[name] = table
@@ -354,25 +370,28 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
 
 def _inherited_names(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
     """Maps parent column names to unused names in ``table``."""
-    copies: dict[str, str] = {}
+    new_names: dict[str, str] = {}
     for name in dict.fromkeys(names):
         is_unambiguous = name not in table.columns and subject(name)
-        new = name if is_unambiguous else f"{prefix}_{name}"
-        copies[name] = unused_name(new, {*table.columns, *copies.values()})
-    return copies
+        new_name = name if is_unambiguous else f"{prefix}_{name}"
+        new_names[name] = unused_name(new_name, {*table.columns, *new_names.values()})
+    return new_names
 
 
 def _duplicate_key_reason(table: Table, join: Join) -> str:
     """Returns the reason to skip a lookup table with a few duplicate keys, or ""."""
-    repeats = table.rows - count_groups(key_codes(table, join.other_columns))
-    if not 0 < repeats <= table.rows / 10:
+    duplicate_count = table.rows - count_groups(key_codes(table, join.other_columns))
+    if not 0 < duplicate_count <= table.rows / 10:
         return ""
     keys = " and ".join(join.other_columns)
-    return f"key {keys} is duplicated or empty in {repeats:,} of its rows. Keep one row per key"
-
-
-def _many_to_many_reason(name: str, through: str) -> str:
     return (
-        f"it is linked through table {through}, which has a many-to-many relationship with "
+        f"key {keys} is duplicated or empty in {duplicate_count:,} of its rows. "
+        "Keep one row per key"
+    )
+
+
+def _many_to_many_reason(name: str, via_table: str) -> str:
+    return (
+        f"it is linked through table {via_table}, which has a many-to-many relationship with "
         f"{name}. Add its key to the table that contains the target column"
     )

@@ -14,24 +14,32 @@ from tondo.app.starter.service.draft.time_parts import is_calendar_part
 def row_key(table: Table) -> tuple[list[str], int]:
     """Returns the key columns and the duplicate count, which is 0 if the key is unique."""
     columns = {name: as_key(each) for name, each in table.columns.items() if "<" not in each.dtype}
-    ids = [name for name, column in columns.items() if column.is_key and may_be_id_name(name)]
+    id_columns = [
+        name for name, column in columns.items() if column.is_key and may_be_id_name(name)
+    ]
     # Copies may differ in their row number and in the time of their export.
-    counters = [
+    counter_columns = [
         name
         for name, column in columns.items()
         if is_row_number_name(name) and column.is_unique and not is_own_key(name, table.name)
     ]
-    ids = [name for name in ids if name not in counters]
+    id_columns = [name for name in id_columns if name not in counter_columns]
     time = event_time(table)
-    times = [name for name in columns if name == time or is_calendar_part(name)]
-    texts = [name for name, column in columns.items() if column.dtype == "str"]
-    stable = [n for n in columns if n not in counters and (n == time or not is_update_time(n))]
-    primary_keys = [[name] for name in ids if is_own_key(name, table.name)]
+    time_columns = [name for name in columns if name == time or is_calendar_part(name)]
+    string_columns = [name for name, column in columns.items() if column.dtype == "str"]
+    stable_columns = [
+        n for n in columns if n not in counter_columns and (n == time or not is_update_time(n))
+    ]
+    primary_keys = [[name] for name in id_columns if is_own_key(name, table.name)]
     rows = pa.table({name: table.columns[name].values for name in columns})
-    for candidate in (*primary_keys, ids + times, ids + times + texts):
+    for candidate in (
+        *primary_keys,
+        id_columns + time_columns,
+        id_columns + time_columns + string_columns,
+    ):
         if (names := [*dict.fromkeys(candidate)]) and not _count_duplicates(rows, names):
             return names, 0
-    names = stable or [*columns]
+    names = stable_columns or [*columns]
     return names, _count_duplicates(rows, names)
 
 

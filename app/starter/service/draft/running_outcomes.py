@@ -31,11 +31,11 @@ def without_running_outcomes(
     """Drops columns that are running label aggregates. Near matches only get a warning."""
     candidates = [n for n in names if n not in ids and not screening.keeps(table.name, n)]
     label, leaks = screening.evidence.outcome.column.name, set()
-    groups = [n for n in names if table.columns[n].is_key]
-    groups = [n for n in groups if table.columns[n].distinct <= table.rows / 2]
-    groups.sort(key=lambda name: (name not in ids, is_number(table.columns[name])))
-    keys = [ids.get(name, (name,)) for name in groups[:_MAX_KEYS]]
-    keys += [tuple(groups[:2]), ()]
+    group_columns = [n for n in names if table.columns[n].is_key]
+    group_columns = [n for n in group_columns if table.columns[n].distinct <= table.rows / 2]
+    group_columns.sort(key=lambda name: (name not in ids, is_number(table.columns[name])))
+    keys = [ids.get(name, (name,)) for name in group_columns[:_MAX_KEYS]]
+    keys += [tuple(group_columns[:2]), ()]
     outcomes = screening.evidence.outcome.numbers()
     matches = sorted(_find_matches(table, candidates, time, keys, outcomes), reverse=True)
     for name, (fit_error, key) in {
@@ -57,18 +57,18 @@ def _find_matches(
     """Yields (fit error, column, key) for each column that resembles a running aggregate."""
     columns = [c for c in (table.columns[n] for n in names) if is_number(c) and c.distinct > 2]
     times = numbers(table.columns[time]) if time else np.zeros(table.rows)
-    labeled = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
-    labeled = labeled[np.argsort(times[labeled], kind="stable")][:_EARLIEST_ROWS]
+    labeled_rows = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
+    labeled_rows = labeled_rows[np.argsort(times[labeled_rows], kind="stable")][:_EARLIEST_ROWS]
     for key in dict.fromkeys(keys) if columns else ():
         codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
-        rows = labeled[codes[labeled] >= 0]
+        rows = labeled_rows[codes[labeled_rows] >= 0]
         rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE_SIZE]
-        repeats = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
-        for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeats) else ():
+        repeat_rows = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
+        for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeat_rows) else ():
             aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
                 fit_error = _best_fit_error(
-                    numbers(take(column, rows)), aggregates, labels, repeats
+                    numbers(take(column, rows)), aggregates, labels, repeat_rows
                 )
                 if fit_error < _WARN_THRESHOLD:
                     yield fit_error, column.name, key
@@ -77,28 +77,37 @@ def _find_matches(
 def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
     """Yields rolling and cumulative label aggregates. Rows must be sorted by key, then time."""
     ends = np.arange(len(labels)) + 1
-    first, last = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
+    group_starts, group_ends = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
     spans = [(ends - length, ends) for length in _LENGTHS]
-    spans += [(ends - 1 - half, np.minimum(ends + half, last)) for half in (1, 2, 3)]
-    pairs = codes + 1j * times  # complex numbers sort like pairs
-    spans += [(np.searchsorted(pairs, pairs - 1j * each, "right"), ends) for each in _WINDOWS]
-    totals = np.concatenate([[0], np.cumsum(labels)])
+    spans += [(ends - 1 - radius, np.minimum(ends + radius, group_ends)) for radius in (1, 2, 3)]
+    sort_keys = codes + 1j * times  # complex numbers sort like pairs
+    spans += [
+        (np.searchsorted(sort_keys, sort_keys - 1j * window, "right"), ends) for window in _WINDOWS
+    ]
+    cumulative_sums = np.concatenate([[0], np.cumsum(labels)])
     for start, end in spans:
-        inside = np.maximum(start, first)
-        sums = totals[end] - totals[inside]
-        yield from (sums, sums / (end - inside))
-    counts = ends - first
-    yield (totals[ends] - totals[first] + 5 * labels.mean()) / (counts + 5)  # with a prior
+        clamped_start = np.maximum(start, group_starts)
+        sums = cumulative_sums[end] - cumulative_sums[clamped_start]
+        yield from (sums, sums / (end - clamped_start))
+    counts = ends - group_starts
+    yield (cumulative_sums[ends] - cumulative_sums[group_starts] + 5 * labels.mean()) / (
+        counts + 5
+    )  # with a prior
     for decay in _DECAYS:
-        decayed = np.convolve(labels, (1 - decay) * decay ** np.arange(200))[: len(labels)]
-        rest = decay**counts
-        decayed = decayed - rest * np.concatenate([[0], decayed])[first]
-        yield from (decayed / (1 - rest), decayed + rest * labels[first])
+        moving_average = np.convolve(labels, (1 - decay) * decay ** np.arange(200))[: len(labels)]
+        residual_weight = decay**counts
+        moving_average = (
+            moving_average - residual_weight * np.concatenate([[0], moving_average])[group_starts]
+        )
+        yield from (
+            moving_average / (1 - residual_weight),
+            moving_average + residual_weight * labels[group_starts],
+        )
 
 
-def _best_fit_error(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
+def _best_fit_error(values: Floats, aggregates: Floats, labels: Floats, repeat_rows: Ints) -> float:
     """Returns the lowest fit error of any aggregate, or 1 if a leak-free baseline is similar."""
-    rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
+    rows = repeat_rows[~np.isnan(values[repeat_rows] - values[repeat_rows - 1])]
     if np.count_nonzero(values[rows] - values[rows - 1]) < _MIN_CHANGES:
         return 1.0
     close_aggregates = aggregates[
@@ -108,8 +117,8 @@ def _best_fit_error(values: Floats, aggregates: Floats, labels: Floats, repeats:
         return 1.0
     # A good predictor resembles the label itself, and a proper history is one row behind.
     baselines = np.column_stack([labels, np.roll(labels, 1), np.roll(close_aggregates, 1, axis=0)])
-    best = _fit_error(values, close_aggregates, rows)
-    return best if 2 * best + 1e-9 < _fit_error(values, baselines, rows) else 1.0
+    best_error = _fit_error(values, close_aggregates, rows)
+    return best_error if 2 * best_error + 1e-9 < _fit_error(values, baselines, rows) else 1.0
 
 
 def _fit_error(values: Floats, candidates: Floats, rows: Ints) -> float:
@@ -117,10 +126,10 @@ def _fit_error(values: Floats, candidates: Floats, rows: Ints) -> float:
 
     Both the values and their first differences must fit, since trends alone correlate too easily.
     """
-    changes = _residual_variance(
+    delta_errors = _residual_variance(
         values[rows] - values[rows - 1], candidates[rows] - candidates[rows - 1]
     )
-    return float(np.maximum(changes, _residual_variance(values[rows], candidates[rows])).min())
+    return float(np.maximum(delta_errors, _residual_variance(values[rows], candidates[rows])).min())
 
 
 def _residual_variance(values: Floats, candidates: Floats) -> Floats:

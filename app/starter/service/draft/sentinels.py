@@ -22,34 +22,36 @@ def sentinel_notes(table: Table) -> Iterator[str]:
         if not is_number(column) or is_named_id(column):
             continue
         values = numbers(column)
-        distinct, counts = np.unique(values[~np.isnan(values)], return_counts=True)
-        is_candidate = np.isin(np.abs(distinct).round(2), _SENTINELS.round(2))
-        others = distinct[~is_candidate]
-        if len(others) < 2:
+        unique_values, counts = np.unique(values[~np.isnan(values)], return_counts=True)
+        is_candidate = np.isin(np.abs(unique_values).round(2), _SENTINELS.round(2))
+        regular_values = unique_values[~is_candidate]
+        if len(regular_values) < 2:
             continue
-        low, high = others[0], others[-1]
+        low, high = regular_values[0], regular_values[-1]
         # Below values that are never negative, a smaller gap is enough.
-        is_below = distinct < (min(0, -high / 10) if low >= 0 else low - (high - low))
-        is_far = is_below | (distinct > high + (high - low) / 2)
-        is_sentinel = is_candidate & is_far & (counts > 1)
+        is_below = unique_values < (min(0, -high / 10) if low >= 0 else low - (high - low))
+        is_outlier = is_below | (unique_values > high + (high - low) / 2)
+        is_sentinel = is_candidate & is_outlier & (counts > 1)
         if is_sentinel.any():
-            rest = distinct[~is_sentinel]
+            valid_values = unique_values[~is_sentinel]
             yield (
                 f"Check: {column.name} of {table.name} is "
-                f"{' or '.join(f'{value:.12g}' for value in distinct[is_sentinel])} in "
-                f"{counts[is_sentinel].sum():,} rows, and otherwise between {rest[0]:.12g} and "
-                f"{rest[-1]:.12g}. This is treated as a valid number. If it marks missing data, "
-                "clear those cells and run init again."
+                f"{' or '.join(f'{value:.12g}' for value in unique_values[is_sentinel])} in "
+                f"{counts[is_sentinel].sum():,} rows, and otherwise between {valid_values[0]:.12g} "
+                f"and {valid_values[-1]:.12g}. This is treated as a valid number. "
+                "If it marks missing data, clear those cells and run init again."
             )
 
 
 def drop_placeholder_times(times: Ints) -> Ints:
     """Filters out placeholder timestamps such as 1900-01-01 and 9999-12-31."""
     times = times[is_plausible(times)]
-    distinct = np.unique(times)
-    if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
+    unique_times = np.unique(times)
+    if len(unique_times) < 20 or unique_times[1] - unique_times[0] < max(
+        3650 * DAY, 2 * np.ptp(unique_times[1:])
+    ):
         return times
-    return np.extract(times > distinct[0], times)
+    return np.extract(times > unique_times[0], times)
 
 
 def early_time_notes(table: Table, time: str) -> Iterator[str]:
@@ -57,11 +59,12 @@ def early_time_notes(table: Table, time: str) -> Iterator[str]:
     if time not in table.columns:
         return
     times = table.columns[time].times
-    distinct, counts = np.unique(times[is_plausible(times)], return_counts=True)
-    if len(drop_placeholder_times(distinct)) == len(distinct):
+    unique_times, counts = np.unique(times[is_plausible(times)], return_counts=True)
+    if len(drop_placeholder_times(unique_times)) == len(unique_times):
         return
     yield (
-        f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "
+        f"Check: {time} of {table.name} is "
+        f"{(unique_times[1] - unique_times[0]) / DAY / 365.25:,.0f} years "
         f"before all other timestamps in {counts[0]:,} of {table.rows:,} rows. If that is a "
         "placeholder, clear those cells and run init again."
     )

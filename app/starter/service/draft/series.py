@@ -31,16 +31,16 @@ def series_key(
     """
     if guidance.key:
         return guidance.key
-    times = key_codes(table, [time])
-    if count_groups(times) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
+    time_codes = key_codes(table, [time])
+    if count_groups(time_codes) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
         return _key_from_ids(table, [name for name in columns if name in ids])
     fraction = _SAMPLE_SIZE / table.rows
-    is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
-        fraction, 20 / times.max(initial=1)
+    is_sampled = np.random.default_rng(0).random(count_groups(time_codes)) < max(
+        fraction, 20 / time_codes.max(initial=1)
     )
-    rows = np.flatnonzero((times >= 0) & is_sampled[times])
+    rows = np.flatnonzero((time_codes >= 0) & is_sampled[time_codes])
     timestamps = take(table.columns[time], rows).values
-    max_active = int(np.bincount(times[rows]).max())
+    max_active_series = int(np.bincount(time_codes[rows]).max())
     names = [n for n in columns if table.columns[n].is_key and not table.columns[n].is_unique]
     names.sort(
         key=lambda n: (n not in ids, table.columns[n].dtype != "str", table.columns[n].distinct)
@@ -60,8 +60,8 @@ def series_key(
             )
             if uniqueness > _MIN_UNIQUE:
                 count = count_groups(group_codes([values[name] for name in key]))
-                is_named = all(name in ids or table.columns[name].dtype == "str" for name in key)
-                if is_named or count <= min(_MAX_TURNOVER * max_active, len(rows) / 2):
+                is_id_like = all(name in ids or table.columns[name].dtype == "str" for name in key)
+                if is_id_like or count <= min(_MAX_TURNOVER * max_active_series, len(rows) / 2):
                     stable_keys[key] = uniqueness, count
                 else:
                     uncertain_keys[key] = count
@@ -73,18 +73,18 @@ def series_key(
             for key, (_, count) in stable_keys.items()
             if count <= 1.5 * min_count or set(key) <= set(ids)
         ]
-        best = min(finalists, key=lambda key: (-stable_keys[key][0], stable_keys[key][1]))
-        return tuple(name for name in table.columns if name in best)
-    guesses = [
+        best_key = min(finalists, key=lambda key: (-stable_keys[key][0], stable_keys[key][1]))
+        return tuple(name for name in table.columns if name in best_key)
+    suggestions = [
         ",".join(key) for key in sorted(uncertain_keys, key=lambda key: uncertain_keys[key])[:5]
     ]
-    answer = guidance.ask("Which columns identify a series?", guesses) if guesses else ""
-    selected_key = tuple(name.strip() for name in answer.split(","))
+    reply = guidance.ask("Which columns identify a series?", suggestions) if suggestions else ""
+    selected_key = tuple(name.strip() for name in reply.split(","))
     if set(selected_key) <= set(names):
         return selected_key
     hint = "Aggregate the file to one row per series and timestamp"
-    if guesses:
-        hint = f"Specify the key columns, for example with --key {guesses[0]}"
+    if suggestions:
+        hint = f"Specify the key columns, for example with --key {suggestions[0]}"
     elif len(table.files) > 1:
         hint = (
             f"If each file is a series, put it into a folder named like {table.name}/store=1. "

@@ -21,22 +21,30 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     """Warns if series have gaps between their first and last rows."""
     codes, column = key_codes(table, key), table.columns[time]
     is_counted = (codes >= 0) & is_plausible(numbers(column))
-    instants = column.values.filter(is_counted).cast(pa.timestamp("us", table.format.zone or "UTC"))
-    local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
-    times, ranks = np.unique(local, return_inverse=True)
+    timestamps = column.values.filter(is_counted).cast(
+        pa.timestamp("us", table.format.zone or "UTC")
+    )
+    local_times = np.asarray(pc.local_timestamp(timestamps).cast(pa.int64()))
+    times, ranks = np.unique(local_times, return_inverse=True)
     if not table.is_complete or len(times) < 3 or not (grid := _infer_periods(times)):
         return
     positions, unit = grid
     size = positions[-1] + 1
     cells = np.unique(codes[is_counted] * size + positions[ranks])
-    _, first, present = np.unique(cells // size, return_index=True, return_counts=True)
-    expected = cells[first + present - 1] - cells[first] + 1
-    absent = expected - present
-    is_common = absent.sum() >= max(_MIN_ABSENT, _OVERALL_GAP_RATE * expected.sum())
-    if is_common or (absent >= np.maximum(_MIN_ABSENT, _SERIES_GAP_RATE * expected)).any():
+    _, first_indices, actual_counts = np.unique(
+        cells // size, return_index=True, return_counts=True
+    )
+    expected_counts = cells[first_indices + actual_counts - 1] - cells[first_indices] + 1
+    gap_counts = expected_counts - actual_counts
+    is_common = gap_counts.sum() >= max(_MIN_ABSENT, _OVERALL_GAP_RATE * expected_counts.sum())
+    if (
+        is_common
+        or (gap_counts >= np.maximum(_MIN_ABSENT, _SERIES_GAP_RATE * expected_counts)).any()
+    ):
         yield (
-            f"Check: {table.name} has no row for {absent.sum():,} of the {expected.sum():,} {unit} "
-            "that its series cover, and the model trains only on existing rows. If a missing row "
+            f"Check: {table.name} has no row for {gap_counts.sum():,} of the "
+            f"{expected_counts.sum():,} {unit} that its series cover, "
+            "and the model trains only on existing rows. If a missing row "
             f"means that {label} is zero, forecasts will be too high: add those rows with 0, and "
             "run init again."
         )
@@ -44,18 +52,18 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
 
 def _infer_periods(times: Ints) -> tuple[Ints, str] | None:
     """Maps sorted timestamps to (period indices, period name), or None if they are irregular."""
-    shortest = np.diff(times).min()
-    if shortest >= 28 * DAY - HOUR:
+    min_interval = np.diff(times).min()
+    if min_interval >= 28 * DAY - HOUR:
         months = times.astype("datetime64[us]").astype("datetime64[M]").astype(np.int64)
         step = max(1, int(np.gcd.reduce(np.diff(months))))
         return (months - months[0]) // step, "months" if step == 1 else "periods"
     elapsed = times - times[0]
-    if shortest >= DAY - HOUR:  # dates with UTC offsets move when the clocks change
+    if min_interval >= DAY - HOUR:  # dates with UTC offsets move when the clocks change
         elapsed = (elapsed + DAY // 2) // DAY * DAY
     step = int(np.gcd.reduce(elapsed))
     if step <= MINUTE:
         return None
     # Times of the week that never have a row, such as Sundays or nights, are not forecast either.
     weeks, slots = np.divmod(elapsed // step, 1 if 7 * DAY % step else 7 * DAY // step)
-    open_slots, ranks = np.unique(slots, return_inverse=True)
-    return weeks * len(open_slots) + ranks, _PERIODS.get(step, "periods")
+    used_slots, ranks = np.unique(slots, return_inverse=True)
+    return weeks * len(used_slots) + ranks, _PERIODS.get(step, "periods")

@@ -21,10 +21,10 @@ _NOISE_MARGIN = 40
 
 def stamped_period(times: Column, zone: str) -> str:
     """Returns the longest period (year to day) to which all times are aligned, or ""."""
-    stamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
-    local = np.asarray(pc.local_timestamp(stamps))
-    days = local.astype("datetime64[D]")
-    if (days != local).any():
+    timestamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
+    local_times = np.asarray(pc.local_timestamp(timestamps))
+    days = local_times.astype("datetime64[D]")
+    if (days != local_times).any():
         return ""
     for period, unit in (("year", "Y"), ("quarter", "3M"), ("month", "M")):
         if len(days) > 1 and (days.astype(f"datetime64[{unit}]") == days).all():
@@ -35,8 +35,10 @@ def stamped_period(times: Column, zone: str) -> str:
 
 def has_some_dates(times: Column, zone: str) -> bool:
     """Checks for a spike at midnight, which suggests that some rows have only a date."""
-    local = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
-    times_of_day, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
+    local_times = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
+    times_of_day, counts = np.unique(
+        np.asarray(local_times.cast(pa.int64())) % DAY, return_counts=True
+    )
     return bool(len(times_of_day) > 1 and times_of_day[0] == 0 and counts[0] > 5 * counts[1:].max())
 
 
@@ -50,16 +52,20 @@ def changes_with_outcome(
     """
     codes, values = group_codes([entity.values]), numbers(column)
     order = np.lexsort((times, codes))
-    is_same = (np.diff(codes[order]) == 0) & (codes[order][1:] >= 0)
-    changes = np.where(is_same, np.diff(values[order]), np.nan)
-    last, following = np.full((2, len(values)), np.nan)
-    last[order[1:]], following[order[:-1]] = changes, changes
+    is_same_entity = (np.diff(codes[order]) == 0) & (codes[order][1:] >= 0)
+    changes = np.where(is_same_entity, np.diff(values[order]), np.nan)
+    previous_changes, next_changes = np.full((2, len(values)), np.nan)
+    previous_changes[order[1:]], next_changes[order[:-1]] = changes, changes
     # Whether there is a next row, as after a customer has left, must not count for either.
-    is_inner = ~np.isnan(last + following)
+    has_both_neighbors = ~np.isnan(previous_changes + next_changes)
 
     def score(series: Floats) -> float:
-        return evidence.explained(np.where((rows >= 0) & is_inner[rows], series[rows], np.nan))
+        return evidence.explained(
+            np.where((rows >= 0) & has_both_neighbors[rows], series[rows], np.nan)
+        )
 
     baseline = score(np.zeros(len(values)))
-    others: Sequence[float] = [score(series) - baseline for series in (following, values)]
-    return score(last) - baseline > max(2 * others[0], others[1]) + _NOISE_MARGIN / len(rows)
+    other_scores: Sequence[float] = [score(series) - baseline for series in (next_changes, values)]
+    return score(previous_changes) - baseline > max(
+        2 * other_scores[0], other_scores[1]
+    ) + _NOISE_MARGIN / len(rows)

@@ -11,13 +11,15 @@ from tondo.app.starter.service.draft.source_text import literal
 from tondo.app.starter.service.draft.tables import Table
 
 
-def random_split_note(table: Table, by: Sequence[str]) -> str:
-    """Returns a note that explains a random split on the columns ``by``."""
-    has_repeats = count_groups(key_codes(table, by)) < 0.9 * table.rows
-    together = f", keeping rows with the same {' and '.join(by)} together" if has_repeats else ""
+def random_split_note(table: Table, split_by: Sequence[str]) -> str:
+    """Returns a note that explains a random split on the columns ``split_by``."""
+    has_repeats = count_groups(key_codes(table, split_by)) < 0.9 * table.rows
+    grouping_clause = (
+        f", keeping rows with the same {' and '.join(split_by)} together" if has_repeats else ""
+    )
     rows = "new combinations of these values" if has_repeats else "new rows"
     return (
-        f"Rows are split at random{together}, so the score applies to {rows} from the same "
+        f"Rows are split at random{grouping_clause}, so the score applies to {rows} from the same "
         "subjects and period. To test on new subjects, add --key COLUMN. To test on later rows, "
         f"add --time COLUMN. Both options accept columns of {table.name}."
     )
@@ -32,13 +34,13 @@ def group_split_notes(table: Table, key: Sequence[str], reason: str) -> Iterator
     )
 
 
-def memorized_note(table: Table, memorized: MemorizedGroups, *, is_held_out: bool) -> str:
+def memorized_note(table: Table, finding: MemorizedGroups, *, is_held_out: bool) -> str:
     """Reports trial scores with and without a group split, and how to enable one if needed."""
-    key = memorized.key
-    groups = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
+    key = finding.key
+    group_text = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
     scores = (
-        f"trial model explains {memorized.planned_score:.0%} of the outcome when {groups} are in "
-        f"both the training and test sets, and {memorized.held_out_score:.0%} when they stay "
+        f"trial model explains {finding.planned_score:.0%} of the outcome when {group_text} are in "
+        f"both the training and test sets, and {finding.held_out_score:.0%} when they stay "
         "together"
     )
     if is_held_out:

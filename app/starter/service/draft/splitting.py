@@ -67,41 +67,51 @@ def find_subject(
     if key:
         codes = key_codes(table, key)[:_SAMPLE_SIZE]
         return Subject(tuple(key), has_one_outcome(group_agreement(codes, outcomes), outcome))
-    heads = [_head(table.columns[name]) for name in columns]
-    varied = [c for c in heads if c.dtype in ("int", "float") and c.name not in ids]
-    varied = [c for c in varied if c.distinct >= _MIN_GROUPS][: _MAX_MEASUREMENTS + 1]
-    measurements = {column.name: numbers(column) for column in varied}
+    head_columns = [_head(table.columns[name]) for name in columns]
+    numeric_columns = [c for c in head_columns if c.dtype in ("int", "float") and c.name not in ids]
+    numeric_columns = [c for c in numeric_columns if c.distinct >= _MIN_GROUPS][
+        : _MAX_MEASUREMENTS + 1
+    ]
+    measurements = {column.name: numbers(column) for column in numeric_columns}
     ranks = {}
-    for column in _group_candidates(heads):
+    for column in _group_candidates(head_columns):
         codes = group_codes(
             [_head(table.columns[n]).values for n in ids.get(column.name, [column.name])]
         )
         if count_groups(codes) > column.known - _MIN_REPEATS:
             continue
         agreement = group_agreement(codes, outcomes)
-        same_label = has_one_outcome(agreement, outcome)
+        has_same_label = has_one_outcome(agreement, outcome)
         is_id = column.name in ids
         is_person = is_id and _may_identify_people(column)
-        others = [values for name, values in measurements.items() if name != column.name]
-        repeated = [values for values in others if group_agreement(codes, values) > _HIGH_AGREEMENT]
-        repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
+        other_measurements = [
+            values for name, values in measurements.items() if name != column.name
+        ]
+        group_attributes = [
+            values
+            for values in other_measurements
+            if group_agreement(codes, values) > _HIGH_AGREEMENT
+        ]
+        group_attributes = (
+            group_attributes if len(group_attributes) >= max(2, len(other_measurements) / 2) else []
+        )
         if is_id:
             has_similar_labels = agreement > _MIN_AGREEMENT and (
-                bool(repeated) or not is_category(column)
+                bool(group_attributes) or not is_category(column)
             )
-            is_subject = is_person or same_label or has_similar_labels
+            is_subject = is_person or has_same_label or has_similar_labels
         else:
-            signals = [*repeated, *([outcomes[:, 0]] if same_label else [])]
+            signals = [*group_attributes, *([outcomes[:, 0]] if has_same_label else [])]
             is_balanced = np.bincount(codes + 1)[1:].max() < _MAX_GROUP_FRACTION * len(codes)
             is_subject = is_balanced and any(is_arbitrary(column, values) for values in signals)
         if not is_subject:
             continue
-        if column.known >= (0.8 if same_label else _MIN_FILLED) * len(codes):
+        if column.known >= (0.8 if has_same_label else _MIN_FILLED) * len(codes):
             # If a coarser id decides the outcome, as a household may, its rows stay together.
-            size = -column.distinct if is_id and same_label else column.distinct
-            ranks[column.name] = same_label, is_id, is_person and not same_label, size
-    best = max(ranks, key=lambda name: ranks[name], default="")
-    return Subject((best,), ranks[best][0]) if best else None
+            size = -column.distinct if is_id and has_same_label else column.distinct
+            ranks[column.name] = has_same_label, is_id, is_person and not has_same_label, size
+    best_column = max(ranks, key=lambda name: ranks[name], default="")
+    return Subject((best_column,), ranks[best_column][0]) if best_column else None
 
 
 def _may_identify_people(column: Column) -> bool:
@@ -120,8 +130,8 @@ def _head(column: Column) -> Column:
 
 def _group_candidates(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
-        minimum = _MIN_PEOPLE if _may_identify_people(column) else _MIN_GROUPS
-        if column.is_key and minimum <= column.distinct <= column.known - _MIN_REPEATS:
+        min_groups = _MIN_PEOPLE if _may_identify_people(column) else _MIN_GROUPS
+        if column.is_key and min_groups <= column.distinct <= column.known - _MIN_REPEATS:
             yield column
 
 
@@ -141,40 +151,56 @@ def is_arbitrary(column: Column, values: Floats) -> bool:
     return correlation(means[1:], means[:-1]) < 0.5
 
 
-def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float) -> int:
+def balanced_seed(
+    table: Table, split_by: Sequence[str], validation_fraction: float, test_fraction: float
+) -> int:
     """Returns a seed that keeps split sizes close to their targets, even with few groups."""
-    if count_groups(key_codes(table, by)) > _FEW_GROUPS:
+    if count_groups(key_codes(table, split_by)) > _FEW_GROUPS:
         return 0
-    rows = pa.table({name: table.columns[name].values[:_SAMPLE_SIZE] for name in by})
+    rows = pa.table({name: table.columns[name].values[:_SAMPLE_SIZE] for name in split_by})
 
-    def imbalance(seed: int) -> float:
-        parts = RandomSplit(tuple(by), validate, test, seed).bounds()
+    def measure_imbalance(seed: int) -> float:
+        parts = RandomSplit(tuple(split_by), validation_fraction, test_fraction, seed).bounds()
         fractions = {
             name: len(select_split(rows, "", part)) / len(rows) for name, part in parts.items()
         }
         return max(
-            abs(fractions["validate"] / validate - 1), abs(fractions["test"] / test - 1), 0.4
+            abs(fractions["validate"] / validation_fraction - 1),
+            abs(fractions["test"] / test_fraction - 1),
+            0.4,
         )
 
-    return min(range(40), key=imbalance)
+    return min(range(40), key=measure_imbalance)
 
 
 def row_identity(table: Table, outcome: Column) -> list[str]:
     """Returns a minimal, nearly unique key. Rows with a null key are excluded from training."""
-    dense = [each for each in table.columns.values() if each.known > _MIN_FILLED * table.rows]
-    dense = [each for each in dense if each.name != outcome.name] or list(table.columns.values())
-    usable = [each for each in dense if each.name != outcome.name and "<" not in each.dtype]
-    usable.sort(key=lambda column: (-column.distinct, not column.is_key))
-    complete = [column for column in usable if column.known == table.rows][:_MAX_COLUMNS]
-    names = [column.name for column in complete]
+    dense_columns = [
+        candidate
+        for candidate in table.columns.values()
+        if candidate.known > _MIN_FILLED * table.rows
+    ]
+    dense_columns = [
+        candidate for candidate in dense_columns if candidate.name != outcome.name
+    ] or list(table.columns.values())
+    usable_columns = [
+        candidate
+        for candidate in dense_columns
+        if candidate.name != outcome.name and "<" not in candidate.dtype
+    ]
+    usable_columns.sort(key=lambda column: (-column.distinct, not column.is_key))
+    non_null_columns = [column for column in usable_columns if column.known == table.rows][
+        :_MAX_COLUMNS
+    ]
+    names = [column.name for column in non_null_columns]
     if names and count_groups(key_codes(table, names)) > _MIN_UNIQUE * table.rows:
-        usable = complete
-    chosen: list[str] = []
-    for column in usable[:_MAX_COLUMNS]:
-        chosen.append(column.name)
-        if count_groups(key_codes(table, chosen)) > _MIN_UNIQUE * table.rows:
+        usable_columns = non_null_columns
+    key_names: list[str] = []
+    for column in usable_columns[:_MAX_COLUMNS]:
+        key_names.append(column.name)
+        if count_groups(key_codes(table, key_names)) > _MIN_UNIQUE * table.rows:
             break
-    return chosen
+    return key_names
 
 
 def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
@@ -182,6 +208,9 @@ def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
 
     Splitting on such columns would hold out whole segments, such as first-class women.
     """
-    sizes = [table.columns[name].distinct for name in names]
-    groups = count_groups(key_codes(table, names))
-    return max(sizes) <= _MAX_LEVELS and math.prod(sizes) / 4 <= groups < table.rows / 2
+    cardinalities = [table.columns[name].distinct for name in names]
+    group_count = count_groups(key_codes(table, names))
+    return (
+        max(cardinalities) <= _MAX_LEVELS
+        and math.prod(cardinalities) / 4 <= group_count < table.rows / 2
+    )

@@ -101,8 +101,8 @@ def _series_name(path: Path) -> str:
     words = [] if re.match(r"part-\d", stem) else _WORD.findall(stem)
     name_words = [
         word
-        for word, after in zip(words, [*words[1:], ""], strict=False)
-        if not (word.isdigit() or is_month(word) or (word in _PERIODS and after.isdigit()))
+        for word, next_word in zip(words, [*words[1:], ""], strict=False)
+        if not (word.isdigit() or is_month(word) or (word in _PERIODS and next_word.isdigit()))
     ]
     return _to_table_name("_".join(name_words) or path.absolute().parent.name)
 
@@ -113,11 +113,14 @@ def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequ
         return parts
     if len({_strip_extensions(part.path) for part in parts}) < len(parts):
         return parts  # orders.csv and orders.parquet probably have the same rows
-    first, *others = [
+    first_header, *other_headers = [
         {normalize_name(column) for column in open_file(part.files[0], format, {}).names}
         for part in parts
     ]
-    if any(len(first & other) < _MIN_COLUMN_OVERLAP * len(first | other) for other in others):
+    if any(
+        len(first_header & header) < _MIN_COLUMN_OVERLAP * len(first_header | header)
+        for header in other_headers
+    ):
         _require_headers([part.files[0] for part in parts], format)
         return parts
     files = [file for part in parts for file in part.files]
@@ -129,13 +132,15 @@ def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequ
 def _require_headers(files: Sequence[DataFile], format: Format) -> None:
     """Raises BadInput if a file has no header but another file with as many columns does."""
     headers = [(file, open_file(file, format, {}).names) for file in files if file.kind != "json"]
-    named = {len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))}
+    headers_by_width = {
+        len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))
+    }
     for file, row in headers:
-        other, names = named.get(len(row), (file, row))
+        other_file, names = headers_by_width.get(len(row), (file, row))
         if any(map(_VALUE.fullmatch, row)) and not any(set(row) & set(names)):
             raise BadInput(
                 f"{file.name} seems to have no header: it starts with {', '.join(row[:3])}",
-                f"Add the same header as in {other.name}: {', '.join(names)}.",
+                f"Add the same header as in {other_file.name}: {', '.join(names)}.",
             )
 
 

@@ -197,22 +197,22 @@ def read_tables(
             )
     if not groups:
         raise BadInput("no data files found", "Specify the data files with --data.")
-    times = [time] if isinstance(time, str) else time
+    time_columns = [time] if isinstance(time, str) else time
     return [
         _read(
-            each,
+            file_group,
             format,
-            _column_matcher(each, *times),
-            _column_matcher(each, predict),
-            _column_matcher(each, *codes),
+            _column_matcher(file_group, *time_columns),
+            _column_matcher(file_group, predict),
+            _column_matcher(file_group, *codes),
         )
-        for each in groups
+        for file_group in groups
     ]
 
 
 def _column_matcher(group: TableFiles, *spellings: str) -> IsNamed:
-    return lambda raw: any(
-        may_refer_to_column(spelling, group.name, group.path, raw.name, raw.header)
+    return lambda raw_column: any(
+        may_refer_to_column(spelling, group.name, group.path, raw_column.name, raw_column.header)
         for spelling in spellings
     )
 
@@ -228,50 +228,52 @@ def _read(
         raw.is_code = is_code(raw)
         require_same_decimal_separator(raw)
     require_one_encoding(raw_cols, format.encoding)
-    inferred = infer_table_types(raw_cols, format, is_time, is_outcome)
-    findings, notes = inferred.findings, inferred.notes
-    times = [name for name, finding in findings.items() if finding.dtype == "time"]
-    reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
+    inference = infer_table_types(raw_cols, format, is_time, is_outcome)
+    findings, notes = inference.findings, inference.notes
+    time_columns = [name for name, finding in findings.items() if finding.dtype == "time"]
+    read_format, zone_notes = with_utc_columns(group.name, time_columns, inference.format)
     notes += zone_notes
     stored_zone = _stored_zone(raw_cols)
-    samples = {raw.name: time_samples(raw) for raw in raw_cols if raw.name in times}
-    optional, scientific = [], {}
+    samples = {raw.name: time_samples(raw) for raw in raw_cols if raw.name in time_columns}
+    optional_columns, scientific_cells = [], {}
     for raw in raw_cols:
-        notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
+        notes += spelling_notes(raw, findings[raw.name], read_format.zone or "UTC")
         notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
         if findings[raw.name].dtype == "float" and (
             cell := describe_first_match(raw, SCIENTIFIC_PATTERN)
         ):
-            scientific[raw.name] = cell
+            scientific_cells[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (files_without_column := _files_without(raw, files)):
             if 2 * len(files_without_column) > len(files) and not (is_time(raw) or is_outcome(raw)):
                 reason = f"only {len(raw.files)} of the {len(files)} files have it"
                 findings[raw.name] = InferredType(None, reason)
             else:
-                optional.append(raw.name)
-                more = (
+                optional_columns.append(raw.name)
+                suffix = (
                     f" and {len(files_without_column) - 1} more" if files_without_column[1:] else ""
                 )
                 notes.append(
-                    f"Column {raw.name} is missing from {files_without_column[0].name}{more}, so "
+                    f"Column {raw.name} is missing from {files_without_column[0].name}{suffix}, so "
                     "it is empty in those rows."
                 )
-    by_file, final_format, remarks = _typed(files, findings, reading, optional)
-    rows = pa.concat_tables(by_file.values())
-    notes += other_zone_notes(group.name, times, final_format)
-    notes += [f"Check: {text}." for text in range_remarks(by_file)]
+    rows_by_file, final_format, remarks = _typed(files, findings, read_format, optional_columns)
+    rows = pa.concat_tables(rows_by_file.values())
+    notes += other_zone_notes(group.name, time_columns, final_format)
+    notes += [f"Check: {text}." for text in range_remarks(rows_by_file)]
     for name in (name for name in samples if name in rows.column_names):
         notes += reading_notes(group.name, name, samples[name], rows[name])
         notes += clock_notes(group.name, name, rows[name], final_format.zone or "UTC")
-    for file in (file for file in files if file.path in by_file):
-        notes += huge_number_notes(file.name, by_file[file.path])
-        notes += fractional_id_notes(file.name, by_file[file.path])
+    for file in (file for file in files if file.path in rows_by_file):
+        notes += huge_number_notes(file.name, rows_by_file[file.path])
+        notes += fractional_id_notes(file.name, rows_by_file[file.path])
     notes += unread_part_notes(files, format)
     if len(files) > 1:
-        first, last = files[0].name, files[-1].name
-        notes.insert(0, f"Table {group.name} combines {len(files)} files, {first} to {last}.")
+        first_file, last_file = files[0].name, files[-1].name
+        notes.insert(
+            0, f"Table {group.name} combines {len(files)} files, {first_file} to {last_file}."
+        )
     # What read_as= does is already in the notes, with the values.
     notes += [f"{text}." for text in remarks.texts() if "read_as=" not in text]
     return Table(
@@ -284,28 +286,28 @@ def _read(
         },
         left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
         format=final_format,
-        zone="" if final_format.times == reading.times else "UTC",
+        zone="" if final_format.times == read_format.times else "UTC",
         local_zone=format.zone or stored_zone,
         headers={raw.name: raw.header for raw in raw_cols},
         notes=notes,
         files=[file.path for file in files],
-        unread_times=inferred.unread_times,
+        unread_times=inference.unread_times,
         steps=(Read(group.name),),
-        file_rows=[len(by_file.get(file.path, ())) for file in files],
-        scientific=scientific,
+        file_rows=[len(rows_by_file.get(file.path, ())) for file in files],
+        scientific=scientific_cells,
     )
 
 
-def _stored_zone(raws: Sequence[RawColumn]) -> str:
+def _stored_zone(columns: Sequence[RawColumn]) -> str:
     """Returns the time zone shared by all typed timestamps, such as Asia/Tokyo, or ""."""
-    zones = {getattr(part.type, "tz", None) for raw in raws for part in raw.typed} - {None}
+    zones = {getattr(part.type, "tz", None) for column in columns for part in column.typed} - {None}
     zone = str(zones.pop()) if len(zones) == 1 else ""
     return zone if "/" in zone else ""
 
 
-def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
+def _files_without(raw_column: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
     """Returns the files missing a column, except JSON files, which may omit null fields."""
-    paths = {file.path for file in raw.files}
+    paths = {file.path for file in raw_column.files}
     return [file for file in files if file.path not in paths and file.kind != "json"]
 
 
@@ -313,7 +315,7 @@ def _typed(
     files: Sequence[DataFile],
     findings: dict[str, InferredType],
     format: Format,
-    optional: Sequence[str],
+    optional_columns: Sequence[str],
 ) -> tuple[dict[Path, pa.Table], Format, Remarks]:
     """Parses files as ``ingest`` would. Returns the rows by file, the format and any remarks.
 
@@ -328,14 +330,18 @@ def _typed(
             format,
             units={name: findings[name].unit for name in types if findings[name].unit},
             read_as={name: findings[name].read_as for name in types if findings[name].read_as},
-            optional=[name for name in optional if name in types],
+            optional=[name for name in optional_columns if name in types],
         )
         remarks = Remarks()
         try:
-            pieces: dict[Path, list[pa.Table]] = {}
-            for path, piece in _first_rows(files, types, format, remarks):
-                pieces.setdefault(path, []).append(piece)
-            return {path: pa.concat_tables(each) for path, each in pieces.items()}, format, remarks
+            chunks_by_file: dict[Path, list[pa.Table]] = {}
+            for path, chunk in _first_rows(files, types, format, remarks):
+                chunks_by_file.setdefault(path, []).append(chunk)
+            return (
+                {path: pa.concat_tables(chunks) for path, chunks in chunks_by_file.items()},
+                format,
+                remarks,
+            )
         except BadColumn as error:
             is_time = types.get(error.column) == "time"
             if isinstance(error, Unclear) and is_time and format.times is None:
@@ -358,8 +364,8 @@ def _first_rows(
 ) -> Iterator[tuple[Path, pa.Table]]:
     count = size = 0
     for file in files:
-        for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
-            yield file.path, piece
-            count, size = count + piece.num_rows, size + piece.nbytes
+        for chunk in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
+            yield file.path, chunk
+            count, size = count + chunk.num_rows, size + chunk.nbytes
             if count >= MAX_ROWS and size >= MAX_BYTES:
                 return

@@ -44,28 +44,38 @@ class Tenants:
     """
 
     def __init__(
-        self, tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
+        self, tables: Sequence[Table], links: Links, target: ColumnName, guidance: Guidance
     ) -> None:
         self.notes: list[str] = []
         self._settled: set[ColumnName] = set()
         self._tables = {table.name: table for table in tables}
-        self._links, self._predicted, self._guidance = links, predicted, guidance
-        main = self._tables[predicted[0]]
-        ids = [n for n, c in main.columns.items() if n in guidance.key or is_named_id(as_key(c))]
-        keys = {*links.columns(), *guidance.within, *guidance.ids, *((main.name, n) for n in ids)}
-        for columns in sorted({links.same_keys(key) for key in keys - {predicted}}):
+        self._links, self._predicted, self._guidance = links, target, guidance
+        main = self._tables[target[0]]
+        id_columns = [
+            n for n, c in main.columns.items() if n in guidance.key or is_named_id(as_key(c))
+        ]
+        keys = {
+            *links.columns(),
+            *guidance.within,
+            *guidance.ids,
+            *((main.name, n) for n in id_columns),
+        }
+        for columns in sorted({links.same_keys(key) for key in keys - {target}}):
             if self._resolve_tenant(columns):
                 self._settled.update(columns)
         self._drop_shortcuts()
 
     def assumptions(self, keys: Iterable[ColumnName]) -> Iterator[str]:
         """Yields a note for each key that is assumed, without evidence, to be globally unique."""
-        settled = {*self._settled, *((t, name) for (t, _), name in self._links.tenants.items())}
+        resolved_keys = {
+            *self._settled,
+            *((t, name) for (t, _), name in self._links.tenants.items()),
+        }
         for key in keys:
-            if key in settled or key[1] not in self._tables[key[0]].columns:
+            if key in resolved_keys or key[1] not in self._tables[key[0]].columns:
                 continue
             columns = self._links.same_keys(key)
-            settled.update(columns)
+            resolved_keys.update(columns)
             if text := next(
                 filter(None, map(self._assumption_note, dict.fromkeys([key, *columns]))), ""
             ):
@@ -86,15 +96,15 @@ class Tenants:
             if column.name != name and not is_person_name(column.name)
             if (table.name, column.name) != self._predicted
         }
-        possible = [
+        candidates = [
             column
             for column in tenants.values()
             if (scopes := IdScopes(table, name, group_codes([column.values]))).is_shared
             if not scopes.agrees_across_scopes
         ]
-        if not possible:
+        if not candidates:
             return ""
-        names = [each.name for each in possible if is_named_id(each) or each.dtype == "str"]
+        names = [each.name for each in candidates if is_named_id(each) or each.dtype == "str"]
         option = f"--within {table.name}.{name}="
         if len(names) == 1:
             return (
@@ -121,18 +131,19 @@ class Tenants:
             for key in columns
         ):
             return True
-        candidates = [each for key in columns for each in self._candidates(key, columns)]
+        candidates = [candidate for key in columns for candidate in self._candidates(key, columns)]
         if not candidates:
             return False
-        best = max(candidates, key=lambda each: each.is_certain)
-        name, tenant = best.key[1], best.tenant
-        question = f"Does each {tenant} have its own {name} values? {best.why}."
-        if answer := best.is_certain or self._guidance.ask_yes_no(question):
-            self._apply(best, columns)
-        elif answer is None:
+        best_candidate = max(candidates, key=lambda candidate: candidate.is_certain)
+        name, tenant = best_candidate.key[1], best_candidate.tenant
+        question = f"Does each {tenant} have its own {name} values? {best_candidate.why}."
+        if is_confirmed := best_candidate.is_certain or self._guidance.ask_yes_no(question):
+            self._apply(best_candidate, columns)
+        elif is_confirmed is None:
             self.notes.append(
                 f"Check: rows with the same {name} are merged, regardless of {tenant}. "
-                f"{best.why}. If each {tenant} has its own {name} values, add {best.option}."
+                f"{best_candidate.why}. If each {tenant} has its own {name} values, "
+                f"add {best_candidate.option}."
             )
         return True
 
@@ -149,31 +160,31 @@ class Tenants:
             scopes = IdScopes(table, name, group_codes([column.values]))
             if not scopes.is_shared or scopes.agrees_across_scopes:
                 continue
-            others = [each for each, _ in columns if each != table.name]
-            is_common = any(self._counterpart(table.name, tenant, each) for each in others)
+            other_tables = [each for each, _ in columns if each != table.name]
+            is_common = any(self._counterpart(table.name, tenant, each) for each in other_tables)
             if is_main and set(self._guidance.key) == {tenant, name} and not scopes.is_unique:
                 yield _Candidate(key, tenant, "Both were passed to --key", is_certain=True)
             elif scopes.is_unique:
-                if is_entity_table and (others or is_id):
+                if is_entity_table and (other_tables or is_id):
                     reason = f"In {table.name}, both columns are needed to identify a row"
-                    is_standalone = not (others or is_long_lived) and bool(stem(name))
+                    is_standalone = not (other_tables or is_long_lived) and bool(stem(name))
                     yield _Candidate(key, tenant, reason, is_common or is_standalone)
             elif attributes := scopes.attributes(over_time=is_long_lived):
                 reason = f"In {table.name}, both columns are needed to determine {attributes[0]}"
-                is_strong = is_entity_name(tenant) or len(attributes) > 1
+                has_strong_evidence = is_entity_name(tenant) or len(attributes) > 1
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
-                    is_strong = scopes.increases_over_time
+                    has_strong_evidence = scopes.increases_over_time
                 yield _Candidate(
-                    key, tenant, reason, is_strong and bool(event_time(table) or is_id)
+                    key, tenant, reason, has_strong_evidence and bool(event_time(table) or is_id)
                 )
             elif is_common and not is_main and (levels := scopes.levels()):
                 reason = f"In {table.name}, {levels[0]} is consistent only when both columns match"
                 # The same item may well have an unrelated stock in each store.
-                is_strong = is_person_name(name) or not is_id
+                has_strong_evidence = is_person_name(name) or not is_id
                 is_in_all_tables = all(
-                    self._counterpart(table.name, tenant, each) for each in others
+                    self._counterpart(table.name, tenant, each) for each in other_tables
                 )
-                yield _Candidate(key, tenant, reason, is_strong and is_in_all_tables)
+                yield _Candidate(key, tenant, reason, has_strong_evidence and is_in_all_tables)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
                 yield _Candidate(key, tenant, f"The numbering restarts in each {tenant}")
 
@@ -201,13 +212,17 @@ class Tenants:
         columns.sort(key=lambda c: (not is_named_id(c), c.dtype != "str", c.distinct))
         return columns[:_MAX_CANDIDATES]
 
-    def _counterpart(self, table: str, tenant: str, other: str) -> str:
-        """Returns the matching tenant column in the table ``other``, or ""."""
-        linked = [name for each, name in self._links.same_keys((table, tenant)) if each == other]
-        has_same_name = tenant in self._tables[other].columns and (other, tenant) != self._predicted
-        if has_same_name and self._column((other, tenant)).is_key:
+    def _counterpart(self, table: str, tenant: str, other_table: str) -> str:
+        """Returns the matching tenant column in the table ``other_table``, or ""."""
+        linked_columns = [
+            name for each, name in self._links.same_keys((table, tenant)) if each == other_table
+        ]
+        has_same_name = (
+            tenant in self._tables[other_table].columns and (other_table, tenant) != self._predicted
+        )
+        if has_same_name and self._column((other_table, tenant)).is_key:
             return tenant
-        return linked[0] if len(linked) == 1 else ""
+        return linked_columns[0] if len(linked_columns) == 1 else ""
 
     def _apply(self, candidate: _Candidate, columns: Sequence[ColumnName]) -> None:
         links, (table, name), tenant = self._links, candidate.key, candidate.tenant
@@ -217,14 +232,14 @@ class Tenants:
         undo_hint = f" {candidate.why}. If that is wrong, add --within {table}.{name}=none."
         self.notes.append(note + undo_hint if candidate.why else note)
         for link in [each for each in links.certain if each.source in tenants]:
-            ends = [(key[0], tenants[key]) for key in (link.source, link.target)]
-            if tables_without_tenant := [each for each, column in ends if not column]:
+            endpoints = [(key[0], tenants[key]) for key in (link.source, link.target)]
+            if tables_without_tenant := [each for each, column in endpoints if not column]:
                 reason = f"{tables_without_tenant[0]} has no {tenant} column to disambiguate {name}"
                 links.certain.remove(link)
                 links.mismatched[link] = reason
                 self.notes.append(f"Check: {reason}, so this link is skipped. Add that column.")
-            elif Link(ends[0], ends[1]) not in links.certain:
-                links.certain.append(Link(ends[0], ends[1]))
+            elif Link(endpoints[0], endpoints[1]) not in links.certain:
+                links.certain.append(Link(endpoints[0], endpoints[1]))
 
     def _drop_shortcuts(self) -> None:
         """Removes tenant-only links between tables that are also connected by other keys."""
@@ -237,9 +252,13 @@ class Tenants:
             if len(links.between(link.source[0], link.target[0])) == 1
             if not any(is_unique(self._tables[t], [n]) for t, n in (link.source, link.target))
         ]
-        rest = replace(links, certain=[link for link in links.certain if link not in shortcuts])
-        needed = [k for k in shortcuts if k.target[0] not in rest.reachable(k.source[0])]
-        links.certain = [*rest.certain, *needed]
+        other_links = replace(
+            links, certain=[link for link in links.certain if link not in shortcuts]
+        )
+        required_links = [
+            k for k in shortcuts if k.target[0] not in other_links.reachable(k.source[0])
+        ]
+        links.certain = [*other_links.certain, *required_links]
 
 
 def _is_table_key(key: ColumnName) -> bool:

@@ -19,25 +19,26 @@ def text_feature_notes(choices: Choices) -> Iterator[str]:
     columns = {name: choices.main.columns[name] for name in choices.inputs}
     for facts in choices.facts:
         columns |= {f"{facts.table.name}.{n}": facts.table.columns[n] for n in facts.features}
-    others = []
+    column_examples = []
     for name, column in columns.items():
         if column.dtype != "str" or is_named_id(column) or not column.known:
             continue
-        texts = column.values.drop_null().unique()
+        strings = column.values.drop_null().unique()
         durations, compounds = (
-            texts.filter(pc.match_substring_regex(texts, each)) for each in (_DURATION, _HAS_PARTS)
+            strings.filter(pc.match_substring_regex(strings, pattern))
+            for pattern in (_DURATION, _HAS_PARTS)
         )
-        example = (compounds if len(compounds) else texts)[0].as_py()[:40]
-        values = f"{len(texts):,} values such as {example!r}"
-        if 2 * len(durations) > len(texts):
+        example = (compounds if len(compounds) else strings)[0].as_py()[:40]
+        values = f"{len(strings):,} values such as {example!r}"
+        if 2 * len(durations) > len(strings):
             yield (
                 f"Check: {name} has {values}, which are read as unordered categories. If they are "
                 "durations or times of day, store them as seconds, and run init again."
             )
-        elif 2 * len(compounds) > len(texts) or len(texts) > _FEW_VALUES:
-            others.append(f"{name} ({values})")
-    if others:
+        elif 2 * len(compounds) > len(strings) or len(strings) > _FEW_VALUES:
+            column_examples.append(f"{name} ({values})")
+    if column_examples:
         yield (
-            f"Read as unordered categories: {', '.join(others)}. To use a number or substring "
-            "as a feature, move it to its own column."
+            f"Read as unordered categories: {', '.join(column_examples)}. "
+            "To use a number or substring as a feature, move it to its own column."
         )

@@ -79,21 +79,26 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, ValueCounts]]) -> tupl
     """
     orders, example = set(ORDERS), None
     for raw, column, values in columns:
-        if values.share(_AMBIGUOUS_DATE) == 0 or not (fitting := _best_date_orders(column, values)):
+        if values.share(_AMBIGUOUS_DATE) == 0 or not (
+            best_orders := _best_date_orders(column, values)
+        ):
             continue
-        if len(fitting) == len(ORDERS) and values.share(_AMBIGUOUS_DATE) < 1 - MIN_PARSED_FRACTION:
+        if (
+            len(best_orders) == len(ORDERS)
+            and values.share(_AMBIGUOUS_DATE) < 1 - MIN_PARSED_FRACTION
+        ):
             continue  # a few mistakes among dates of another form
         text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE))[
             0
         ].as_py()
         example = example or (raw, text)
-        if not orders & fitting:
+        if not orders & best_orders:
             raise BadInput(
                 f"{raw.location_of(text)}: {raw.name} has dates such as {text!r}, whose field "
                 f"order differs from {example[0].name}",
                 "Use the same field order for all dates, or format them as 2025-01-31.",
             )
-        orders &= fitting
+        orders &= best_orders
     if example is None:
         return None, ""
     raw, text = example
@@ -111,40 +116,44 @@ def parse_in_each_order(
     column: Column, values: ValueCounts
 ) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
     """Parses the dates in each plausible field order. Returns {} if the order is irrelevant."""
-    times = {}
+    times_by_order = {}
     for order in (
         sorted(_best_date_orders(column, values))
         if values.share(_AMBIGUOUS_DATE) >= MIN_PARSED_FRACTION
         else ()
     ):
-        ordered = replace(column, format=replace(column.format, dates=order))
-        times[order] = _parse_micros(ordered, values.without(_parse_errors(ordered, values)[0]))
-    is_same = len(times) > 1 and len({each.tobytes() for each in times.values()}) == 1
-    return {} if is_same else times
+        trial_column = replace(column, format=replace(column.format, dates=order))
+        times_by_order[order] = _parse_micros(
+            trial_column, values.without(_parse_errors(trial_column, values)[0])
+        )
+    all_orders_agree = (
+        len(times_by_order) > 1 and len({each.tobytes() for each in times_by_order.values()}) == 1
+    )
+    return {} if all_orders_agree else times_by_order
 
 
 def _best_date_orders(column: Column, values: ValueCounts) -> set[str]:
     """Returns the date field orders that produce the fewest parse errors."""
     error_counts, spans = {}, {}
     for order in ORDERS:
-        ordered = replace(column, format=replace(column.format, dates=order))
-        errors, has_few_errors = _parse_errors(ordered, values)
+        trial_column = replace(column, format=replace(column.format, dates=order))
+        errors, has_few_errors = _parse_errors(trial_column, values)
         if has_few_errors:
             error_counts[order] = len(errors)
-            spans[order] = np.ptp(_parse_micros(ordered, values.without(errors)))
+            spans[order] = np.ptp(_parse_micros(trial_column, values.without(errors)))
     # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
-    others = [span for order, span in spans.items() if order != "year-first"]
-    if others and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(others):
+    other_spans = [span for order, span in spans.items() if order != "year-first"]
+    if other_spans and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(other_spans):
         del error_counts["year-first"]
     return {order for order, count in error_counts.items() if count == min(error_counts.values())}
 
 
 def _parse_errors(column: Column, values: ValueCounts) -> tuple[dict[str, BadColumn], bool]:
-    return values.find_invalid(lambda texts: cast_column(column, texts, "time"))
+    return values.find_invalid(lambda strings: cast_column(column, strings, "time"))
 
 
-def _parse_micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
-    return np.asarray(cast_column(column, texts, "time").cast(pa.int64()))
+def _parse_micros(column: Column, strings: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+    return np.asarray(cast_column(column, strings, "time").cast(pa.int64()))
 
 
 def as_times(
@@ -156,11 +165,11 @@ def as_times(
     """
     errors, has_few_errors = _parse_errors(column, values)
     if has_few_errors:
-        finding = InferredType("time")
-        finding.read_as_empty(raw, [*errors, *values.placeholders], "not a timestamp")
+        inferred_type = InferredType("time")
+        inferred_type.read_as_empty(raw, [*errors, *values.placeholders], "not a timestamp")
         outliers = _outlier_times(column, values, values.without(errors))
-        finding.read_as_empty(raw, outliers, "far from all other timestamps")
-        return finding
+        inferred_type.read_as_empty(raw, outliers, "far from all other timestamps")
+        return inferred_type
     text = next(iter(errors))
     problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which is not a valid timestamp"
     hint = "Format timestamps as 2025-01-31 or 2025-01-31T10:00:00+01:00."
@@ -176,19 +185,19 @@ def as_times(
     return InferredType("str", notes=[f"{problem}, so the column is read as text."])
 
 
-def _outlier_times(column: Column, values: ValueCounts, texts: pa.Array) -> list[str]:
+def _outlier_times(column: Column, values: ValueCounts, strings: pa.Array) -> list[str]:
     """Returns extreme timestamps whose year is probably a typo, such as 2062 for 2026."""
-    if len(texts) < _MIN_DAYS or values.rows < _MIN_ROWS:
+    if len(strings) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
-    times = _parse_micros(column, texts)
+    times = _parse_micros(column, strings)
     order = np.argsort(times)
     max_gap = max(_OUTLIER_FACTOR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
-    ends = [
+    outlier_indices = [
         end
         for end, neighbor in (order[:2], order[:-3:-1])
         if abs(times[end] - times[neighbor]) > max_gap
     ]
-    outliers = [texts[int(end)].as_py() for end in ends]
+    outliers = [strings[int(end)].as_py() for end in outlier_indices]
     # 9999-12-31 and 2999-12-31 mean "until further notice".
     return [text for text in outliers if values.count_rows_with([text]) == 1 and "999" not in text]
 
@@ -219,11 +228,13 @@ def numbers_as_times(
     if is_required and column.format.unit:
         return InferredType("time")
     is_compact_date = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
-    stamps = compact_time_mask(numbers)
-    has_stamps = not column.format.unit and stamps.true_count == len(values)
-    is_compact_date = is_compact_date or has_stamps
-    first, last = _RECENT_SECONDS
-    is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
+    compact_mask = compact_time_mask(numbers)
+    has_compact_times = not column.format.unit and compact_mask.true_count == len(values)
+    is_compact_date = is_compact_date or has_compact_times
+    min_seconds, max_seconds = _RECENT_SECONDS
+    is_recent = any(
+        min_seconds * size <= low and high < max_seconds * size for size in UNITS.values()
+    )
     if not (is_compact_date or is_recent or is_date):
         return None
     # Dates such as 950324 depend on the order of their parts, and are read by read_short_times.
@@ -232,7 +243,7 @@ def numbers_as_times(
     try:
         times = _parse_micros(column, numbers.filter(pc.equal(numbers, numbers)))
     except BadColumn as error:
-        if not (has_stamps and isinstance(error, Unclear)):
+        if not (has_compact_times and isinstance(error, Unclear)):
             return None
         if is_time:
             raise
@@ -248,32 +259,32 @@ def numbers_as_times(
 
 def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
     """Returns the minimum and maximum, ignoring open-ended dates such as 99991231."""
-    for first, last, ends in _OPEN_ENDS:
-        others = numbers[~np.isin(numbers, ends)]
-        if len(others) and first <= others.min() and others.max() < last:
-            return others.min(), others.max()
+    for low, high, sentinels in _OPEN_ENDS:
+        regular_values = numbers[~np.isin(numbers, sentinels)]
+        if len(regular_values) and low <= regular_values.min() and regular_values.max() < high:
+            return regular_values.min(), regular_values.max()
     return numbers.min(), numbers.max()
 
 
 def are_placeholders(numbers: pa.Array) -> pa.Array:
     """Returns a mask of the sentinel numbers that databases use for a missing timestamp."""
-    texts = numbers.cast(pa.int64(), safe=False).cast(pa.string())
-    return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
+    strings = numbers.cast(pa.int64(), safe=False).cast(pa.string())
+    return pc.match_substring_regex(strings, _PLACEHOLDER).fill_null(False)
 
 
 def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
     """Returns the numbers that are invalid in the column's time format, like 0 or 20251340."""
-    distinct = numbers.drop_null().unique()
+    unique_numbers = numbers.drop_null().unique()
     median = pc.approximate_median(numbers).as_py()
-    sizes = distinct.cast(pa.float64(), safe=False)
-    is_invalid = pc.or_(pc.less(sizes, median / 5), pc.greater(sizes, median * 5))
+    magnitudes = unique_numbers.cast(pa.float64(), safe=False)
+    is_invalid = pc.or_(pc.less(magnitudes, median / 5), pc.greater(magnitudes, median * 5))
     if 1900e4 <= median < 2100e4:
-        texts = distinct.cast(pa.string())
-        days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
-        is_invalid = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
-    if (stamps := compact_time_mask(distinct)).true_count:
-        is_invalid = pc.invert(stamps)
-    return distinct.filter(is_invalid)
+        strings = unique_numbers.cast(pa.string())
+        days = pc.strptime(strings, "%Y%m%d", "s", error_is_null=True)
+        is_invalid = pc.not_equal(pc.strftime(days, "%Y%m%d"), strings).fill_null(True)
+    if (compact_mask := compact_time_mask(unique_numbers)).true_count:
+        is_invalid = pc.invert(compact_mask)
+    return unique_numbers.filter(is_invalid)
 
 
 def _ambiguous_finding(name: str, kind: str) -> InferredType:

@@ -40,12 +40,12 @@ class TimeChoice:
         candidates = [each for each in table.unread_times if not (is_main and each.may_be_category)]
         if table.name in self.timeless or not candidates:
             return
-        unread = candidates[0]
+        candidate = candidates[0]
         option = "none" if is_main else shlex.quote(f"{table.name}=none")
         effect = "the model is tested on random rows" if is_main else "all its rows are used"
         raise BadInput(
-            unread.problem,
-            f"{unread.hint('' if is_main else table.name)} If {table.name} has no event time, "
+            candidate.problem,
+            f"{candidate.hint('' if is_main else table.name)} If {table.name} has no event time, "
             f"add --time {option}; then {effect}.",
         )
 
@@ -58,7 +58,7 @@ def named_columns(options: Sequence[str]) -> list[str]:
 def read_time_options(
     options: Sequence[str],
     tables: Sequence[Table],
-    predicted: ColumnName,
+    target: ColumnName,
     guidance: Guidance,
     *,
     is_forecast: bool,
@@ -69,60 +69,62 @@ def read_time_options(
     ``TABLE=none`` for a linked table. Components are combined into a single timestamp column.
     Raises BadInput for an invalid option.
     """
-    by_name = {table.name: table for table in tables}
-    main = by_name[predicted[0]]
-    times: dict[str, str] = {}
+    tables_by_name = {table.name: table for table in tables}
+    main = tables_by_name[target[0]]
+    time_columns: dict[str, str] = {}
     for text in dict.fromkeys(options):
         if _is_none(text):
-            spelling = text.rpartition("=")[0].strip()
-            table, name = find_table(tables, spelling) if spelling else main, ""
+            reference = text.rpartition("=")[0].strip()
+            table, name = find_table(tables, reference) if reference else main, ""
         else:
-            table, name = _time_column(text, tables, main, predicted, guidance)
+            table, name = _time_column(text, tables, main, target, guidance)
         if table.name != main.name and (detected_time := time_of_events(table)) != name:
             raise BadInput(
                 f"--time {text} cannot change the event time of table {table.name}, which is "
                 f"{detected_time or 'missing in too many rows'}",
                 "Omit this option, or remove that column from the file.",
             )
-        is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
-        if times.setdefault(table.name, name) != name or is_changed:
+        is_changed = not any(tables_by_name[table.name].steps == each.steps for each in tables)
+        if time_columns.setdefault(table.name, name) != name or is_changed:
             raise BadInput(
                 f"--time is specified more than once for table {table.name}",
                 "Pass --time only once per table.",
             )
-        by_name[table.name] = table
-    timeless = frozenset(table for table, name in times.items() if not name)
-    if main.name not in times:
-        by_name[main.name], times[main.name] = with_main_time(
-            main, predicted[1], event_time(main), guidance, is_forecast=is_forecast
+        tables_by_name[table.name] = table
+    untimed_tables = frozenset(table for table, name in time_columns.items() if not name)
+    if main.name not in time_columns:
+        tables_by_name[main.name], time_columns[main.name] = with_main_time(
+            main, target[1], event_time(main), guidance, is_forecast=is_forecast
         )
-        if (time := times[main.name]) in main.columns:
-            reserved = _reserved_columns(main, predicted, guidance)
-            by_name[main.name] = with_time_of_day(by_name[main.name], time, reserved, is_main=True)
-    linked = [f"{table}.{name}" for table, name in times.items() if name]
-    if linked and not times[main.name]:
+        if (time := time_columns[main.name]) in main.columns:
+            reserved_columns = _reserved_columns(main, target, guidance)
+            tables_by_name[main.name] = with_time_of_day(
+                tables_by_name[main.name], time, reserved_columns, is_main=True
+            )
+    linked_times = [f"{table}.{name}" for table, name in time_columns.items() if name]
+    if linked_times and not time_columns[main.name]:
         raise BadInput(
-            f"--time {linked[0]} has no effect, because the target column's table ({main.name}) "
-            "has no event time",
+            f"--time {linked_times[0]} has no effect, because the target column's table "
+            f"({main.name}) has no event time",
             f"Add a timestamp column to the file for {main.name}, or remove this option.",
         )
-    if times[main.name]:
-        for table in (table for table in tables if table.name not in times):
-            reserved = _reserved_columns(table, predicted, guidance)
-            by_name[table.name] = (
-                with_time_of_day(table, time, reserved, is_main=False)
+    if time_columns[main.name]:
+        for table in (table for table in tables if table.name not in time_columns):
+            reserved_columns = _reserved_columns(table, target, guidance)
+            tables_by_name[table.name] = (
+                with_time_of_day(table, time, reserved_columns, is_main=False)
                 if (time := time_of_events(table))
                 else with_linked_time(table)
             )
-    return [*by_name.values()], TimeChoice(times[main.name], timeless)
+    return [*tables_by_name.values()], TimeChoice(time_columns[main.name], untimed_tables)
 
 
-def _reserved_columns(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
+def _reserved_columns(table: Table, target: ColumnName, guidance: Guidance) -> set[str]:
     """Returns the table's columns that are referenced by other options."""
-    keys = [(predicted[0], name) for name in guidance.key]
-    linked = [end for link in guidance.links for end in link]
-    columns = (predicted, *keys, *linked, *guidance.keep)
-    return {name for owner, name in columns if owner == table.name}
+    keys = [(target[0], name) for name in guidance.key]
+    linked_columns = [end for link in guidance.links for end in link]
+    columns = (target, *keys, *linked_columns, *guidance.keep)
+    return {name for table_name, name in columns if table_name == table.name}
 
 
 def _is_none(text: str) -> bool:
@@ -130,45 +132,52 @@ def _is_none(text: str) -> bool:
 
 
 def _time_column(
-    spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName, guidance: Guidance
+    reference: str, tables: Sequence[Table], main: Table, target: ColumnName, guidance: Guidance
 ) -> tuple[Table, str]:
-    is_single = any(_has_column(table, spelling) for table in tables)
-    first, *others = [spelling] if is_single else [part.strip() for part in spelling.split(",")]
-    search_all = "." in first or (not event_time(main) and is_single)
-    candidates = tables if search_all and not _has_column(main, first) else [main]
-    table, column = find_column(candidates, first, "--time")
-    if others or column.has_years:
-        names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
-        if table is main and predicted[1] in names:
+    is_single_column = any(_has_column(table, reference) for table in tables)
+    first_name, *other_names = (
+        [reference] if is_single_column else [part.strip() for part in reference.split(",")]
+    )
+    search_all = "." in first_name or (not event_time(main) and is_single_column)
+    candidates = tables if search_all and not _has_column(main, first_name) else [main]
+    table, column = find_column(candidates, first_name, "--time")
+    if other_names or column.has_years:
+        names = [
+            column.name,
+            *(find_column([table], each, "--time")[1].name for each in other_names),
+        ]
+        if table is main and target[1] in names:
             raise BadInput(
-                f"--time cannot be set to the target column {predicted[1]}",
+                f"--time cannot be set to the target column {target[1]}",
                 "Choose another column with --time.",
             )
-        dates = [name for name in names if table.columns[name].dtype == "time"]
-        if dates and (len(names), len(dates)) != (2, 1):
+        date_columns = [name for name in names if table.columns[name].dtype == "time"]
+        if date_columns and (len(names), len(date_columns)) != (2, 1):
             raise BadInput(
                 f"columns {', '.join(names)} cannot be combined into a timestamp",
-                f"Pass {dates[0]} alone, or with one time-of-day column (values such as 14:30).",
+                f"Pass {date_columns[0]} alone, or with one time-of-day column "
+                "(values such as 14:30).",
             )
-        if dates:
-            (clock,) = set(names) - set(dates)
-            if clock in _reserved_columns(table, predicted, guidance):
+        if date_columns:
+            (clock,) = set(names) - set(date_columns)
+            if clock in _reserved_columns(table, target, guidance):
                 raise BadInput(
-                    f"column {clock} is merged into {dates[0]}, so no other option can use it",
+                    f"column {clock} is merged into {date_columns[0]}, "
+                    "so no other option can use it",
                     f"Remove {clock} from --time or from the other option.",
                 )
-            return with_named_time_of_day(table, dates[0], clock), dates[0]
+            return with_named_time_of_day(table, date_columns[0], clock), date_columns[0]
         return with_named_parts(table, names, is_main=table is main)
     if column.dtype != "time":
-        times = [name for name, each in table.columns.items() if each.dtype == "time"]
+        time_columns = [name for name, each in table.columns.items() if each.dtype == "time"]
         raise BadInput(
             f"column {column.name} cannot be the event time, because its type is {column.dtype}",
-            f"Use --time {' or '.join(times)}." if times else "Remove --time.",
+            f"Use --time {' or '.join(time_columns)}." if time_columns else "Remove --time.",
         )
     return table, column.name
 
 
-def _has_column(table: Table, spelling: str) -> bool:
+def _has_column(table: Table, reference: str) -> bool:
     return any(
-        may_refer_to_column(spelling, table.name, table.path, *n) for n in table.headers.items()
+        may_refer_to_column(reference, table.name, table.path, *n) for n in table.headers.items()
     )

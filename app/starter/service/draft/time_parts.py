@@ -59,8 +59,8 @@ class TimeParts:
         return f"--time {f'{table}.' if table else ''}{','.join(self.columns.values())}"
 
     def __str__(self) -> str:
-        *first, last = self.columns.values()
-        return f"{', '.join(first)} and {last}" if first else last
+        *leading_names, last_name = self.columns.values()
+        return f"{', '.join(leading_names)} and {last_name}" if leading_names else last_name
 
 
 def unit_and_topic(header: str) -> tuple[str, str]:
@@ -105,17 +105,19 @@ def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
     """Yields, for each year column, the most precise timestamp that can be built with it."""
     parsed_names = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
     for year, (unit, topic) in parsed_names.items():
-        is_named = unit == "year" or year in ("date", "time", "period", "season")
-        if not (is_named and table.columns[year].has_years):
+        has_year_name = unit == "year" or year in ("date", "time", "period", "season")
+        if not (has_year_name and table.columns[year].has_years):
             continue
         topic = topic if unit == "year" else ""
         columns = {
-            each: name
-            for name, (each, other) in reversed(parsed_names.items())
-            if other == topic and not _may_be_weekday(each, table.columns[name])
+            part_unit: name
+            for name, (part_unit, part_topic) in reversed(parsed_names.items())
+            if part_topic == topic and not _may_be_weekday(part_unit, table.columns[name])
         } | {"year": year}
         for units in (units for units in COMBINATIONS if set(units) <= set(columns)):
-            parts = build_time_parts(table, {each: columns[each] for each in units}, topic)
+            parts = build_time_parts(
+                table, {part_unit: columns[part_unit] for part_unit in units}, topic
+            )
             if parts.values.known >= _MIN_VALID_FRACTION * table.rows:
                 yield parts
                 break

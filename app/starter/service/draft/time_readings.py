@@ -17,9 +17,9 @@ _YEAR_AND_NUMBER = r"^(?P<year>\d{4})[-/.]?(?P<number>\d\d?)$"
 _OTHER_PERIOD = re.compile(r"quart|qtr|week|wk|fiscal|(^|_)fy|season|term|semester|half|year$")
 
 
-def time_samples(raw: RawColumn) -> pa.Array:
+def time_samples(raw_column: RawColumn) -> pa.Array:
     """Returns up to 1,000 distinct raw values, or none if the column has a temporal type."""
-    values = raw.texts() if raw.parts else raw.typed[0]
+    values = raw_column.texts() if raw_column.parts else raw_column.typed[0]
     if pa.types.is_temporal(values.type):
         return pa.array([], pa.string())
     return values.drop_null().unique()[:1_000].cast(pa.string())
@@ -43,16 +43,16 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
 
 def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
     """Warns if timestamps seem to be exported with hh instead of HH, or MM instead of mm."""
-    local = times.drop_null().unique().cast(pa.timestamp("us", zone))
-    if len(local) < _MIN_TIMES:
+    local_times = times.drop_null().unique().cast(pa.timestamp("us", zone))
+    if len(local_times) < _MIN_TIMES:
         return
-    hours = set(pc.hour(local).unique().to_pylist())
+    hours = set(pc.hour(local_times).unique().to_pylist())
     if {1, 12} <= hours <= set(range(1, 13)):
         yield (
             f"Check: {table}.{name} has only the hours 1 to 12, but is read on a 24-hour clock. If "
             "some rows are from the afternoon, format their timestamps as 2025-01-31 14:30."
         )
-    if not pc.equal(pc.minute(local), pc.month(local)).false_count:
+    if not pc.equal(pc.minute(local_times), pc.month(local_times)).false_count:
         yield (
             f"Check: in {table}.{name}, the minute always equals the month. The export's date "
             "format may be wrong."
@@ -61,9 +61,9 @@ def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[s
 
 def time_range(times: pa.Array) -> str:
     """Formats the earliest and latest time for a message."""
-    ends = pc.min_max(times.cast(pa.int64())).as_py().values()
-    first, last = np.array([*ends], "M8[us]").astype("M8[m]").astype(str)
-    return f"from {first} to {last}".replace("T00:00", "").replace("T", " ") + " UTC"
+    bounds = pc.min_max(times.cast(pa.int64())).as_py().values()
+    start, end = np.array([*bounds], "M8[us]").astype("M8[m]").astype(str)
+    return f"from {start} to {end}".replace("T00:00", "").replace("T", " ") + " UTC"
 
 
 def _may_not_be_months(name: str, samples: pa.Array) -> bool:

@@ -30,18 +30,20 @@ def total_notes(table: Table) -> Iterator[str]:
 
 def _total_note(table: Table, column: Column) -> str:
     patterns = (_TOTAL, _MAY_BE_TOTAL) if column.dtype == "str" else ()
-    labeled = [pc.match_substring_regex(column.values, each).fill_null(False) for each in patterns]
-    for is_marked in (*labeled, column.values.is_null()):
+    label_masks = [
+        pc.match_substring_regex(column.values, pattern).fill_null(False) for pattern in patterns
+    ]
+    for is_marked in (*label_masks, column.values.is_null()):
         if is_marked.true_count and _adds_up(table, is_marked):
             return (
                 f"Check: {_describe(table, column, is_marked)}, with about the same sum as all "
                 "other rows. These rows are treated as data: if they are totals, remove them from "
                 "the file."
             )
-    if labeled and 0 < labeled[0].true_count < table.rows:
+    if label_masks and 0 < label_masks[0].true_count < table.rows:
         return (
-            f"{_describe(table, column, labeled[0])}. Such rows are treated as data: if they are "
-            "totals, remove them from the file."
+            f"{_describe(table, column, label_masks[0])}. Such rows are treated as data: "
+            "if they are totals, remove them from the file."
         )
     return _unlabeled_note(table, column)
 
@@ -56,12 +58,14 @@ def _unlabeled_note(table: Table, column: Column) -> str:
         if quantity.name == column.name or quantity.distinct < 2 * _MIN_ROWS:
             continue
         sums = np.bincount(codes, np.nan_to_num(numbers(quantity), posinf=0, neginf=0))
-        largest = int(sums.argmax())
-        is_half = abs(sums.sum() - 2 * sums[largest]) < _ROUNDING * sums[largest]
-        if is_half and _MIN_ROWS <= sizes[largest] <= 0.35 * table.rows:
+        largest_group = int(sums.argmax())
+        is_half_of_total = (
+            abs(sums.sum() - 2 * sums[largest_group]) < _ROUNDING * sums[largest_group]
+        )
+        if is_half_of_total and _MIN_ROWS <= sizes[largest_group] <= 0.35 * table.rows:
             return (
-                f"Check: {_describe(table, column, pa.array(codes == largest))}, with the same "
-                f"sum of {quantity.name} as all other rows. If they are totals, remove them."
+                f"Check: {_describe(table, column, pa.array(codes == largest_group))}, with the "
+                f"same sum of {quantity.name} as all other rows. If they are totals, remove them."
             )
     return ""
 
@@ -73,6 +77,10 @@ def _adds_up(table: Table, is_marked: pa.Array) -> bool:
 
 
 def _describe(table: Table, column: Column, is_marked: pa.Array) -> str:
-    first, *others = column.values.filter(is_marked).unique().to_pylist()
-    value = "empty" if first is None else f"{first!r}{' or similar' if others else ''}"
+    first_value, *other_values = column.values.filter(is_marked).unique().to_pylist()
+    value = (
+        "empty"
+        if first_value is None
+        else f"{first_value!r}{' or similar' if other_values else ''}"
+    )
     return f"{table.name}.{column.name} is {value} in {is_marked.true_count:,} of its rows"

@@ -48,29 +48,31 @@ class TrialModel:
         if not self._can_fit:
             return []
         names = list(self._columns)
-        features, errors = self._fit(names, max_depth=4, min_child_weight=5)
-        baseline, losses = errors(features), {}
+        features, compute_errors = self._fit(names, max_depth=4, min_child_weight=5)
+        baseline, losses = compute_errors(features), {}
         for index, name in enumerate(names):
-            shuffled = features.copy()
-            shuffled[:, index] = np.roll(features[:, index], 1)  # the rows are in random order
-            loss = errors(shuffled) - baseline
+            shuffled_features = features.copy()
+            shuffled_features[:, index] = np.roll(
+                features[:, index], 1
+            )  # the rows are in random order
+            loss = compute_errors(shuffled_features) - baseline
             if loss.mean() > max(
                 _MIN_IMPORTANCE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))
             ):
                 losses[name] = float(loss.mean())
-        ranked = sorted(losses, key=lambda name: -losses[name])[:_MAX_LISTED]
-        return [name for name in ranked if losses[name] > 0.05 * losses[ranked[0]]]
+        ranked_names = sorted(losses, key=lambda name: -losses[name])[:_MAX_LISTED]
+        return [name for name in ranked_names if losses[name] > 0.05 * losses[ranked_names[0]]]
 
     def determining(self) -> list[str]:
         """Returns the top features if they predict the label almost perfectly, or else []."""
         if not (names := self.top_features()):
             return []
-        features, errors = self._fit(names)
-        squared_errors = errors(features)
+        features, compute_errors = self._fit(names)
+        squared_errors = compute_errors(features)
         if len(np.unique(self._targets[:, 0])) == 2:
             # Trees only approximate a curved boundary, so compare with the majority class.
-            steps = np.ptp(self._targets, axis=0)
-            error_rate = (squared_errors > (steps**2).sum() / 4).mean()
+            target_ranges = np.ptp(self._targets, axis=0)
+            error_rate = (squared_errors > (target_ranges**2).sum() / 4).mean()
             majority_count = np.unique(self._targets, axis=0, return_counts=True)[1].max()
             return names if error_rate < 0.1 * (1 - majority_count / len(self._targets)) else []
         return names if squared_errors.mean() < 1 - _NEARLY_PERFECT else []
@@ -81,5 +83,5 @@ class TrialModel:
         """Fits a model and returns the test features and a squared-error function."""
         features, n_test = np.column_stack([self._columns[name] for name in names]), self._test_size
         predict = fit(features[n_test:], self._targets[n_test:], **parameters)
-        expected = self._targets[:n_test]
-        return features[:n_test], lambda rows: ((predict(rows) - expected) ** 2).sum(axis=1)
+        test_targets = self._targets[:n_test]
+        return features[:n_test], lambda rows: ((predict(rows) - test_targets) ** 2).sum(axis=1)

@@ -28,17 +28,23 @@ _ROLE = re.compile(
 
 
 def unnamed_keys(
-    tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
+    tables: Sequence[Table], links: Links, label_column: ColumnName, guidance: Guidance
 ) -> dict[ColumnName, str]:
     """Maps each unlinked integer column that looks like a foreign key to a note."""
-    by_name = {table.name: table for table in tables}
-    decided = {predicted, *links.columns(), *guidance.keep, *guidance.unlinked, *guidance.ids}
-    reached, notes = links.reachable(predicted[0]), {}
+    tables_by_name = {table.name: table for table in tables}
+    resolved_columns = {
+        label_column,
+        *links.columns(),
+        *guidance.keep,
+        *guidance.unlinked,
+        *guidance.ids,
+    }
+    reachable_tables, notes = links.reachable(label_column[0]), {}
     self_links = [pair for table in tables for pair in _self_references(table)]
-    for source, target in (*_foreign_keys(by_name, links), *self_links):
-        column, label = as_key(by_name[source[0]].columns[source[1]]), ".".join(source)
+    for source, target in (*_foreign_keys(tables_by_name, links), *self_links):
+        column, label = as_key(tables_by_name[source[0]].columns[source[1]]), ".".join(source)
         is_number = column.dtype == "int" and not (is_named_id(column) or is_row_id(column))
-        if is_number and source[0] in reached and source not in decided:
+        if is_number and source[0] in reachable_tables and source not in resolved_columns:
             notes[source] = (
                 f"{label} is not used as a number, because its values match "
                 f"{'.'.join(target)}. If it is a quantity, add --link {label}=none."
@@ -54,24 +60,28 @@ def _foreign_keys(
     These are the likely links whose key values are too large to be counts, plus the best candidate
     for each key that has no link yet.
     """
-    linked = links.columns()
-    fits: dict[ColumnName, dict[ColumnName, tuple[bool, float]]] = {}
+    linked_columns = links.columns()
+    match_scores: dict[ColumnName, dict[ColumnName, tuple[bool, float]]] = {}
     for link in (link for link in links.possible if link not in links.denied):
         source, target = (as_key(tables[t].columns[n]) for t, n in (link.source, link.target))
         if not target.is_unique or source.is_unique:
             continue
-        is_similar = any(stem[:4] in source.name for stem in table_stems(link.target[0]))
+        has_similar_name = any(stem[:4] in source.name for stem in table_stems(link.target[0]))
         coverage = source.distinct / target.distinct
         has_large_values = target.dtype == "int" and numbers(target).min() > target.distinct
         if link.is_likely and has_large_values:
             yield link.source, link.target
-        elif link.target not in linked and (
-            link.is_likely or is_similar or coverage >= _NEARLY_ALL
+        elif link.target not in linked_columns and (
+            link.is_likely or has_similar_name or coverage >= _NEARLY_ALL
         ):
-            fit = is_similar or is_named_id(source), coverage
-            fits.setdefault(link.target, {})[link.source] = fit
-    for key, sources in fits.items():
-        yield from ((name, key) for name, fit in sources.items() if fit == max(sources.values()))
+            match_score = has_similar_name or is_named_id(source), coverage
+            match_scores.setdefault(link.target, {})[link.source] = match_score
+    for key, sources in match_scores.items():
+        yield from (
+            (name, key)
+            for name, match_score in sources.items()
+            if match_score == max(sources.values())
+        )
 
 
 def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
@@ -90,15 +100,15 @@ def _is_hierarchy(column: Column, key: Column) -> bool:
     An ordinary quantity passes with a probability equal to its null fraction. Nulls must therefore
     be rare, unless the keys are too large to match by accident.
     """
-    rows, roots = len(key.values), column.values.null_count
-    if not roots or column.distinct < 2:
+    row_count, root_count = len(key.values), column.values.null_count
+    if not root_count or column.distinct < 2:
         return False
-    if roots > max(1, _MAX_ROOT_FRACTION * rows) and numbers(key).min() <= rows:
+    if root_count > max(1, _MAX_ROOT_FRACTION * row_count) and numbers(key).min() <= row_count:
         return False
     parents = np.append(matching_rows([column], [key]), -1)
     if (parents >= 0).sum() < column.known:
         return False
-    for _ in range(rows.bit_length()):
+    for _ in range(row_count.bit_length()):
         parents = parents[parents]
     return bool((parents < 0).all())
 
@@ -137,9 +147,11 @@ def quantity_notes(
     """Lists the integer columns treated as quantities, so the user can spot any ids."""
     columns = [*inputs]
     for view in views:
-        read = view.numbers if isinstance(view, History) else view.features
-        columns += [screening.origin(view.table.name, n) for n in read if n not in view.categories]
-    integers = {
+        used_columns = view.numbers if isinstance(view, History) else view.features
+        columns += [
+            screening.origin(view.table.name, n) for n in used_columns if n not in view.categories
+        ]
+    integer_columns = {
         screening.label(table, name): column
         for table, name in dict.fromkeys(columns)
         if (table, name) not in guidance.keep | guidance.unlinked
@@ -147,14 +159,16 @@ def quantity_notes(
         if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
         if column.distinct > 2
     }
-    likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _looks_like_ids(c)]
-    if likely:
+    likely_ids = [
+        n for n, c in integer_columns.items() if _ROLE.search(c.name) or _looks_like_ids(c)
+    ]
+    if likely_ids:
         yield (
-            f"Check: these columns are read as quantities, but may be ids: {', '.join(likely)}. "
-            f"If they are, add --id {','.join(likely)}."
+            "Check: these columns are read as quantities, but may be ids: "
+            f"{', '.join(likely_ids)}. If they are, add --id {','.join(likely_ids)}."
         )
-    if others := [name for name in integers if name not in likely]:
-        yield f"Read as quantities: {', '.join(others)}. For an id or a code, add --id COLUMN."
+    if quantities := [name for name in integer_columns if name not in likely_ids]:
+        yield f"Read as quantities: {', '.join(quantities)}. For an id or a code, add --id COLUMN."
 
 
 def _looks_like_ids(column: Column) -> bool:
@@ -162,8 +176,8 @@ def _looks_like_ids(column: Column) -> bool:
     if not _MAX_CODES < column.distinct <= column.known / 3:
         return False
     values = np.unique(np.asarray(column.values.drop_null()))
-    has_one_length = len(str(values[0])) == len(str(values[-1]))
-    return bool(values[0] >= _LONG_NUMBER and has_one_length and len(np.unique(values % 10)) > 5)
+    has_fixed_width = len(str(values[0])) == len(str(values[-1]))
+    return bool(values[0] >= _LONG_NUMBER and has_fixed_width and len(np.unique(values % 10)) > 5)
 
 
 def _may_be_codes(column: Column) -> bool:

@@ -18,21 +18,21 @@ from tondo.features.reading.table import open_file
 _MAX_NAMES = 8
 
 
-def unread_file_notes(paths: Iterable[Path], read: Iterable[Path]) -> Iterator[str]:
+def unread_file_notes(paths: Iterable[Path], read_paths: Iterable[Path]) -> Iterator[str]:
     """Reports the entries in the input folders that were not read."""
-    files = {Path(os.path.abspath(file)) for file in read}
-    used = files | {folder for file in files for folder in file.parents}
+    files = {Path(os.path.abspath(file)) for file in read_paths}
+    used_paths = files | {folder for file in files for folder in file.parents}
     names: dict[str, list[str]] = {}
     for root in dict.fromkeys(Path(os.path.abspath(path)) for path in paths):
-        for path in _unread_paths(root, used):
+        for path in _unread_paths(root, used_paths):
             names.setdefault(_skip_reason(path), []).append(str(path.relative_to(root)))
     for reason, group in names.items():
         yield f"Not read: {_format_names(group)}: {reason}."
 
 
-def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
+def _unread_paths(folder: Path, used_paths: Set[Path]) -> Iterator[Path]:
     for path in sorted(folder.iterdir()) if folder.is_dir() else ():
-        yield from _unread_paths(path, used) if path in used else [path]
+        yield from _unread_paths(path, used_paths) if path in used_paths else [path]
 
 
 def _skip_reason(path: Path) -> str:
@@ -52,14 +52,14 @@ def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str
         yield from _sheet_notes(file, format)
         for part in _unread_parts(open_file(file, format, {})):
             names_by_part.setdefault(part, []).append(file.name)
-    for (what, reason), names in names_by_part.items():
-        yield f"Not read: {what} of {_format_names(names)}: {reason}."
+    for (description, reason), names in names_by_part.items():
+        yield f"Not read: {description} of {_format_names(names)}: {reason}."
 
 
 def _unread_parts(reader: FileReader) -> Iterator[tuple[str, str]]:
-    if numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
-        what = f"column{'s' if numbers[1:] else ''} {_format_names(numbers)}"
-        yield what, "no name in the header. If it contains data, add a name"
+    if column_numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
+        description = f"column{'s' if column_numbers[1:] else ''} {_format_names(column_numbers)}"
+        yield description, "no name in the header. If it contains data, add a name"
     if any(map(is_index, reader.names)):
         yield "the pandas index", "it has no name. If you need it, save it with reset_index()"
     if isinstance(reader, TextTableReader):
@@ -86,5 +86,7 @@ def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
 
 def _format_names(names: Sequence[str]) -> str:
     """Joins names with commas, truncating a long list with "and N more"."""
-    more = len(names) - _MAX_NAMES
-    return ", ".join(names[:_MAX_NAMES]) + (f" and {more:,} more" if more > 0 else "")
+    omitted_count = len(names) - _MAX_NAMES
+    return ", ".join(names[:_MAX_NAMES]) + (
+        f" and {omitted_count:,} more" if omitted_count > 0 else ""
+    )

@@ -74,19 +74,19 @@ class UnreadTime:
 
 def looks_like_short_dates(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
     """Checks whether values look like Nov-25, or like 950324 in a column named like a date."""
-    is_text = pa.types.is_string(values.type) or pa.types.is_large_string(values.type)
-    is_named = is_required or _NAME.search(name) is not None
+    is_string = pa.types.is_string(values.type) or pa.types.is_large_string(values.type)
+    has_date_name = is_required or _NAME.search(name) is not None
     is_number = pa.types.is_integer(values.type) or pa.types.is_floating(values.type)
-    if not (is_text or (is_named and is_number)):
+    if not (is_string or (has_date_name and is_number)):
         return False
-    texts = values.drop_null()[:_SAMPLE_SIZE].cast(pa.string())
+    strings = values.drop_null()[:_SAMPLE_SIZE].cast(pa.string())
     # Numbers lose their leading zeros. Five digits alone are more likely a spreadsheet's days.
-    if (pc.max(pc.utf8_length(texts)).as_py() or 0) > 5:
-        texts = pc.replace_substring_regex(texts, r"^(\d{5}|\d{7})$", r"0\1")
-        texts = pc.if_else(pc.utf8_is_decimal(texts), pc.utf8_lpad(texts, 6, "0"), texts)
-    patterns = (_MONTH_AND_YEAR, _DIGITS) if is_named else (_MONTH_AND_YEAR,)
-    matches = max(pc.match_substring_regex(texts, each).true_count for each in patterns)
-    return bool(matches >= MIN_PARSED_FRACTION * len(texts) > 0)
+    if (pc.max(pc.utf8_length(strings)).as_py() or 0) > 5:
+        strings = pc.replace_substring_regex(strings, r"^(\d{5}|\d{7})$", r"0\1")
+        strings = pc.if_else(pc.utf8_is_decimal(strings), pc.utf8_lpad(strings, 6, "0"), strings)
+    patterns = (_MONTH_AND_YEAR, _DIGITS) if has_date_name else (_MONTH_AND_YEAR,)
+    match_count = max(pc.match_substring_regex(strings, pattern).true_count for pattern in patterns)
+    return bool(match_count >= MIN_PARSED_FRACTION * len(strings) > 0)
 
 
 def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
@@ -96,16 +96,18 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     values = raw.texts() if raw.parts else raw.typed[0]
     if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
         return None
-    texts = values.drop_null().unique()[:_SAMPLE_SIZE].cast(pa.string())
-    if pc.all(pc.match_substring_regex(texts, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
+    strings = values.drop_null().unique()[:_SAMPLE_SIZE].cast(pa.string())
+    if pc.all(pc.match_substring_regex(strings, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
         return None  # years and times of day are combined with other columns later
-    is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
-    matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
+    has_date_name = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
+    matches = strings.filter(
+        pc.match_substring_regex(strings, r"\d" if has_date_name else _DATE_INSIDE)
+    )
     pattern = f"{_PERIOD}|{_NUMBERED_PERIOD}" if _PERIOD_NAME.search(raw.name) else _PERIOD
-    periods = texts.filter(pc.match_substring_regex(texts, pattern))
-    if are_periods := len(periods) >= max(2, MIN_PARSED_FRACTION * len(texts)):
+    periods = strings.filter(pc.match_substring_regex(strings, pattern))
+    if are_periods := len(periods) >= max(2, MIN_PARSED_FRACTION * len(strings)):
         matches = periods
-    elif len(matches) < max(_MIN_TIMES, MIN_PARSED_FRACTION * len(texts)):
+    elif len(matches) < max(_MIN_TIMES, MIN_PARSED_FRACTION * len(strings)):
         return None
     return UnreadTime(
         raw.name,
@@ -116,31 +118,37 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     )
 
 
-def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
+def short_time_texts(raw_column: RawColumn, *, is_required: bool) -> pa.Array | None:
     """Returns a column's values as strings if they look like Nov-25 or 950324."""
-    parts = [*([raw.texts()] if raw.parts else []), *raw.typed]
-    if not parts or (_BIRTH.search(raw.name) and not is_required):  # their century is unclear
+    parts = [*([raw_column.texts()] if raw_column.parts else []), *raw_column.typed]
+    if not parts or (
+        _BIRTH.search(raw_column.name) and not is_required
+    ):  # their century is unclear
         return None
-    if not all(looks_like_short_dates(raw.name, part, is_required=is_required) for part in parts):
+    if not all(
+        looks_like_short_dates(raw_column.name, part, is_required=is_required) for part in parts
+    ):
         return None
     return pa.concat_arrays([part.cast(pa.string()) for part in parts])
 
 
 def read_short_times(
-    raw: RawColumn, column: Column, texts: pa.Array, *, is_fixed: bool
+    raw: RawColumn, column: Column, strings: pa.Array, *, is_fixed: bool
 ) -> tuple[str, InferredType] | UnreadTime:
     """Infers the format of short dates. Returns an ``UnreadTime`` if no single format fits.
 
     ``is_fixed`` means that other columns depend on the current ``dates`` option.
     """
-    values, date_format = ValueCounts.of(texts), column.format.dates
-    invalid_values, times = {}, {}
+    values, date_format = ValueCounts.of(strings), column.format.dates
+    invalid_values, times_by_format = {}, {}
     for dates in (*ORDERS, MONTHS):
-        trial = replace(column, format=replace(column.format, dates=dates))
-        errors, has_few_errors = values.find_invalid(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
+        trial_column = replace(column, format=replace(column.format, dates=dates))
+        errors, has_few_errors = values.find_invalid(
+            lambda t, c=trial_column: cast_column(c, t, "time")
+        )  # type: ignore[misc]
         if has_few_errors and not (errors and raw.typed):
             invalid_values[dates] = [*errors]
-            times[dates] = cast_column(trial, values.without(errors), "time")
+            times_by_format[dates] = cast_column(trial_column, values.without(errors), "time")
     min_errors = min(map(len, invalid_values.values()), default=0)
     candidate_formats = [
         dates for dates, errors in invalid_values.items() if len(errors) == min_errors
@@ -159,7 +167,7 @@ def read_short_times(
             problem = f"{prefix} match more than one date format"
             return UnreadTime(raw.name, problem, _dates_hint(candidate_formats))
         date_format = candidate_formats[0]
-        if date_format == MONTHS and _may_be_days(values.texts, times[date_format]):
+        if date_format == MONTHS and _may_be_days(values.texts, times_by_format[date_format]):
             remedy = f"For month-year values, add --dates {MONTHS}. Dates must include a year."
             return UnreadTime(raw.name, f"{prefix} could be month-year or month-day", remedy)
     interpretation = "as months" if date_format == MONTHS else date_format
@@ -167,21 +175,21 @@ def read_short_times(
         f"Values of {raw.name} such as {example!r} are read {interpretation}: see dates= in "
         "definitions.py."
     )
-    finding = InferredType("time", notes=[note])
+    inferred_type = InferredType("time", notes=[note])
     if raw.parts:
-        finding.read_as_empty(
+        inferred_type.read_as_empty(
             raw, [*invalid_values[date_format], *values.placeholders], "not a timestamp"
         )
-    return date_format, finding
+    return date_format, inferred_type
 
 
-def _dates_hint(readings: Sequence[str]) -> str:
-    return f"If it is a timestamp, add {' or '.join(f'--dates {dates}' for dates in readings)}."
+def _dates_hint(formats: Sequence[str]) -> str:
+    return f"If it is a timestamp, add {' or '.join(f'--dates {name}' for name in formats)}."
 
 
-def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:
+def _may_be_days(strings: pa.Array, times: pa.Array) -> bool:
     """Checks whether values like Nov-25 could mean November 25 instead of November 2025."""
-    if not pc.all(pc.match_substring_regex(texts, rf"\D{_DAY}$")).as_py():
+    if not pc.all(pc.match_substring_regex(strings, rf"\D{_DAY}$")).as_py():
         return False
     months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))
     span = int(np.ptp(months.astype(np.int64))) + 1

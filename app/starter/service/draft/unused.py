@@ -18,29 +18,33 @@ def unused_tables(
     tables: Sequence[Table], main: str, links: Links, routes: Routes
 ) -> dict[str, str]:
     """Maps each unused table to the reason why it is unused."""
-    reached = links.reachable(main)
+    reachable_tables = links.reachable(main)
     reasons = {}
     for table in tables:
-        name = holder = table.name
-        while holder in routes.merged and holder not in routes.unused:
-            holder = routes.merged[holder]
+        name = merge_target = table.name
+        while merge_target in routes.merged and merge_target not in routes.unused:
+            merge_target = routes.merged[merge_target]
         if name in links.apart:
             reasons[name] = (
                 f"it seems to be another split of {main}, like a test set. If "
                 f"it is a related table instead, add --link {main}.COLUMN={name}.COLUMN"
             )
-        elif name not in reached:
-            reasons[name] = _unlinked_reason(table, main, links, reached)
+        elif name not in reachable_tables:
+            reasons[name] = _unlinked_reason(table, main, links, reachable_tables)
         elif name in routes.unused:
             reasons[name] = routes.unused[name]
-        elif holder in routes.unused:
-            reasons[name] = f"it is linked through table {holder}, which is not used"
+        elif merge_target in routes.unused:
+            reasons[name] = f"it is linked through table {merge_target}, which is not used"
         if name in reasons and routes.previous.get(name, main) != main:
             reasons[name] += _direct_link_hint(name, main, links)
-    read = [far for near, far, _ in routes.further if near not in reasons]
-    for name in read:
+    used_tables = [target for source, target, _ in routes.further if source not in reasons]
+    for name in used_tables:
         reasons.pop(name, None)
-        read += [each for each, holder in routes.merged.items() if holder == name]
+        used_tables += [
+            merged_name
+            for merged_name, merge_target in routes.merged.items()
+            if merge_target == name
+        ]
     return reasons
 
 
@@ -55,11 +59,11 @@ def _direct_link_hint(name: str, main: str, links: Links) -> str:
     return ""
 
 
-def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -> str:
+def _unlinked_reason(table: Table, main: str, links: Links, reachable_tables: set[str]) -> str:
     name = table.name
 
     def would_connect(link: Link) -> bool:
-        return name in link.tables and bool(link.tables & reached)
+        return name in link.tables and bool(link.tables & reachable_tables)
 
     for owner, column in sorted(links.unlinked):
         if owner == name or column in table.columns or stem(column) in table_stems(name):
@@ -67,15 +71,17 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
     for link, reason in links.mismatched.items():
         if would_connect(link):
             return reason
-    if possible := [link for link in links.possible if would_connect(link)]:
-        likely = [link for link in possible if link.is_likely] or possible[:1]
-        best = {link.source: link for link in reversed(likely)}.values()
-        options = " ".join(f"--link {shlex.quote(str(link))}" for link in sorted(best, key=str))
+    if candidates := [link for link in links.possible if would_connect(link)]:
+        likely_links = [link for link in candidates if link.is_likely] or candidates[:1]
+        best_links = {link.source: link for link in reversed(likely_links)}.values()
+        options = " ".join(
+            f"--link {shlex.quote(str(link))}" for link in sorted(best_links, key=str)
+        )
         return f"its keys may match those of another table only by chance. If not, add {options}"
     option = f"--link {main}.COLUMN={name}.COLUMN"
-    if others := sorted(links.reachable(name) - {name}):
-        linked = " and ".join(others)
-        return f"it is linked to {linked}, but not to {main}. Add a link with {option}"
+    if other_tables := sorted(links.reachable(name) - {name}):
+        table_list = " and ".join(other_tables)
+        return f"it is linked to {table_list}, but not to {main}. Add a link with {option}"
     time = time_of_events(table)
     has_keys = any(as_key(column).is_key for column in table.columns.values())
     is_calendar = (
@@ -95,17 +101,17 @@ def _unlinked_reason(table: Table, main: str, links: Links, reached: set[str]) -
 
 def link_notes(main: str, links: Links) -> Iterator[str]:
     """Suggests additional links between tables that are already connected."""
-    reached, linked = links.reachable(main), links.columns()
+    reachable_tables, linked_columns = links.reachable(main), links.columns()
     for link, other_column in links.parallel.items():
-        if link.tables <= reached:
-            linked.add(link.source)
+        if link.tables <= reachable_tables:
+            linked_columns.add(link.source)
             yield (
                 f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]} as "
                 f"{other_column} does. If it does, add --link {shlex.quote(str(link))}."
             )
     for link in links.possible:
-        if link.tables <= reached and link.source not in linked and link.is_likely:
-            linked.add(link.source)
+        if link.tables <= reachable_tables and link.source not in linked_columns and link.is_likely:
+            linked_columns.add(link.source)
             yield (
                 f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]}. If it "
                 f"does, add --link {shlex.quote(str(link))}."

@@ -16,13 +16,17 @@ _OTHER_ZONE = re.compile(
 )
 
 
-def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[Format, list[str]]:
+def with_utc_columns(
+    table: str, time_columns: Sequence[str], format: Format
+) -> tuple[Format, list[str]]:
     """Returns the format and notes, switching to UTC if every time column's name indicates UTC."""
-    in_utc = [name for name in times if _UTC.search(name) and not _OTHER_ZONE.search(name)]
-    if not in_utc or format.zone in (None, "UTC"):
+    utc_columns = [
+        name for name in time_columns if _UTC.search(name) and not _OTHER_ZONE.search(name)
+    ]
+    if not utc_columns or format.zone in (None, "UTC"):
         return format, []
-    names = ", ".join(f"{table}.{name}" for name in in_utc)
-    if len(in_utc) == len(times):
+    names = ", ".join(f"{table}.{name}" for name in utc_columns)
+    if len(utc_columns) == len(time_columns):
         note = f"Read as UTC instead of {format.zone}, based on the column name: {names}."
         return replace(format, times="UTC"), [note]
     warning = (
@@ -33,9 +37,9 @@ def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[
     return format, [warning]
 
 
-def other_zone_notes(table: str, times: Sequence[str], format: Format) -> Iterator[str]:
+def other_zone_notes(table: str, time_columns: Sequence[str], format: Format) -> Iterator[str]:
     """Warns about zones in names like created_at_pst, which are too ambiguous to apply."""
-    for name in times if format.zone else ():
+    for name in time_columns if format.zone else ():
         if match := _OTHER_ZONE.search(name):
             yield (
                 f"Check: the name of {table}.{name} suggests a time zone ({match[1]}), but its "

@@ -13,9 +13,9 @@ from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 
-def expiry_note(table: str, end: str, overdue: Floats) -> str:
-    """Returns a warning if rows use expired versions, or "". ``overdue`` is µs since expiry."""
-    is_expired = overdue >= DAY  # the last day may be included
+def expiry_note(table: str, end: str, overdue_us: Floats) -> str:
+    """Returns a warning if rows use expired versions, or "". ``overdue_us`` is µs since expiry."""
+    is_expired = overdue_us >= DAY  # the last day may be included
     if not is_expired.any():
         return ""
     return (
@@ -30,23 +30,25 @@ def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) 
     codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
     ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
     order = np.lexsort((starts, codes))
-    before, after = order[:-1], order[1:]
-    is_pair = (codes[before] == codes[after]) & (codes[after] >= 0)
-    is_tied = is_pair & (starts[before] == starts[after])
+    previous_rows, next_rows = order[:-1], order[1:]
+    is_same_key = (codes[previous_rows] == codes[next_rows]) & (codes[next_rows] >= 0)
+    is_tied = is_same_key & (starts[previous_rows] == starts[next_rows])
     if count := int(is_tied.sum()):
         yield (
             f"Check: {count:,} of the versions in {table.name} have the same {' and '.join(keys)} "
             f"and {period.start} as another version. Features then use the larger value, even if "
             "it was superseded: keep only the valid version in the file."
         )
-    if count := int((is_pair & ~is_tied & (ends[after] < ends[before])).sum()):
+    if count := int((is_same_key & ~is_tied & (ends[next_rows] < ends[previous_rows])).sum()):
         yield (
             f"Check: {count:,} of the versions in {table.name} are nested within an earlier "
             "version, and their values are still used after they expire. Add a row that starts "
             "when the earlier version resumes."
         )
-    overlaps = (ends[before] > starts[after] + DAY) & (ends[after] >= ends[before])
-    if count := int((is_pair & ~is_tied & overlaps).sum()):
+    is_overlapping = (ends[previous_rows] > starts[next_rows] + DAY) & (
+        ends[next_rows] >= ends[previous_rows]
+    )
+    if count := int((is_same_key & ~is_tied & is_overlapping).sum()):
         yield (
             f"Check: {count:,} of the versions in {table.name} overlap an earlier version, "
             "but the model reads only the latest. If they are separate items, such as "

@@ -54,12 +54,12 @@ class Facts:
     categories: Sequence[str] = ()
 
 
-def default_window(times: Column, entities: int) -> int:
+def default_window(times: Column, entity_count: int) -> int:
     """Returns the shortest window that averages about five events per entity.
 
     Falls back to the longest window from ``fitting_windows``.
     """
-    min_window = 5 * _span(times) * entities // max(1, len(times.times))
+    min_window = 5 * _span(times) * entity_count // max(1, len(times.times))
     candidates = fitting_windows(times)
     return min((window for window in candidates if window >= min_window), default=candidates[0])
 

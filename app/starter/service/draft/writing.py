@@ -44,13 +44,15 @@ def _generate_test(choices: Choices, definitions: DefinitionsFile, name: str) ->
     columns = [choices.main.columns[column] for column in choices.inputs]
     row = {each.name: each.values.drop_null()[0].as_py() for each in columns}
     feature, expression = next(request_features(choices))
-    first = columns[0]
-    is_plain = expression == f"f.col({literal(first.name)})"
+    first_column = columns[0]
+    is_passthrough = expression == f"f.col({literal(first_column.name)})"
     fields = "".join(f"        {literal(n)}: {value!r},\n" for n, value in row.items())
-    check = (
-        f'features["{feature}"] == {row[first.name]!r}' if is_plain else f'"{feature}" in features'
+    assertion = (
+        f'features["{feature}"] == {row[first_column.name]!r}'
+        if is_passthrough
+        else f'"{feature}" in features'
     )
-    return _REQUEST_TEST.format(name=name, fields=fields, check=check)
+    return _REQUEST_TEST.format(name=name, fields=fields, check=assertion)
 
 
 _DEPLOYMENT = """\
