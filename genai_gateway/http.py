@@ -157,8 +157,8 @@ class GatewayApp:
         """Handles embedding, rerank and token count requests, which are never streamed."""
         if origin.endpoint.kind != "count":
             is_rerank = origin.endpoint.kind == "rerank"
-            compute = self._gateway.rerank if is_rerank else self._gateway.embed
-            body, exchange = await compute(origin, data)
+            handler = self._gateway.rerank if is_rerank else self._gateway.embed
+            body, exchange = await handler(origin, data)
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
             body = await self._gateway.count(origin, data)
@@ -168,17 +168,19 @@ class GatewayApp:
         surface, prompt_call = origin.endpoint.surface, None
         if type(data.get("prompt")) is dict:
             prompt_call = self._gateway.called(surface, data, origin.caller)
-        original = prompt_call.request if prompt_call else surface.read(data)
-        exchange = self._gateway.open(origin, original)
+        chat_request = prompt_call.request if prompt_call else surface.read(data)
+        exchange = self._gateway.open(origin, chat_request)
         if prompt_call:
             exchange.prompt, exchange.complete = prompt_call.prompt, prompt_call.complete
         reply = await self._gateway.handler(exchange)
         # Responses may echo request fields, so use the original request, not the redacted one.
         if isinstance(reply, Answer):
-            body = passthrough_response(reply, surface.schema) or surface.answer(reply, original)
+            body = passthrough_response(reply, surface.schema) or surface.answer(
+                reply, chat_request
+            )
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
-            await self._stream(request, surface, surface.writer(original), exchange, reply)
+            await self._stream(request, surface, surface.writer(chat_request), exchange, reply)
 
     async def _stream(
         self,
@@ -298,8 +300,8 @@ async def _send_json(request: Request, status: int, body: bytes, headers: Header
 
 
 async def _start_response(request: Request, status: int, headers: Headers) -> None:
-    id_ = request.id.encode("latin-1", "replace")
-    all_headers = [(b"x-request-id", id_), (b"request-id", id_), *headers]
+    request_id = request.id.encode("latin-1", "replace")
+    all_headers = [(b"x-request-id", request_id), (b"request-id", request_id), *headers]
     await request.send({"type": "http.response.start", "status": status, "headers": all_headers})
 
 

@@ -79,7 +79,7 @@ class FixedKeys:
     """An in-memory store built from plaintext API keys, for tests and demos."""
 
     def __init__(self, callers: dict[str, Caller]) -> None:
-        self._callers = {digest(text): caller for text, caller in callers.items()}
+        self._callers = {digest(api_key): caller for api_key, caller in callers.items()}
 
     def find(self, sha256: str) -> Caller | None:
         """Returns the caller for a key's SHA-256 hex digest, or None if not found."""
@@ -112,14 +112,14 @@ class FileKeys:
     def _refresh(self, path: Path) -> None:
         try:
             stat = path.stat()
-            stamp = (stat.st_mtime_ns, stat.st_size)
-            if stamp != self._stamps.get(path):
+            signature = (stat.st_mtime_ns, stat.st_size)
+            if signature != self._stamps.get(path):
                 entries = orjson.loads(path.read_bytes())
                 # Keys restricted to specific prediction models have no gateway access.
                 self._keys_by_path[path] = dict(
                     parse_key_entry(e) for e in entries if not e.get("only")
                 )
-                self._stamps[path] = stamp
+                self._stamps[path] = signature
         except FileNotFoundError:
             self._keys_by_path.pop(path, None)
             self._stamps.pop(path, None)
@@ -140,10 +140,10 @@ def parse_key_entry(entry: dict[str, Any]) -> tuple[str, Caller]:
         limits=Limits(**limits),
         is_everywhere="project" not in entry,  # platform keys cover all projects
     )
-    unknown = caller.scopes - SCOPES
-    if unknown:
+    unknown_scopes = caller.scopes - SCOPES
+    if unknown_scopes:
         raise ConfigurationError(
-            f"API key {caller.key} has unknown scopes: {', '.join(sorted(unknown))}",
+            f"API key {caller.key} has unknown scopes: {', '.join(sorted(unknown_scopes))}",
             f"Choose from {', '.join(sorted(SCOPES))}.",
         )
     return entry["sha256"].lower(), caller
@@ -153,11 +153,11 @@ class KeyAuthenticator:
     """Authenticates callers by their request headers."""
 
     def __init__(
-        self, store: FileKeys | FixedKeys, clock: Clock, anonymous: Caller | None = None
+        self, store: FileKeys | FixedKeys, clock: Clock, anonymous_caller: Caller | None = None
     ) -> None:
         self._store = store
         self._clock = clock
-        self._anonymous = anonymous
+        self._anonymous = anonymous_caller
 
     def admit(self, authorization: str, api_key: str, host: str = "") -> Caller:
         """Authenticates a request and returns its caller.

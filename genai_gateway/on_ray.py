@@ -156,10 +156,10 @@ def deploy(
         graceful_shutdown_timeout_s=Timeouts().total(stream=True),
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(GatewayReplica))
-    old = _running_replica_ids(application())
+    old_ids = _running_replica_ids(application())
     target = serve.RunTarget(deployment.bind(build), APP, "/llm")
     serve.run_many([target], wait_for_applications_running=False)
-    _await_takeover(old, replicas, timeout_s)
+    _await_takeover(old_ids, replicas, timeout_s)
     await_proxies()
 
 
@@ -173,13 +173,15 @@ def _await_takeover(old_ids: set[str], replicas: int, timeout_s: float) -> None:
         details = application()
         if details["status"] == "DEPLOY_FAILED":
             raise RuntimeError(details["deployments"][DEPLOYMENT]["message"])
-        running = _running_replica_ids(details)
-        if len(running) >= replicas and not running & old_ids:
+        running_ids = _running_replica_ids(details)
+        if len(running_ids) >= replicas and not running_ids & old_ids:
             ready_at = ready_at or time.monotonic()
             if details["status"] == "RUNNING" or time.monotonic() > ready_at + _REFUSES_AFTER_S:
                 return
         elif time.monotonic() > deadline:
-            raise RuntimeError(f"{len(running)} of {replicas} replicas ready after {timeout_s:g} s")
+            raise RuntimeError(
+                f"{len(running_ids)} of {replicas} replicas ready after {timeout_s:g} s"
+            )
         time.sleep(_POLL_S)
 
 
@@ -197,8 +199,8 @@ def undeploy(wait_s: float = 5.0) -> None:
 
 def application() -> Mapping[str, Any]:
     """Returns Serve's status for the gateway and its replicas, including draining replicas."""
-    absent = {"status": "NOT_STARTED", "deployments": {}}
-    details: dict[str, Any] = serve_applications().get(APP, absent)
+    default_status = {"status": "NOT_STARTED", "deployments": {}}
+    details: dict[str, Any] = serve_applications().get(APP, default_status)
     return details
 
 

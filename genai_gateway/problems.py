@@ -56,20 +56,20 @@ _CODES_BY_STATUS: dict[int, tuple[str, str | None, str]] = {
 
 def openai_problem(error: GatewayError, request_id: str) -> Json:
     """Builds an OpenAI error body, including details from an OpenAI-compatible upstream."""
-    type_, code = _error_codes(error)[:2]
+    error_type, code = _error_codes(error)[:2]
     field = error.field if isinstance(error, BadRequest) else ""
-    upstream = _upstream_error(error)
+    upstream_error = _upstream_error(error)
     if not (isinstance(error, UpstreamFailed) and error.details.schema.startswith("openai")):
         # Only this code has the same meaning everywhere.
-        is_portable = upstream.get("code") == "context_length_exceeded"
-        upstream = {"code": upstream["code"]} if is_portable else {}
+        is_portable = upstream_error.get("code") == "context_length_exceeded"
+        upstream_error = {"code": upstream_error["code"]} if is_portable else {}
     return {
         "error": {
             "param": field or None,
-            **upstream,
+            **upstream_error,
             "message": _format_message(error),
-            "type": upstream.get("type") or type_,
-            "code": upstream.get("code") or code,
+            "type": upstream_error.get("type") or error_type,
+            "code": upstream_error.get("code") or code,
             "request_id": request_id,
         }
     }

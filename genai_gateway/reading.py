@@ -33,15 +33,15 @@ def parse_object(body: bytes) -> Json:
 
 
 def _exceeds_depth(data: object, limit: int) -> bool:
-    level: list[Any] = [data]
+    nodes: list[Any] = [data]
     for _ in range(limit):
-        level = [
+        nodes = [
             child
-            for node in level
+            for node in nodes
             for child in (node.values() if isinstance(node, dict) else node)
             if isinstance(child, (dict, list))
         ]
-        if not level:
+        if not nodes:
             return False
     return True
 
@@ -60,7 +60,7 @@ def _scalar_value(text: str) -> Any:
 
 
 class Fields:
-    """Reads typed fields from a JSON object. ``rest()`` returns the unread fields.
+    """Reads typed fields from a JSON object. ``unread_fields()`` returns the unread fields.
 
     Methods raise BadRequest if a value has the wrong type. Null values are treated as missing. For
     methods that accept a ``default``, omitting it makes the field required.
@@ -68,13 +68,13 @@ class Fields:
 
     __slots__ = ("_unread", "data", "where")
 
-    def __init__(self, data: Any, where: str = "") -> None:
+    def __init__(self, data: Any, path: str = "") -> None:
         if not isinstance(data, dict):
-            raise BadRequest(f"{where or 'the body'} must be an object", "", where)
+            raise BadRequest(f"{path or 'the body'} must be an object", "", path)
         self.data = data
         # YAML 1.1 parses the unquoted key `on` as the boolean true.
         self._unread = {"on" if name is True else name: value for name, value in data.items()}
-        self.where = where
+        self.where = path
 
     def text(self, name: str, default: str | None = None) -> str:
         """Reads a string field."""

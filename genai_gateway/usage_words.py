@@ -60,9 +60,9 @@ def openai_usage(data: Json, field_paths: UsageFieldPaths = CHAT) -> Usage:
     Some servers bill for reasoning tokens but report them only as part of the total.
     """
     usage = _read_counts(data, field_paths)
-    unaccounted = read_token_count(data, "total_tokens") - usage["input"] - usage["output"]
-    if usage["input"] and unaccounted > 0:
-        usage["output"] += unaccounted
+    extra_tokens = read_token_count(data, "total_tokens") - usage["input"] - usage["output"]
+    if usage["input"] and extra_tokens > 0:
+        usage["output"] += extra_tokens
     return Usage(**usage)
 
 
@@ -81,8 +81,8 @@ def anthropic_usage(data: Json) -> Usage:
 def format_anthropic_usage(usage: Usage) -> Json:
     """Formats token usage in Anthropic's schema."""
     counts = _format_counts(usage, ANTHROPIC, _REQUIRED_COUNTS - {"reasoning"} | {"cache_written"})
-    uncached = usage.input - usage.cached - usage.cache_written
-    return {**counts, "input_tokens": max(uncached, 0)}
+    uncached_tokens = usage.input - usage.cached - usage.cache_written
+    return {**counts, "input_tokens": max(uncached_tokens, 0)}
 
 
 def gemini_usage(data: Json) -> Usage:
@@ -133,13 +133,15 @@ def _modality_tokens(data: Json, name: str, modality: str) -> int:
     return sum(read_token_count(row, "tokenCount") for row in matches)
 
 
-def _format_counts(usage: Usage, field_paths: UsageFieldPaths, required: frozenset[str]) -> Json:
+def _format_counts(
+    usage: Usage, field_paths: UsageFieldPaths, required_counts: frozenset[str]
+) -> Json:
     counts: Json = {}
     for name, path in field_paths.items():
         count = getattr(usage, name)
-        if count or name in required:
+        if count or name in required_counts:
             parent = counts
-            for outer in path[:-1]:
-                parent = parent.setdefault(outer, {})
+            for key in path[:-1]:
+                parent = parent.setdefault(key, {})
             parent[path[-1]] = count
     return counts

@@ -51,9 +51,9 @@ def format_tool_choice(choice: ToolChoice | None) -> str | Json | None:
     return {"type": "function", "name": choice.name}
 
 
-def openai_finish_reason(stop: StopReason, reason: str = "") -> str:
-    """Returns OpenAI's finish reason. An unrecognized ``reason`` is passed through."""
-    return _FINISH_REASONS.get(stop) or reason or "error"
+def openai_finish_reason(stop_reason: StopReason, raw_reason: str = "") -> str:
+    """Returns OpenAI's finish reason. An unrecognized ``raw_reason`` is passed through."""
+    return _FINISH_REASONS.get(stop_reason) or raw_reason or "error"
 
 
 def data_url(media: Media) -> str:
@@ -63,19 +63,21 @@ def data_url(media: Media) -> str:
 
 def split_data_url(url: str) -> tuple[str, str] | None:
     """Splits a base64 data URL into its media type and payload. Returns None for other URLs."""
-    head, comma, data = url.partition(",")
-    if not comma or not head.startswith("data:") or not head.endswith(";base64"):
+    header, comma, data = url.partition(",")
+    if not comma or not header.startswith("data:") or not header.endswith(";base64"):
         return None
-    return head[len("data:") : -len(";base64")], data
+    return header[len("data:") : -len(";base64")], data
 
 
-def anthropic_stop_reason(stop: StopReason, has_tool_calls: bool, reason: str = "") -> str:
-    """Returns Anthropic's stop reason. An unrecognized ``reason`` is passed through.
+def anthropic_stop_reason(
+    stop_reason: StopReason, has_tool_calls: bool, raw_reason: str = ""
+) -> str:
+    """Returns Anthropic's stop reason. An unrecognized ``raw_reason`` is passed through.
 
-    OpenAI reports a forced tool call as ``stop``, so that case is mapped to ``tool_use``.
+    OpenAI reports a forced tool call as ``stop_reason``, so that case is mapped to ``tool_use``.
     """
     return (
-        _STOP_REASONS.get("tools" if has_tool_calls and stop == "stop" else stop)
-        or reason
+        _STOP_REASONS.get("tools" if has_tool_calls and stop_reason == "stop" else stop_reason)
+        or raw_reason
         or "error"
     )

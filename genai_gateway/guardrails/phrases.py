@@ -14,21 +14,23 @@ class PhraseDetector(Detector):
     """Matches phrases on word boundaries, ignoring case and whitespace differences."""
 
     def __init__(self, phrases: Iterable[str]) -> None:
-        words = [phrase.split() for phrase in phrases]
+        word_lists = [phrase.split() for phrase in phrases]
         self.longest = max(
-            sum(map(len, phrase)) + _MAX_SPACES * (len(phrase) - 1) for phrase in words
+            sum(map(len, phrase)) + _MAX_SPACES * (len(phrase) - 1) for phrase in word_lists
         )
         self._expressions = {
-            _normalize(" ".join(phrase)): _compile_phrase(phrase) for phrase in words
+            _normalize(" ".join(phrase)): _compile_phrase(phrase) for phrase in word_lists
         }
         self._prefixes = {p[:n] for p in self._expressions for n in range(len(p) + 1)}
-        starts = sorted({_prefix_regex(phrase) for phrase in self._expressions})
-        self._starts = re.compile("|".join(starts), re.IGNORECASE)
+        start_patterns = sorted({_prefix_regex(phrase) for phrase in self._expressions})
+        self._starts = re.compile("|".join(start_patterns), re.IGNORECASE)
 
     def find(self, text: str) -> list[Finding]:
         # A search for substrings quickly excludes most phrases.
-        folded = _normalize(text)
-        candidates = [each for phrase, each in self._expressions.items() if phrase in folded]
+        folded_text = _normalize(text)
+        candidates = [
+            pattern for phrase, pattern in self._expressions.items() if phrase in folded_text
+        ]
         matches = [match for expression in candidates for match in expression.finditer(text)]
         return remove_overlaps([Finding("PHRASE", *match.span()) for match in matches])
 
@@ -55,15 +57,15 @@ def _prefix_regex(phrase: str) -> str:
 
     It matches the first two characters, or only the first character at the end of the input.
     """
-    before = r"(?<![A-Za-z0-9])" if phrase[0].isascii() and phrase[0].isalnum() else ""
-    second = re.escape(phrase[1]) if phrase[1:].strip() and phrase[1] != " " else r"[\s\S]"
-    return rf"{before}{re.escape(phrase[0])}(?:{second}|\Z)"
+    left_boundary = r"(?<![A-Za-z0-9])" if phrase[0].isascii() and phrase[0].isalnum() else ""
+    second_char = re.escape(phrase[1]) if phrase[1:].strip() and phrase[1] != " " else r"[\s\S]"
+    return rf"{left_boundary}{re.escape(phrase[0])}(?:{second_char}|\Z)"
 
 
 def _compile_phrase(words: list[str]) -> re.Pattern[str]:
     """Compiles a case-insensitive regex for a phrase, with ASCII word boundaries."""
-    first, last = words[0][0], words[-1][-1]
-    before = r"(?<![A-Za-z0-9])" if first.isascii() and first.isalnum() else ""
-    after = r"(?![A-Za-z0-9])" if last.isascii() and last.isalnum() else ""
+    first_char, last_char = words[0][0], words[-1][-1]
+    left_boundary = r"(?<![A-Za-z0-9])" if first_char.isascii() and first_char.isalnum() else ""
+    right_boundary = r"(?![A-Za-z0-9])" if last_char.isascii() and last_char.isalnum() else ""
     phrase = rf"\s{{1,{_MAX_SPACES}}}".join(map(re.escape, words))
-    return re.compile(f"{before}{phrase}{after}", re.IGNORECASE)
+    return re.compile(f"{left_boundary}{phrase}{right_boundary}", re.IGNORECASE)

@@ -19,11 +19,11 @@ PLACEHOLDER_PREFIX = "ANONYMIZED"
 class Vault:
     """Maps one request's redacted values to placeholders and back.
 
-    ``mark`` is the placeholder prefix. It must not occur in the conversation itself.
+    ``prefix`` is the placeholder prefix. It must not occur in the conversation itself.
     """
 
-    def __init__(self, mark: str = PLACEHOLDER_PREFIX) -> None:
-        self._mark = mark
+    def __init__(self, prefix: str = PLACEHOLDER_PREFIX) -> None:
+        self._mark = prefix
         self._placeholders: dict[tuple[str, str], str] = {}
         self._values: dict[str, str] = {}
         self._counts: Counter[str] = Counter()
@@ -98,19 +98,19 @@ class PlaceholderRestorer:
 
     __slots__ = ("_held", "_restore", "_vault")
 
-    def __init__(self, vault: Vault, json: bool = False) -> None:
+    def __init__(self, vault: Vault, is_json: bool = False) -> None:
         self._vault = vault
         self._held = ""
-        self._restore: Callable[[str], str] = vault.restore_json if json else vault.restore
+        self._restore: Callable[[str], str] = vault.restore_json if is_json else vault.restore
 
     def feed(self, text: str) -> str:
         """Consumes a chunk and returns the restored text that is ready to send."""
         text = self._held + text
-        cut = self._vault.open_from(text)
-        self._held = text[cut:]
-        return self._restore(text[:cut])
+        split_index = self._vault.open_from(text)
+        self._held = text[split_index:]
+        return self._restore(text[:split_index])
 
     def end(self) -> str:
         """Flushes the buffer and returns the remaining restored text."""
-        rest, self._held = self._restore(self._held), ""
-        return rest
+        remaining_text, self._held = self._restore(self._held), ""
+        return remaining_text

@@ -102,22 +102,22 @@ class Policy:
 
 def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
     """Parses a policy's configuration. Raises BadRequest if a setting is invalid."""
-    shadow = bool(fields.flag("shadow"))
-    unread = fields.text("unread", "refuse")
-    if unread not in ("refuse", "pass"):
-        raise fields.wrong("unread", "refuse or pass", unread)
+    is_shadow = bool(fields.flag("shadow"))
+    unscannable_action = fields.text("unread", "refuse")
+    if unscannable_action not in ("refuse", "pass"):
+        raise fields.wrong("unread", "refuse or pass", unscannable_action)
     policy = Policy(
         name=name,
         version=fields.integer("version", least=1) or 1,
-        steps=tuple(_parse_step(step, shadow, minilm_folder) for step in fields.each("steps")),
-        unread="pass" if shadow or unread == "pass" else "refuse",
+        steps=tuple(_parse_step(step, is_shadow, minilm_folder) for step in fields.each("steps")),
+        unread="pass" if is_shadow or unscannable_action == "pass" else "refuse",
         check_schema=bool(fields.flag("check_schema")),
     )
     fields.done()
     return policy
 
 
-def _parse_step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
+def _parse_step(fields: Fields, is_shadow_policy: bool, minilm_folder: str) -> Step:
     kind = fields.text("step")
     if kind not in _ACTIONS:
         raise fields.wrong("step", ", ".join(_ACTIONS), kind)
@@ -127,7 +127,7 @@ def _parse_step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
     for name, kinds in _STEPS_BY_SETTING.items():
         if kind not in kinds and fields.data.get(name) is not None:
             _log.warning("%s has no effect on the %s step", fields.place(name), kind)
-    is_shadow = bool(fields.flag(SHADOW)) or shadow
+    is_shadow = bool(fields.flag(SHADOW)) or is_shadow_policy
     threshold = fields.number("threshold", most=1.0)
     step = Step(
         kind=kind,  # type: ignore[arg-type]
@@ -161,9 +161,9 @@ def _parse_sides(fields: Fields, kind: str) -> tuple[str, ...]:
 
 
 def _parse_topics(fields: Fields) -> dict[str, tuple[str, ...]]:
-    lists = fields.mapping("topics").items()
-    topics = {name: tuple(texts) if isinstance(texts, list) else () for name, texts in lists}
-    sentences = [each for examples in topics.values() for each in examples]
+    entries = fields.mapping("topics").items()
+    topics = {name: tuple(value) if isinstance(value, list) else () for name, value in entries}
+    sentences = [sentence for examples in topics.values() for sentence in examples]
     if (
         not topics
         or not all(isinstance(name, str) for name in topics)

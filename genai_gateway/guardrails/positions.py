@@ -70,7 +70,7 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
     visitor.name(request.model, "model")
     if request.tool_choice is not None:
         visitor.name(request.tool_choice.name, "tool_choice")
-    visited = {
+    new_fields = {
         "messages": tuple(
             _visit_message(message, f"{_path_prefix(message)}[{n}]", visitor)
             for n, message in enumerate(request.messages)
@@ -79,13 +79,13 @@ def visit_request(request: ChatRequest, visitor: Visitor) -> ChatRequest:
             _visit_tool(tool, f"tools[{n}]", visitor) for n, tool in enumerate(request.tools)
         ),
         "output": _visit_output_format(request.output, visitor),
-        "stop": tuple(visitor.text(word, "stop") for word in request.stop),
+        "stop": tuple(visitor.text(sequence, "stop") for sequence in request.stop),
         "effort": _visit_effort(request.effort, visitor),
         "user": visitor.text(request.user, "user") if request.user else "",
         "metadata": _visit_extra(request.metadata, "metadata", visitor),
         "extra": _visit_extra(request.extra, "request", visitor),
     }
-    return _replace_if_changed(request, visited)
+    return _replace_if_changed(request, new_fields)
 
 
 def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
@@ -102,7 +102,7 @@ def visit_embedding(request: _Texts, visitor: Visitor) -> _Texts:
     return replace(request, inputs=tuple(inputs), user=user, extra=extra)
 
 
-def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
+def visit_answer(response: Answer, visitor: Visitor) -> Answer:
     """Returns a response with the visitor applied to every string."""
     choices = tuple(
         Choice(
@@ -111,9 +111,9 @@ def visit_answer(answer: Answer, visitor: Visitor) -> Answer:
             choice.stop_sequence and visitor.text(choice.stop_sequence, f"choices[{n}].stop"),
             choice.reason,
         )
-        for n, choice in enumerate(answer.choices)
+        for n, choice in enumerate(response.choices)
     )
-    return _replace_if_changed(answer, {"choices": choices})
+    return _replace_if_changed(response, {"choices": choices})
 
 
 def _replace_if_changed(value: _T, fields: dict[str, Any]) -> _T:
@@ -136,8 +136,8 @@ def walk_json(value: Any, transform: JsonTransform) -> Any:
         return [walk_json(item, transform) for item in value]
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         digits = str(int(value))
-        changed = transform(digits)
-        return value if changed == digits else changed
+        new_value = transform(digits)
+        return value if new_value == digits else new_value
     return value
 
 
@@ -151,22 +151,22 @@ def transform_json_text(text: str, transform: JsonTransform) -> str:
         value = orjson.loads(text)
     except orjson.JSONDecodeError:
         return transform(text)
-    changed = walk_json(value, transform)
-    if changed == value and not _has_duplicate_keys(text):
+    new_value = walk_json(value, transform)
+    if new_value == value and not _has_duplicate_keys(text):
         return text
-    return orjson.dumps(changed).decode()
+    return orjson.dumps(new_value).decode()
 
 
 def _has_duplicate_keys(text: str) -> bool:
     """Checks JSON for duplicate keys, whose earlier values a parser would silently drop."""
-    repeated = False
+    has_duplicates = False
 
     def check_pairs(pairs: list[tuple[str, Any]]) -> None:
-        nonlocal repeated
-        repeated = repeated or len(dict(pairs)) < len(pairs)
+        nonlocal has_duplicates
+        has_duplicates = has_duplicates or len(dict(pairs)) < len(pairs)
 
     json.loads(text, object_pairs_hook=check_pairs)
-    return repeated
+    return has_duplicates
 
 
 def _path_prefix(message: Message) -> str:

@@ -52,16 +52,16 @@ class StreamScanner:
         """Scans and returns the remaining buffered text."""
         return self._release(len(self._held))
 
-    def _release(self, cut: int) -> str:
-        window, skip = self._before + self._held, len(self._before)
-        findings = [f for f in run_detectors(self._detectors, window) if f.start >= skip]
+    def _release(self, length: int) -> str:
+        window, offset = self._before + self._held, len(self._before)
+        findings = [f for f in run_detectors(self._detectors, window) if f.start >= offset]
         for finding in findings:
-            if finding.start < cut + skip < finding.end:
-                cut = finding.start - skip
-        complete = [f for f in findings if f.end <= cut + skip]
-        output = self._replace_findings(window[: cut + skip], complete)[skip:]
-        self._before = window[: cut + skip][-_LOOKBEHIND_CHARS:]
-        self._held = "" if self.blocked else self._held[cut:]
+            if finding.start < length + offset < finding.end:
+                length = finding.start - offset
+        complete_findings = [f for f in findings if f.end <= length + offset]
+        output = self._replace_findings(window[: length + offset], complete_findings)[offset:]
+        self._before = window[: length + offset][-_LOOKBEHIND_CHARS:]
+        self._held = "" if self.blocked else self._held[length:]
         return output
 
     def _replace_findings(self, text: str, findings: list[Finding]) -> str:
@@ -91,6 +91,8 @@ def _safe_prefix_length(text: str, detectors: Sequence[Detector]) -> int:
     """Returns how many leading characters can be scanned without waiting for more text."""
     partial_escape = _PARTIAL_ESCAPE.search(text)
     text = text[: partial_escape.start()] if partial_escape else text
-    normalized = normalize_text(text)
-    open_from = min((d.open_from(normalized) for d in detectors), default=len(normalized))
-    return open_from if normalized is text else original_offsets(text)[open_from]
+    normalized_text = normalize_text(text)
+    partial_start = min(
+        (d.open_from(normalized_text) for d in detectors), default=len(normalized_text)
+    )
+    return partial_start if normalized_text is text else original_offsets(text)[partial_start]

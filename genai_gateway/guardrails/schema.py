@@ -34,7 +34,7 @@ _reference_budget = _ReferenceBudget()
 
 def _limit_references(keyword: str) -> Any:
     """Wraps a reference keyword's validator to limit the number of references followed."""
-    follow = Draft202012Validator.VALIDATORS[keyword]
+    follow_reference = Draft202012Validator.VALIDATORS[keyword]
 
     def follow_with_limit(
         validator: Any, reference: Any, instance: Any, schema: Any
@@ -42,7 +42,7 @@ def _limit_references(keyword: str) -> Any:
         _reference_budget.left -= 1
         if _reference_budget.left < 0:
             raise RecursionError
-        yield from follow(validator, reference, instance, schema) or ()
+        yield from follow_reference(validator, reference, instance, schema) or ()
 
     return follow_with_limit
 
@@ -128,7 +128,7 @@ def strip_patterns(schema: Any) -> Any:
         return [strip_patterns(item) for item in schema]
     if not isinstance(schema, dict):
         return schema
-    excluded = {
+    excluded_keywords = {
         "unevaluatedProperties",
         *(_PATTERN_KEYWORDS if "patternProperties" in schema else ()),
     }
@@ -136,5 +136,5 @@ def strip_patterns(schema: Any) -> Any:
     return {
         name: strip_patterns(value)
         for name, value in schema.items()
-        if name not in excluded and not (name == "pattern" and isinstance(value, str))
+        if name not in excluded_keywords and not (name == "pattern" and isinstance(value, str))
     }

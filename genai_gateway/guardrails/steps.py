@@ -198,10 +198,10 @@ class InputVisitor(Visitor):
         for rule in self._guard.input:
             if rule.detector is None or not rule.is_conclusive:
                 continue
-            longest = rule.detector.longest
-            window, edge = before[-longest:] + after[:longest], len(before[-longest:])
+            max_length = rule.detector.longest
+            window, boundary = before[-max_length:] + after[:max_length], len(before[-max_length:])
             findings = [
-                f for f in run_detectors((rule.detector,), window) if f.start < edge < f.end
+                f for f in run_detectors((rule.detector,), window) if f.start < boundary < f.end
             ]
             self._reject_findings(rule.step, findings, f"{place}, across two parts")
 
@@ -237,7 +237,7 @@ class OutputVisitor(Visitor):
 
     def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport) -> None:
         self._steps = [
-            (rule.detector, _create_replacer(guard.policy, rule.step, report, json=False))
+            (rule.detector, _create_replacer(guard.policy, rule.step, report, is_json=False))
             for rule in guard.output
             if rule.detector is not None
         ]
@@ -264,12 +264,12 @@ class StreamFilter:
     """Base class for stream guardrails. The stream must stop once ``failure`` is set."""
 
     def __init__(
-        self, guard: Guard, vault: Vault, report: GuardrailReport, check: SchemaCheck | None
+        self, guard: Guard, vault: Vault, report: GuardrailReport, schema_check: SchemaCheck | None
     ) -> None:
         self._guard = guard
         self._vault = vault
         self._report = report
-        self._check = check
+        self._check = schema_check
         self._channels: dict[tuple[Any, ...], Channel] = {}
         self.failure: GatewayError | None = None
 
@@ -277,9 +277,9 @@ class StreamFilter:
         """Filters a batch of events. Buffered text is returned with a later batch."""
         raise NotImplementedError
 
-    def _open(self, key: tuple[Any, ...], json: bool) -> Channel:
+    def _open(self, key: tuple[Any, ...], is_json: bool) -> Channel:
         """Creates and registers the channel for a new text field."""
-        channel = self._channels[key] = Channel(self._guard, self._vault, self._report, json)
+        channel = self._channels[key] = Channel(self._guard, self._vault, self._report, is_json)
         return channel
 
 
@@ -287,18 +287,20 @@ class Channel:
     """Scans one streamed text field, then restores its placeholders.
 
     If a step rejects the text, the error is stored in ``blocked``. Text already returned by
-    ``feed`` or ``end`` is safe to send, but the stream must then stop.
+    ``feed`` or ``flush`` is safe to send, but the stream must then stop.
     """
 
     __slots__ = ("_restorer", "_scanners", "blocked")
 
-    def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport, json: bool) -> None:
+    def __init__(self, guard: Guard, vault: Vault, report: GuardrailReport, is_json: bool) -> None:
         self._scanners = [
-            StreamScanner((rule.detector,), _create_replacer(guard.policy, rule.step, report, json))
+            StreamScanner(
+                (rule.detector,), _create_replacer(guard.policy, rule.step, report, is_json)
+            )
             for rule in guard.output
             if rule.detector is not None
         ]
-        self._restorer = PlaceholderRestorer(vault, json) if len(vault) else None
+        self._restorer = PlaceholderRestorer(vault, is_json) if len(vault) else None
         self.blocked: Blocked | None = None
 
     def feed(self, text: str) -> str:
@@ -327,7 +329,7 @@ def _blocked_error(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
     )
 
 
-def _create_replacer(policy: Policy, step: Step, report: GuardrailReport, json: bool) -> Replace:
+def _create_replacer(policy: Policy, step: Step, report: GuardrailReport, is_json: bool) -> Replace:
     def replace(finding: Finding, value: str) -> str:
         report.note("output", step, finding.kind)
         if step.action == "refuse":
@@ -335,6 +337,6 @@ def _create_replacer(policy: Policy, step: Step, report: GuardrailReport, json: 
         if step.action == "flag":
             return value
         # In JSON, digits may be a number, which must remain valid.
-        return "0" if json and value.isdigit() else f"[{finding.kind} REMOVED]"
+        return "0" if is_json and value.isdigit() else f"[{finding.kind} REMOVED]"
 
     return replace

@@ -65,27 +65,27 @@ class Allowance:
         self._pending_batch: Batch | None = None
         self._last_report_at = 0
 
-    async def reserve(self, request: str, needs: Mapping[Meter, int]) -> Reservation:
+    async def reserve(self, request_id: str, required_quota: Mapping[Meter, int]) -> Reservation:
         """Reserves quota for a request.
 
         Raises Limited or OutOfBudget if a limit would be exceeded, or Unavailable if the ledger is
         unreachable.
         """
         now = self._clock.now()
-        amounts = [(meter, meter.window(now), need) for meter, need in needs.items()]
+        amounts = [(meter, meter.window(now), amount) for meter, amount in required_quota.items()]
         # Other requests may use up the grant during the wait, so refill in a loop.
         while (blocks := self._find_blocks(amounts)) is None:
             async with self._refill_lock:
                 await self._refill(amounts, now)
-        for block, (_, _, need) in zip(blocks, amounts, strict=True):
-            block.left -= need
+        for block, (_, _, amount) in zip(blocks, amounts, strict=True):
+            block.left -= amount
             block.used = now
-        reservation = Reservation(request, amounts)
+        reservation = Reservation(request_id, amounts)
         if amounts:
-            self._opened[request] = reservation
+            self._opened[request_id] = reservation
         return reservation
 
-    def settle(self, reservation: Reservation, spent: Mapping[Unit, int]) -> int:
+    def settle(self, reservation: Reservation, usage: Mapping[Unit, int]) -> int:
         """Charges a request's actual usage and releases the unused part of its reservation.
 
         Returns the cost in excess of the reservation, in nano-dollars. Repeated calls do nothing.
@@ -93,14 +93,14 @@ class Allowance:
         if reservation.settled or not reservation.held:
             return 0
         reservation.settled = True
-        for meter, window, need in reservation.held:
-            charge = spent[meter.unit]
-            self._get_block(meter, window).left += need - charge
+        for meter, window, amount in reservation.held:
+            charge = usage[meter.unit]
+            self._get_block(meter, window).left += amount - charge
             self._spent[meter.account, meter.unit, window] += charge
         self._opened.pop(reservation.request, None)
         self._closed.append(reservation.request)
-        reserved_costs = [need for meter, _, need in reservation.held if meter.unit == "usd"]
-        return max(0, spent["usd"] - max(reserved_costs, default=spent["usd"]))
+        reserved_costs = [amount for meter, _, amount in reservation.held if meter.unit == "usd"]
+        return max(0, usage["usd"] - max(reserved_costs, default=usage["usd"]))
 
     async def run(self) -> None:
         """Reports usage to the ledger periodically until canceled."""
@@ -131,23 +131,23 @@ class Allowance:
     def _find_blocks(self, amounts: list[tuple[Meter, int, int]]) -> list[_Block] | None:
         """Returns the quota block for each requested amount, or None if any is insufficient."""
         blocks = []
-        for meter, window, need in amounts:
+        for meter, window, amount in amounts:
             block = self._get_block(meter, window)
-            if block.lacks(need):
+            if block.lacks(amount):
                 return None
             blocks.append(block)
         return blocks
 
     async def _refill(self, amounts: list[tuple[Meter, int, int]], now: int) -> None:
-        insufficient = [
-            (meter, window, need)
-            for meter, window, need in amounts
-            if self._get_block(meter, window).lacks(need)
+        uncovered_amounts = [
+            (meter, window, amount)
+            for meter, window, amount in amounts
+            if self._get_block(meter, window).lacks(amount)
         ]
         requests = [
-            BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, need)))
-            for meter, window, need in insufficient
-            for shortfall in [need - self._get_block(meter, window).left]
+            BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, amount)))
+            for meter, window, amount in uncovered_amounts
+            for shortfall in [amount - self._get_block(meter, window).left]
         ]
         if not requests:
             return
@@ -155,10 +155,10 @@ class Allowance:
         grants = await asyncio.shield(self._request_grants(requests, now))
         if grants is None:
             raise Unavailable("the usage ledger cannot be reached", "Try again shortly.")
-        for (meter, window, need), grant in zip(insufficient, grants, strict=True):
+        for (meter, window, amount), grant in zip(uncovered_amounts, grants, strict=True):
             if not grant.amount:
                 raise limit_error(
-                    meter, need, self._get_block(meter, window).left + grant.left, now
+                    meter, amount, self._get_block(meter, window).left + grant.left, now
                 )
 
     async def _request_grants(self, requests: list[BlockRequest], now: int) -> list[Grant] | None:
@@ -184,16 +184,21 @@ class Allowance:
 
     def _build_batch(self) -> Batch | None:
         now = self._clock.now()
-        returned = self._release_idle(now)
+        released_entries = self._release_idle(now)
         # Most requests finish before the next report, and need no lines.
-        in_flight = {request: _reservation_lines(held) for request, held in self._opened.items()}
+        in_flight = {
+            request: _reservation_lines(reservation)
+            for request, reservation in self._opened.items()
+        }
         skip_heartbeat = now - self._last_report_at < _HEARTBEAT or not self._blocks
-        if skip_heartbeat and not (self._spent or returned or in_flight or self._closed):
+        if skip_heartbeat and not (self._spent or released_entries or in_flight or self._closed):
             return None
         self._number += 1
         overspend = self._take_overspend()
-        spent = [LedgerEntry(*key, amount) for key, amount in self._spent.items()]
-        batch = Batch(self._number, spent, returned, in_flight, self._closed, overspend)
+        usage_entries = [LedgerEntry(*key, amount) for key, amount in self._spent.items()]
+        batch = Batch(
+            self._number, usage_entries, released_entries, in_flight, self._closed, overspend
+        )
         self._spent, self._closed = Counter(), []
         # A reservation is reported once; the end of its request is reported in ``closed``.
         self._opened = {}
@@ -211,14 +216,14 @@ class Allowance:
 
     def _release_idle(self, now: int) -> list[LedgerEntry]:
         """Empties idle blocks and returns their unused amounts."""
-        returned: list[LedgerEntry] = []
+        released_entries: list[LedgerEntry] = []
         for key, block in list(self._blocks.items()):
             if now - block.used > _IDLE_TIMEOUT and block.left > 0:
-                returned.append(LedgerEntry(*key, block.left))
+                released_entries.append(LedgerEntry(*key, block.left))
                 block.left = 0
             if not block.left and now - block.used > 3600 * SECOND:
                 del self._blocks[key]
-        return returned
+        return released_entries
 
 
 def limit_error(meter: Meter, required_amount: int, remaining: int, now: int) -> GatewayError:

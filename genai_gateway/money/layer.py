@@ -59,12 +59,12 @@ class MeteringLayer:
         self,
         inner: Handler,
         allowance: Allowance,
-        price_of: PriceLookup,
+        lookup_price: PriceLookup,
         projects: Mapping[str, ProjectLimits],
     ) -> None:
         self._inner = inner
         self._allowance = allowance
-        self._price_of = price_of
+        self._price_of = lookup_price
         self._projects = projects
         self._meters: dict[Caller, tuple[Meter, ...]] = {}
 
@@ -74,17 +74,17 @@ class MeteringLayer:
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
         """
-        charge = charge_id(exchange.caller, exchange.id)
-        needs = self._chat_quota(exchange)
+        charge_key = charge_id(exchange.caller, exchange.id)
+        quota = self._chat_quota(exchange)
         if exchange.complete is not None:
             # Check the budget against the partial request before fetching its features.
-            reservation = await self._allowance.reserve(f"{charge}/prompt", needs)
+            reservation = await self._allowance.reserve(f"{charge_key}/prompt", quota)
             try:
                 exchange.request = await exchange.complete()
             finally:
                 self._allowance.settle(reservation, _NO_SPEND)
-            needs = self._chat_quota(exchange)
-        bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs))
+            quota = self._chat_quota(exchange)
+        bill = _Bill(self, exchange, await self._allowance.reserve(charge_key, quota))
         reply = await bill.charge_failures(self._inner(exchange))
         if isinstance(reply, Answer):
             bill.settle_answer(reply.usage, _response_length(reply))
@@ -102,17 +102,17 @@ class MeteringLayer:
         Raises Limited or OutOfBudget if a limit would be exceeded, or BadRequest if a budget
         applies and the model's price is unknown.
         """
-        needs = self._required_quota(exchange.route, self._get_meters(exchange.caller), request)
-        charge = charge_id(exchange.caller, exchange.id)
-        bill = _Bill(self, exchange, await self._allowance.reserve(charge, needs), request)
+        quota = self._required_quota(exchange.route, self._get_meters(exchange.caller), request)
+        charge_key = charge_id(exchange.caller, exchange.id)
+        bill = _Bill(self, exchange, await self._allowance.reserve(charge_key, quota), request)
         result = await bill.charge_failures(compute())
         bill.settle_answer(result.usage, 0)
         return result
 
     async def count_request(self, request_id: str, caller: Caller) -> None:
         """Counts a free request against the rate limits. Raises Limited if one is exceeded."""
-        needs = {meter: 1 for meter in self._get_meters(caller) if meter.unit == "requests"}
-        reservation = await self._allowance.reserve(charge_id(caller, request_id), needs)
+        quota = {meter: 1 for meter in self._get_meters(caller) if meter.unit == "requests"}
+        reservation = await self._allowance.reserve(charge_id(caller, request_id), quota)
         self.settle(reservation, 0, Usage())
 
     def cost(self, target: Target | None, usage: Usage) -> int:
@@ -128,15 +128,15 @@ class MeteringLayer:
 
     def settle(self, reservation: Reservation, cost: int, usage: Usage) -> int:
         """Settles a reservation and returns any excess cost in nano-dollars."""
-        spent: dict[Unit, int] = {"usd": cost, "requests": 1, "tokens": usage.total}
-        return self._allowance.settle(reservation, spent)
+        amounts: dict[Unit, int] = {"usd": cost, "requests": 1, "tokens": usage.total}
+        return self._allowance.settle(reservation, amounts)
 
     def _chat_quota(self, exchange: Exchange) -> dict[Meter, int]:
         """Returns the amounts to reserve, setting a default ``max_tokens`` if limits apply."""
         request, meters = exchange.request, self._get_meters(exchange.caller)
         if meters and request.max_tokens is None:
-            bound = exchange.route.max_output_tokens
-            request = exchange.request = replace(request, max_tokens=bound)
+            max_tokens = exchange.route.max_output_tokens
+            request = exchange.request = replace(request, max_tokens=max_tokens)
         return self._required_quota(exchange.route, meters, request)
 
     def _get_meters(self, caller: Caller) -> tuple[Meter, ...]:
@@ -144,12 +144,12 @@ class MeteringLayer:
         if meters is None:
             defaults = self._projects.get(ANY_PROJECT, _NO_LIMITS)
             project = self._projects.get(caller.project, defaults)
-            active = _create_meters(f"key {caller.key}", caller.limits)
-            active += _create_meters(f"project {caller.project}", project)
+            new_meters = _create_meters(f"key {caller.key}", caller.limits)
+            new_meters += _create_meters(f"project {caller.project}", project)
             if caller.user and project.user_usd_per_month:
                 limit = round(project.user_usd_per_month * USD)
-                active.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
-            meters = self._meters[caller] = tuple(active)
+                new_meters.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
+            meters = self._meters[caller] = tuple(new_meters)
         return meters
 
     def _required_quota(
@@ -187,12 +187,12 @@ class _Bill:
         layer: MeteringLayer,
         exchange: Exchange,
         reservation: Reservation,
-        embedding: EmbeddingRequest | None = None,
+        embedding_request: EmbeddingRequest | None = None,
     ) -> None:
         self._metered = layer
         self._exchange = exchange
         self._reservation = reservation
-        self._embedding = embedding
+        self._embedding = embedding_request
 
     @property
     def _request(self) -> ChatRequest | EmbeddingRequest:
@@ -215,31 +215,33 @@ class _Bill:
 
         Failed targets are charged for their reported usage, or else for the estimated input.
         """
-        exchange, cost = self._exchange, self._metered.cost
+        exchange, compute_cost = self._exchange, self._metered.cost
         if exchange.cache == "hit":
             usage, exchange.estimated = Usage(), False
         exchange.usage = usage
-        exchange.cost_nano_usd = cost(exchange.served, usage) + sum(
-            cost(target, reported or Usage(estimated_tokens(self._request)))
-            for target, reported in exchange.unpaid
+        exchange.cost_nano_usd = compute_cost(exchange.served, usage) + sum(
+            compute_cost(target, reported_usage or Usage(estimated_tokens(self._request)))
+            for target, reported_usage in exchange.unpaid
         )
         exchange.is_priced = self._metered.has_price(exchange.served)
         exchange.excess_nano_usd = self._metered.settle(
             self._reservation, exchange.cost_nano_usd, usage
         )
 
-    def settle_answer(self, usage: Usage | None, characters: int, early: bool = False) -> None:
+    def settle_answer(
+        self, usage: Usage | None, char_count: int, is_initial_usage: bool = False
+    ) -> None:
         """Charges for the reported usage, or for an estimate if it is missing or too low.
 
-        ``characters`` is the response length, used to estimate output tokens. ``early`` means that
-        the provider reported usage only at the start of the stream.
+        ``char_count`` is the response length, used to estimate output tokens. ``is_initial_usage``
+        means that the provider reported usage only at the start of the stream.
         """
-        exchange, min_output = self._exchange, -(-characters // _BYTES_PER_TOKEN)
+        exchange, min_output = self._exchange, -(-char_count // _BYTES_PER_TOKEN)
         if exchange.request.max_tokens:
             min_output = min(min_output, _max_output_tokens(exchange.request))
         if usage is None or not usage.total:
             exchange.estimated, usage = True, Usage(estimated_tokens(self._request), min_output)
-        elif usage.output < min_output and (early or usage.output <= 1):
+        elif usage.output < min_output and (is_initial_usage or usage.output <= 1):
             exchange.estimated, usage = True, replace(usage, output=min_output)
         self._settle(usage)
 
@@ -271,21 +273,21 @@ class _Bill:
 async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
     """Forwards a stream and charges for its output when it ends, even on failure."""
     usage: Usage | None = None
-    characters, has_only_initial_usage = 0, False
+    char_count, has_only_initial_usage = 0, False
     try:
         async for events in stream:
             for event in events:
                 if type(event) is Native:
                     continue
                 if isinstance(event, (TextDelta, ReasoningDelta, RefusalDelta)):
-                    characters += len(event.text)
+                    char_count += len(event.text)
                 elif isinstance(event, ToolDelta):
-                    characters += len(event.arguments)
+                    char_count += len(event.arguments)
                 elif isinstance(event, (UsageReported, Started)):
                     usage, has_only_initial_usage = event.usage, isinstance(event, Started)
             yield events
     finally:
-        bill.settle_answer(usage, characters, has_only_initial_usage)
+        bill.settle_answer(usage, char_count, has_only_initial_usage)
         await stream.aclose()  # type: ignore[attr-defined]
 
 
@@ -299,8 +301,8 @@ def _max_output_tokens(request: ChatRequest | EmbeddingRequest) -> int:
     return (request.max_tokens or 0) * request.choices if isinstance(request, ChatRequest) else 0
 
 
-def _response_length(answer: Answer) -> int:
-    return sum(len(text_of(part)) for choice in answer.choices for part in choice.parts)
+def _response_length(response: Answer) -> int:
+    return sum(len(text_of(part)) for choice in response.choices for part in choice.parts)
 
 
 def _create_meters(account: str, limits: Limits) -> list[Meter]:

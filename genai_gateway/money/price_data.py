@@ -56,26 +56,26 @@ def _published_price(base_url: str, model: str) -> Price | None:
     except LookupError:
         return None
     prices = entry.get_prices(datetime.now(UTC))
-    by_kind = {name: getattr(prices, field, None) for name, field in _FIELDS.items()}
-    if by_kind["input"] is None or by_kind["output"] is None:
+    rates_by_kind = {name: getattr(prices, field, None) for name, field in _FIELDS.items()}
+    if rates_by_kind["input"] is None or rates_by_kind["output"] is None:
         return None
-    thresholds = sorted({tier.start for value in by_kind.values() for tier in _tiers(value)})
-    tiers = tuple((start, _price_at(start + 1, by_kind, prices)) for start in thresholds)
-    return replace(_price_at(0, by_kind, prices), above=tiers)
+    thresholds = sorted({tier.start for value in rates_by_kind.values() for tier in _tiers(value)})
+    tiers = tuple((start, _price_at(start + 1, rates_by_kind, prices)) for start in thresholds)
+    return replace(_price_at(0, rates_by_kind, prices), above=tiers)
 
 
-def _price_at(tokens: int, by_kind: Mapping[str, Any], prices: Any) -> Price:
+def _price_at(tokens: int, rates_by_kind: Mapping[str, Any], prices: Any) -> Price:
     """Returns the price tier that applies to ``tokens`` input tokens."""
     rates = {
         name: to_nano_usd_per_token(_tier_rate(value, tokens))
-        for name, value in by_kind.items()
+        for name, value in rates_by_kind.items()
         if value is not None
     }
-    request, search = (
+    request_price, search_price = (
         round(_tier_rate(getattr(prices, name, None) or 0.0, tokens) * 1_000_000)
         for name in ("requests_kcount", "web_searches_kcount")
     )
-    return build_price(rates, request, search)
+    return build_price(rates, request_price, search_price)
 
 
 def _tiers(value: Any) -> list[Any]:

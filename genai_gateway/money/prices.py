@@ -49,10 +49,10 @@ class Price:
         for threshold, price in reversed(self.above):
             if usage.input > threshold:
                 return price.of(usage)
-        uncached = usage.input - usage.cached - usage.cache_written
+        uncached_tokens = usage.input - usage.cached - usage.cache_written
         surcharge: int = sum(getattr(usage, name) * rate for name, rate in self.surcharges)
         return (
-            max(uncached, 0) * self.input
+            max(uncached_tokens, 0) * self.input
             + usage.cached * self.cached
             + usage.cache_written * self.cache_written
             + usage.output * self.output
@@ -62,12 +62,14 @@ class Price:
 
     def most(self, input_tokens: int, output_tokens: int) -> int:
         """Returns a request's maximum cost in nano-dollars, given its token limits."""
-        extra = dict(self.surcharges)
-        uncached_rate = self.input + extra.get("audio_input", 0)
-        cache_write = self.cache_written + extra.get("cache_written_long", 0)
-        input_price = max(self.input, self.cached, self.cache_written, uncached_rate, cache_write)
+        surcharges = dict(self.surcharges)
+        uncached_rate = self.input + surcharges.get("audio_input", 0)
+        cache_write_rate = self.cache_written + surcharges.get("cache_written_long", 0)
+        input_price = max(
+            self.input, self.cached, self.cache_written, uncached_rate, cache_write_rate
+        )
         output_price = self.output + max(
-            0, extra.get("audio_output", 0), extra.get("image_output", 0)
+            0, surcharges.get("audio_output", 0), surcharges.get("image_output", 0)
         )
         cost = input_tokens * input_price + output_tokens * output_price + self.request
         tier_costs = (
@@ -82,38 +84,38 @@ def read_price(fields: Fields) -> Price:
         for name in fields.rest():
             _log.warning("%s has no effect because the model is marked as free", fields.place(name))
         return Price()
-    numbers = {
+    usd_rates = {
         name: fields.number(f"{name}_usd_per_million")
         for name in _BASE_TOKEN_TYPES | _SURCHARGE_BASES.keys()
     }
     prices = {
-        name: to_nano_usd_per_token(value) for name, value in numbers.items() if value is not None
+        name: to_nano_usd_per_token(value) for name, value in usd_rates.items() if value is not None
     }
     for name in ("input", "output"):
         if name not in prices:
             raise fields.missing(f"{name}_usd_per_million")
-    request, search = fields.number("usd_per_request"), fields.number("usd_per_search")
+    request_usd, search_usd = fields.number("usd_per_request"), fields.number("usd_per_search")
     fields.done()
-    return build_price(prices, round((request or 0) * USD), round((search or 0) * USD))
+    return build_price(prices, round((request_usd or 0) * USD), round((search_usd or 0) * USD))
 
 
-def build_price(prices: Mapping[str, int], request: int = 0, search: int = 0) -> Price:
+def build_price(prices: Mapping[str, int], request_price: int = 0, search_price: int = 0) -> Price:
     """Builds a Price from nano-dollar rates by token type. Omitted types use the base rate."""
     input_rate = prices["input"]
     rates = {"cached": input_rate, "cache_written": input_rate, **prices}
-    extra = {
+    token_surcharges = {
         name: rates[name] - rates[base] for name, base in _SURCHARGE_BASES.items() if name in rates
     }
-    if "audio_cached" in extra:
+    if "audio_cached" in token_surcharges:
         # Cached audio is part of both counts.
-        extra["audio_cached"] -= extra.get("audio_input", 0)
-    surcharges = {**extra, "searches": search}
+        token_surcharges["audio_cached"] -= token_surcharges.get("audio_input", 0)
+    surcharges = {**token_surcharges, "searches": search_price}
     return Price(
         input_rate,
         rates["output"],
         rates["cached"],
         rates["cache_written"],
-        request,
+        request_price,
         surcharges=tuple((name, amount) for name, amount in surcharges.items() if amount),
     )
 

@@ -242,8 +242,8 @@ class RedisLedger(Ledger):
             account, unit, window = key.decode().split(_SEPARATOR)
             balances.append(Balance(account, unit, int(window), *map(int, amounts)))
         balances.sort(key=lambda balance: (balance.account, balance.unit, balance.window))
-        newest = {(balance.account, balance.unit): balance for balance in balances}
-        return list(newest.values())
+        latest_balances = {(balance.account, balance.unit): balance for balance in balances}
+        return list(latest_balances.values())
 
     async def _run(self, operation: str, replica: str, payload: object) -> Any:
         now = 0 if self._clock is None else self._clock.now()
@@ -299,7 +299,8 @@ def _encode_request(request: BlockRequest) -> list[str]:
     return [key, *map(str, (meter.limit, request.need, request.want))]
 
 
-def _encode_entries(lines: Sequence[LedgerEntry]) -> list[list[str]]:
+def _encode_entries(entries: Sequence[LedgerEntry]) -> list[list[str]]:
     return [
-        [_account_key(line.account, line.unit, line.window), str(line.amount)] for line in lines
+        [_account_key(entry.account, entry.unit, entry.window), str(entry.amount)]
+        for entry in entries
     ]

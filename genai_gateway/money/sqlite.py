@@ -75,12 +75,12 @@ class SqliteLedger(Ledger):
                 return
             for request in batch.closed:
                 self._close_request(replica, request, now)
-            for line in batch.spent:
-                self._settle(line, self._take(replica, line))
-            for line in batch.beyond:
-                self._settle(line, line.amount)
-            for line in batch.returned:
-                self._take(replica, line)
+            for entry in batch.spent:
+                self._settle(entry, self._take(replica, entry))
+            for entry in batch.beyond:
+                self._settle(entry, entry.amount)
+            for entry in batch.returned:
+                self._take(replica, entry)
             self._open(replica, batch.opened)
             self._record_heartbeat(replica, now, batch.number)
             self._expire(now)
@@ -111,41 +111,43 @@ class SqliteLedger(Ledger):
 
     def _used(self, key: tuple[str, str, int]) -> int:
         where = "WHERE account = ? AND unit = ? AND window = ?"
-        (settled,) = self._db.execute(f"SELECT settled FROM account {where}", key).fetchone()
-        held = self._db.execute(f"SELECT COALESCE(SUM(amount), 0) FROM block {where}", key)
-        return int(settled) + int(held.fetchone()[0])
+        (settled_amount,) = self._db.execute(f"SELECT settled FROM account {where}", key).fetchone()
+        cursor = self._db.execute(f"SELECT COALESCE(SUM(amount), 0) FROM block {where}", key)
+        return int(settled_amount) + int(cursor.fetchone()[0])
 
-    def _credit_block(self, replica: str, line: LedgerEntry) -> None:
+    def _credit_block(self, replica: str, entry: LedgerEntry) -> None:
         self._db.execute(
             "INSERT INTO block VALUES (?, ?, ?, ?, ?)"
             " ON CONFLICT DO UPDATE SET amount = amount + excluded.amount",
-            (replica, line.account, line.unit, line.window, line.amount),
+            (replica, entry.account, entry.unit, entry.window, entry.amount),
         )
 
-    def _take(self, replica: str, line: LedgerEntry) -> int:
-        """Deducts up to ``line.amount`` from a replica's block. Returns the amount deducted."""
-        key = (replica, line.account, line.unit, line.window)
+    def _take(self, replica: str, entry: LedgerEntry) -> int:
+        """Deducts up to ``entry.amount`` from a replica's block. Returns the amount deducted."""
+        key = (replica, entry.account, entry.unit, entry.window)
         where = "WHERE replica = ? AND account = ? AND unit = ? AND window = ?"
         row = self._db.execute(f"SELECT amount FROM block {where}", key).fetchone()
-        amount = min(line.amount, row[0] if row else 0)
-        if amount < line.amount:
-            _log.error("replica %s exceeded its granted quota by %s", replica, line.amount - amount)
+        amount = min(entry.amount, row[0] if row else 0)
+        if amount < entry.amount:
+            _log.error(
+                "replica %s exceeded its granted quota by %s", replica, entry.amount - amount
+            )
         self._db.execute(f"UPDATE block SET amount = amount - ? {where}", (amount, *key))
         self._db.execute(f"DELETE FROM block {where} AND amount = 0", key)
         return amount
 
-    def _settle(self, line: LedgerEntry, amount: int) -> None:
+    def _settle(self, entry: LedgerEntry, amount: int) -> None:
         self._db.execute(
             "UPDATE account SET settled = settled + ?"
             " WHERE account = ? AND unit = ? AND window = ?",
-            (amount, line.account, line.unit, line.window),
+            (amount, entry.account, entry.unit, entry.window),
         )
 
     def _open(self, replica: str, reservations: dict[str, list[LedgerEntry]]) -> None:
         rows = [
-            (replica, request, line.account, line.unit, line.window, line.amount)
+            (replica, request, entry.account, entry.unit, entry.window, entry.amount)
             for request, lines in reservations.items()
-            for line in lines
+            for entry in lines
         ]
         self._db.executemany("INSERT INTO open VALUES (?, ?, ?, ?, ?, ?)", rows)
 
@@ -154,16 +156,16 @@ class SqliteLedger(Ledger):
         key = (replica, request)
         self._db.execute("DELETE FROM open WHERE replica = ? AND request = ?", key)
         self._db.execute("INSERT OR REPLACE INTO closed VALUES (?, ?)", (request, now))
-        abandoned = self._db.execute(
+        abandoned_rows = self._db.execute(
             "SELECT replica, account, unit, window, amount FROM abandoned WHERE request = ?",
             (request,),
         ).fetchall()
-        for owner, *rest in abandoned:
-            line = LedgerEntry(*rest)
-            self._settle(line, -line.amount)
+        for owner, *entry_fields in abandoned_rows:
+            entry = LedgerEntry(*entry_fields)
+            self._settle(entry, -entry.amount)
             # The replica was not dead after all: it gets its block back.
             if owner == replica:
-                self._credit_block(replica, line)
+                self._credit_block(replica, entry)
         self._db.execute("DELETE FROM abandoned WHERE request = ?", (request,))
 
     def _expire(self, now: int) -> None:
@@ -189,15 +191,15 @@ class SqliteLedger(Ledger):
         rows = self._db.execute(
             "SELECT request, account, unit, window, amount FROM open WHERE replica = ?", (replica,)
         ).fetchall()
-        for request, *rest in rows:
-            line = LedgerEntry(*rest)
-            amount = self._take(replica, line)
+        for request, *entry_fields in rows:
+            entry = LedgerEntry(*entry_fields)
+            amount = self._take(replica, entry)
             if self._is_closed(request):
                 continue
-            self._settle(line, amount)
+            self._settle(entry, amount)
             self._db.execute(
                 "INSERT INTO abandoned VALUES (?, ?, ?, ?, ?, ?, ?)",
-                (replica, request, line.account, line.unit, line.window, amount, now),
+                (replica, request, entry.account, entry.unit, entry.window, amount, now),
             )
         self._db.execute("DELETE FROM open WHERE replica = ?", (replica,))
 
@@ -205,9 +207,9 @@ class SqliteLedger(Ledger):
         row = self._db.execute("SELECT 1 FROM closed WHERE request = ?", (request,)).fetchone()
         return row is not None
 
-    def _is_new(self, replica: str, number: int) -> bool:
+    def _is_new(self, replica: str, batch_number: int) -> bool:
         row = self._db.execute("SELECT batch FROM replica WHERE name = ?", (replica,)).fetchone()
-        return row is None or number > row[0]
+        return row is None or batch_number > row[0]
 
     def _record_heartbeat(self, replica: str, now: int, batch: int = 0) -> None:
         self._db.execute(

@@ -52,21 +52,21 @@ def text_of(part: Part) -> str:
     return ""
 
 
-def max_input_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int:
+def max_input_tokens(request: ChatRequest | EmbeddingRequest, context_window: int = 0) -> int:
     """Returns an upper bound on input tokens: one per byte of text, plus a bound for media.
 
-    ``window`` is the largest context window of the targets, 0 if it is unknown.
+    ``context_window`` is the largest context window of the targets, 0 if it is unknown.
     """
     if isinstance(request, RerankRequest):
         # The query is read again with each document.
-        query, *documents = (len(str(text).encode()) + 4 for text in request.inputs)
-        return query * len(documents) + sum(documents)
+        query_tokens, *document_tokens = (len(str(text).encode()) + 4 for text in request.inputs)
+        return query_tokens * len(document_tokens) + sum(document_tokens)
     if isinstance(request, EmbeddingRequest):
         return sum(len(i.encode()) + 2 if isinstance(i, str) else len(i) for i in request.inputs)
     text_parts, media = _split_parts(request)
     return (
         sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in text_parts)
-        + _max_media_tokens(media, window)
+        + _max_media_tokens(media, context_window)
         + _TOKENS_PER_MESSAGE * (len(request.messages) + 1)
         + sum(len(_tool_text(tool).encode()) + _TOKENS_PER_TOOL for tool in request.tools)
         + (len(orjson.dumps(dict(request.output.schema))) if request.output else 0)
@@ -80,8 +80,10 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
     If ``tokenizer`` is set, it is used to count chat text instead of the default heuristic.
     """
     if isinstance(request, RerankRequest):
-        query, *documents = (estimate_string_tokens(str(text)) for text in request.inputs)
-        return query * len(documents) + sum(documents)
+        query_tokens, *document_tokens = (
+            estimate_string_tokens(str(text)) for text in request.inputs
+        )
+        return query_tokens * len(document_tokens) + sum(document_tokens)
     if isinstance(request, EmbeddingRequest):
         return sum(
             estimate_string_tokens(i) if isinstance(i, str) else len(i) for i in request.inputs
@@ -94,12 +96,12 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
 
 def estimate_text_tokens(request: ChatRequest, tokenizer: str = "") -> int:
     """Estimates a request's text tokens, plus four tokens of overhead per message."""
-    texts = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
+    strings = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
     overhead = 4 * len(request.messages)
     if not tokenizer:
-        return sum(map(estimate_string_tokens, texts)) + overhead
-    encoded = open_tokenizer(tokenizer).encode_batch_fast(texts, add_special_tokens=False)
-    return sum(map(len, encoded)) + overhead
+        return sum(map(estimate_string_tokens, strings)) + overhead
+    encodings = open_tokenizer(tokenizer).encode_batch_fast(strings, add_special_tokens=False)
+    return sum(map(len, encodings)) + overhead
 
 
 @cache
@@ -126,8 +128,10 @@ def estimate_string_tokens(text: str) -> int:
 
     The usual rule of four bytes per token can undercount JSON by more than half.
     """
-    symbols = len(_WORDS.sub("", text))
-    return math.ceil((len(text) - symbols) / _LETTERS_PER_TOKEN + symbols * _TOKENS_PER_SYMBOL)
+    symbol_count = len(_WORDS.sub("", text))
+    return math.ceil(
+        (len(text) - symbol_count) / _LETTERS_PER_TOKEN + symbol_count * _TOKENS_PER_SYMBOL
+    )
 
 
 def _split_parts(request: ChatRequest) -> tuple[list[Part], list[Media]]:
@@ -152,17 +156,17 @@ def _extract_file(data: Json) -> Media | None:
     file = source.get("file_data")
     file = file if isinstance(file, str) else ""
     fields = (*data.items(), *source.items())
-    others = [field for field in fields if field[1] is not source and field[1] is not file]
-    return Media(kind, data=file, extra={"beside": others})
+    other_fields = [field for field in fields if field[1] is not source and field[1] is not file]
+    return Media(kind, data=file, extra={"beside": other_fields})
 
 
-def _max_media_tokens(media: Iterable[Media], window: int = 0) -> int:
+def _max_media_tokens(media: Iterable[Media], context_window: int = 0) -> int:
     """Returns an upper bound on total media tokens, capped at the context window."""
-    total = sum(_max_item_tokens(item, window) for item in media)
-    return min(total, window) if window else total
+    total = sum(_max_item_tokens(item, context_window) for item in media)
+    return min(total, context_window) if context_window else total
 
 
-def _max_item_tokens(item: Media, window: int) -> int:
+def _max_item_tokens(item: Media, context_window: int) -> int:
     """Returns an upper bound on the tokens for one image, audio clip or document.
 
     Providers shrink images, but read documents whole: one token per four characters of base64. The
@@ -172,7 +176,7 @@ def _max_item_tokens(item: Media, window: int) -> int:
     if item.kind != "document":
         return TOKENS_PER_MEDIA_ITEM + overhead
     if not item.data:
-        return (window or TOKENS_PER_MEDIA_ITEM) + overhead
+        return (context_window or TOKENS_PER_MEDIA_ITEM) + overhead
     return TOKENS_PER_MEDIA_ITEM + len(item.data) // _BYTES_PER_TOKEN + overhead
 
 

@@ -117,27 +117,33 @@ class StoredPrompts:
         Request settings override the prompt's settings. Raises BadRequest for invalid input, or
         NotFound for an unknown prompt. The returned ``complete`` callback can raise Unavailable.
         """
-        call = Fields(body["prompt"], "prompt")
+        prompt_fields = Fields(body["prompt"], "prompt")
         project = None if caller.is_everywhere else caller.project
-        template = self._store.get(call.text("id"), _parse_version(call), project)
-        variables = call.mapping("variables", {})
-        call.done()
+        template = self._store.get(prompt_fields.text("id"), _parse_version(prompt_fields), project)
+        variables = prompt_fields.mapping("variables", {})
+        prompt_fields.done()
         values, lookup = _template_values(template, variables), template.lookup
-        missing = {n: ref for n, ref in template.features.items() if values.get(n) is None}
+        missing_features = {n: ref for n, ref in template.features.items() if values.get(n) is None}
 
-        def fill(features: Mapping[str, Any], deferred: Container[str] = ()) -> ChatRequest:
+        def render_request(
+            features: Mapping[str, Any], deferred: Container[str] = ()
+        ) -> ChatRequest:
             stored_request = ChatSurface().read(template.fill({**values, **features}, deferred))
             return _merge_requests(stored_request, _parse_overrides(surface, body, stored_request))
 
-        if lookup is None or not missing:
-            return PromptCall(fill({}), template.label)
+        if lookup is None or not missing_features:
+            return PromptCall(render_request({}), template.label)
 
-        async def complete() -> ChatRequest:
+        async def complete_request() -> ChatRequest:
             row = await self._fetch_features(lookup, variables)
-            features = {n: row.get(ref.replace(":", "__")) for n, ref in missing.items()}
-            return fill({name: value for name, value in features.items() if value is not None})
+            features = {n: row.get(ref.replace(":", "__")) for n, ref in missing_features.items()}
+            return render_request(
+                {name: value for name, value in features.items() if value is not None}
+            )
 
-        return PromptCall(fill({}, deferred=missing), template.label, complete)
+        return PromptCall(
+            render_request({}, deferred=missing_features), template.label, complete_request
+        )
 
     async def _fetch_features(
         self, lookup: Lookup, variables: Mapping[str, Any]
@@ -159,34 +165,34 @@ def _template_values(template: PromptTemplate, variables: Mapping[str, Any]) -> 
     return {name: value for name, value in variables.items() if name not in keys}
 
 
-def _parse_version(call: Fields) -> int | str:
+def _parse_version(prompt_fields: Fields) -> int | str:
     """Parses the requested version number or label. Returns 0 if none was given."""
-    version = call.any("version")
+    version = prompt_fields.any("version")
     if version is None:
         return 0
     if isinstance(version, str) and version and not version.isdecimal():
         return version
     if not str(version).isdecimal() or not int(version):
-        raise call.wrong("version", "a version number or a label", version)
+        raise prompt_fields.wrong("version", "a version number or a label", version)
     return int(version)
 
 
 def _parse_overrides(surface: Surface, body: Json, stored_request: ChatRequest) -> ChatRequest:
     """Parses a request without its ``prompt`` field. Messages and model are optional."""
-    input_field, dummy = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
+    input_field, dummy_input = _DUMMY_INPUTS.get(surface.schema, _DUMMY_MESSAGE)
     has_input = bool(body.get(input_field))
-    rest = {"model": stored_request.model, **body}
-    del rest["prompt"]
-    request = surface.read(rest if has_input else {**rest, input_field: dummy})
+    overrides = {"model": stored_request.model, **body}
+    del overrides["prompt"]
+    request = surface.read(overrides if has_input else {**overrides, input_field: dummy_input})
     return request if has_input else replace(request, messages=request.messages[:-1])
 
 
 def _merge_requests(stored_request: ChatRequest, request: ChatRequest) -> ChatRequest:
     """Merges a request's settings and messages into the stored prompt."""
     if stored_request.extra and request.schema != OPENAI_CHAT:
-        extra = ", ".join(stored_request.extra)
+        extra_names = ", ".join(stored_request.extra)
         raise BadRequest(
-            f"the prompt sets {extra}, which only chat completions support",
+            f"the prompt sets {extra_names}, which only chat completions support",
             "Use the Chat Completions API for this prompt.",
             "prompt",
         )

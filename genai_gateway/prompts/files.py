@@ -15,17 +15,17 @@ def write_atomically(
     ``sync`` flushes the content to disk first. With ``exclusive``, raises FileExistsError instead
     of replacing a file.
     """
-    temporary = path.with_name(f".{uuid4().hex}.part")
-    temporary.touch(mode, exist_ok=False)
+    temp_path = path.with_name(f".{uuid4().hex}.part")
+    temp_path.touch(mode, exist_ok=False)
     try:
-        with temporary.open("wb") as file:
+        with temp_path.open("wb") as file:
             file.write(content)
             if sync:
                 file.flush()
                 os.fsync(file.fileno())
         if exclusive:
-            os.link(temporary, path)
+            os.link(temp_path, path)
         else:
-            temporary.replace(path)
+            temp_path.replace(path)
     finally:
-        temporary.unlink(missing_ok=True)
+        temp_path.unlink(missing_ok=True)

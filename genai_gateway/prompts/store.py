@@ -52,13 +52,13 @@ class PromptStore:
         name or template is invalid.
         """
         versions = self.versions(name)
-        number = versions[-1] + 1 if versions else 1
-        template = read_template(name, number, data)
+        version = versions[-1] + 1 if versions else 1
+        template = read_template(name, version, data)
         if versions:
-            latest = self.get(name, versions[-1])
-            if latest.digest == template.digest:
-                return latest
-        path = self._prompt_dir(name) / f"{number}.json"
+            latest_template = self.get(name, versions[-1])
+            if latest_template.digest == template.digest:
+                return latest_template
+        path = self._prompt_dir(name) / f"{version}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
         content = orjson.dumps(data, option=orjson.OPT_INDENT_2)
         # Exclusive, so that two processes cannot create the same version.
@@ -92,27 +92,31 @@ class PromptStore:
         self._prompt_dir(name)  # validates the name
         if (
             project
-            and _NAME.fullmatch(qualified := f"{project}/{name}")
-            and self._prompt_dir(qualified).exists()
+            and _NAME.fullmatch(qualified_name := f"{project}/{name}")
+            and self._prompt_dir(qualified_name).exists()
         ):
-            name = qualified
+            name = qualified_name
         if project is not None and project_of(name) not in ("", project):
             raise self._not_found_error(name, version, project)
-        number = version or self.labels(name).get(PRODUCTION) or max(self.versions(name), default=0)
-        if isinstance(number, str):
-            number = self.labels(name).get(number, number)
-        template = self._cache.get((name, number)) if isinstance(number, int) else None
+        resolved_version = (
+            version or self.labels(name).get(PRODUCTION) or max(self.versions(name), default=0)
+        )
+        if isinstance(resolved_version, str):
+            resolved_version = self.labels(name).get(resolved_version, resolved_version)
+        template = (
+            self._cache.get((name, resolved_version)) if isinstance(resolved_version, int) else None
+        )
         if template is None:
-            path = self._prompt_dir(name) / f"{number}.json"
-            if isinstance(number, str) or not path.exists():
-                raise self._not_found_error(name, number, project)
-            template = read_template(name, number, orjson.loads(path.read_bytes()))
-            self._cache[name, number] = template
+            path = self._prompt_dir(name) / f"{resolved_version}.json"
+            if isinstance(resolved_version, str) or not path.exists():
+                raise self._not_found_error(name, resolved_version, project)
+            template = read_template(name, resolved_version, orjson.loads(path.read_bytes()))
+            self._cache[name, resolved_version] = template
         return template
 
-    def _not_found_error(self, name: str, number: int | str, project: str | None) -> NotFound:
+    def _not_found_error(self, name: str, version: int | str, project: str | None) -> NotFound:
         return NotFound(
-            f"prompt {name}@{number or 'newest'} not found",
+            f"prompt {name}@{version or 'newest'} not found",
             f"Choose another prompt. Available: {', '.join(self.names(project)) or 'none'}.",
         )
 

@@ -91,8 +91,8 @@ class PromptTemplate:
     def digest(self) -> str:
         """The SHA-256 hash of all fields that affect the rendered request."""
         body = (self.model, self.messages, self.variables, self.settings, self.lookup)
-        raw = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
-        return hashlib.sha256(raw).hexdigest()
+        body_json = orjson.dumps(body, option=orjson.OPT_SORT_KEYS)
+        return hashlib.sha256(body_json).hexdigest()
 
     @property
     def features(self) -> dict[str, str]:
@@ -118,12 +118,12 @@ class PromptTemplate:
                     f"Remove the variable. Known variables: {', '.join(sorted(names)) or 'none'}.",
                     f"variables.{name}",
                 )
-        texts = {
+        rendered_values = {
             v.name: "" if v.name in later else v.written(self._resolve_value(v, values))
             for v in self.variables
         }
         messages = [
-            {"role": role, "content": _REFERENCE.sub(lambda match: texts[match[1]], text)}
+            {"role": role, "content": _REFERENCE.sub(lambda match: rendered_values[match[1]], text)}
             for role, text in self.messages
         ]
         return {**self.settings, "model": self.model, "messages": messages}
@@ -164,12 +164,12 @@ def read_template(name: str, version: int, data: Any) -> PromptTemplate:
 
 def _validate_template(template: PromptTemplate) -> None:
     name, version = template.name, template.version
-    used = {name for _, text in template.messages for name in _REFERENCE.findall(text)}
-    declared = {variable.name for variable in template.variables}
-    if used != declared:
-        mismatched = ", ".join(sorted(used ^ declared))
+    used_names = {name for _, text in template.messages for name in _REFERENCE.findall(text)}
+    declared_names = {variable.name for variable in template.variables}
+    if used_names != declared_names:
+        mismatches = ", ".join(sorted(used_names ^ declared_names))
         raise BadRequest(
-            f"prompt {name}@{version} has undeclared or unused variables: {mismatched}",
+            f"prompt {name}@{version} has undeclared or unused variables: {mismatches}",
             "Declare exactly the variables that the prompt's messages use.",
             "variables",
         )

@@ -204,11 +204,11 @@ def passthrough_body(
 
 def split_system_messages(messages: tuple[Message, ...]) -> tuple[list[Message], list[Message]]:
     """Splits messages into the leading system messages and the rest."""
-    rest = list(messages)
-    system: list[Message] = []
-    while rest and rest[0].role in ("system", "developer"):
-        system.append(rest.pop(0))
-    return system, rest
+    other_messages = list(messages)
+    system_messages: list[Message] = []
+    while other_messages and other_messages[0].role in ("system", "developer"):
+        system_messages.append(other_messages.pop(0))
+    return system_messages, other_messages
 
 
 def without_none(fields: Json) -> Json:
@@ -243,14 +243,14 @@ class FieldFilter:
             self._ignored[name] = None
         return {}
 
-    def ignore(self, name: str, present: object) -> None:
-        """Records that the field ``name`` was dropped, if ``present`` is truthy."""
-        if present:
+    def ignore(self, name: str, value: object) -> None:
+        """Records that the field ``name`` was dropped, if ``value`` is truthy."""
+        if value:
             self._ignored[name] = None
 
-    def refuse(self, name: str, present: object) -> None:
-        """Raises CannotTranslate for the unsupported field ``name`` if ``present`` is truthy."""
-        if present:
+    def refuse(self, name: str, value: object) -> None:
+        """Raises CannotTranslate for the unsupported field ``name`` if ``value`` is truthy."""
+        if value:
             raise self.unsupported(name)
 
     def tool(self, tool: Opaque, schema: str = "") -> Json:

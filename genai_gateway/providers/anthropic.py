@@ -110,12 +110,14 @@ class AnthropicAdapter(Adapter):
             raise failure_from_body(body)
         parts = tuple(_read_block(block) for block in body["content"])
         reason = str(body.get("stop_reason") or "end_turn")
-        stop = ANTHROPIC_STOPS.get(reason, "other")
+        stop_reason = ANTHROPIC_STOPS.get(reason, "other")
         return Answer(
             id=body["id"],
             model=body["model"],
             created_s=0,
-            choices=(Choice(parts, stop, str(body.get("stop_sequence") or ""), reason=reason),),
+            choices=(
+                Choice(parts, stop_reason, str(body.get("stop_sequence") or ""), reason=reason),
+            ),
             usage=anthropic_usage(body.get("usage") or {}),
             schema=ANTHROPIC,
             document=body,
@@ -149,13 +151,13 @@ def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
     field_filter.refuse("a temperature above 1", (request.temperature or 0) > 1)
     field_filter.ignore("seed", request.seed is not None)
     field_filter.ignore("metadata", bool(request.metadata))
-    system, messages = split_system_messages(request.messages)
+    system_messages, messages = split_system_messages(request.messages)
     extra = dict(field_filter.extra(request.extra))
     extra.pop(BETA, None)
-    user = {"user_id": request.user} if request.user else {}
+    user_metadata = {"user_id": request.user} if request.user else {}
     budget = request.thinking_budget
     settings: Json = {
-        "system": _encode_system(system, field_filter),
+        "system": _encode_system(system_messages, field_filter),
         "temperature": request.temperature,
         "top_p": request.top_p,
         "top_k": request.top_k,
@@ -165,7 +167,7 @@ def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
         "thinking": None if budget is None else {"type": "enabled", "budget_tokens": budget},
         "output_config": _output_config(request, extra.pop("output_config", {}), field_filter)
         or None,
-        "metadata": {**extra.pop("metadata", {}), **user} or None,
+        "metadata": {**extra.pop("metadata", {}), **user_metadata} or None,
     }
     return {**extra, "messages": _encode_messages(messages, field_filter), **without_none(settings)}
 
@@ -204,7 +206,7 @@ def _encode_system(messages: list[Message], field_filter: FieldFilter) -> str | 
 
 def _encode_messages(messages: list[Message], field_filter: FieldFilter) -> list[Json]:
     """Merges consecutive messages of the same role; tool results come first."""
-    merged: list[Json] = []
+    merged_messages: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
         turns = list(group)
         extra = field_filter.extra(turns[0].extra) if len(turns) == 1 else NOTHING
@@ -212,10 +214,10 @@ def _encode_messages(messages: list[Message], field_filter: FieldFilter) -> list
             for message in turns:
                 field_filter.ignore("name", field_filter.extra(message.extra))
         parts = tuple(part for message in turns for part in message.parts)
-        ordered = tuple(sorted(parts, key=lambda part: not isinstance(part, ToolResult)))
-        content = _encode_content(ordered if role == "user" else parts, field_filter)
-        merged.append({**extra, "role": role, "content": content})
-    return merged
+        sorted_parts = tuple(sorted(parts, key=lambda part: not isinstance(part, ToolResult)))
+        content = _encode_content(sorted_parts if role == "user" else parts, field_filter)
+        merged_messages.append({**extra, "role": role, "content": content})
+    return merged_messages
 
 
 def _encode_content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str | list[Json]:
@@ -254,8 +256,8 @@ def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
 def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Reasoning):
         field_filter.ignore("reasoning", not part.signature)
-        thinking = {"type": "thinking", "thinking": part.text, "signature": part.signature}
-        return thinking if part.signature else None
+        thinking_block = {"type": "thinking", "thinking": part.text, "signature": part.signature}
+        return thinking_block if part.signature else None
     if part.schema == ANTHROPIC:
         return part.data
     field_filter.opaque(part)
@@ -302,14 +304,14 @@ def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
 
 
 def _encode_tool_choice(request: ChatRequest) -> Json | None:
-    choice, parallel = request.tool_choice, request.parallel_tools
-    if choice is None and (parallel is None or not request.tools):
+    choice, allow_parallel = request.tool_choice, request.parallel_tools
+    if choice is None and (allow_parallel is None or not request.tools):
         return None
     data: Json = {"type": _MODES[choice.mode if choice else "auto"]}
     if choice is not None and choice.mode == "one":
         data["name"] = choice.name
-    if parallel is not None and data["type"] != "none":
-        data["disable_parallel_tool_use"] = not parallel
+    if allow_parallel is not None and data["type"] != "none":
+        data["disable_parallel_tool_use"] = not allow_parallel
     return data
 
 
@@ -401,8 +403,10 @@ class AnthropicReader(StreamReader):
             yield ToolDelta(self._tools[index], "{}")
         elif index in self._unknown or index in self._cited_blocks:
             yield Unknown(ANTHROPIC, body)
-        pages = parse_citations({"citations": self._citations}, self._length - self._block_starts)
-        if citations := tuple(page.after(self._block_starts) for page in pages):
+        block_citations = parse_citations(
+            {"citations": self._citations}, self._length - self._block_starts
+        )
+        if citations := tuple(citation.after(self._block_starts) for citation in block_citations):
             yield Cited(citations)
         self._citations = []
 

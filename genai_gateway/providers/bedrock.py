@@ -108,8 +108,8 @@ def _decode_event(headers: dict[str, Any], payload: bytes) -> tuple[bytes, bytes
     name: str = headers[":event-type"]
     if name != "chunk":
         return name.encode(), payload
-    inner = b64decode(orjson.loads(payload)["bytes"])
-    return str(orjson.loads(inner)["type"]).encode(), inner
+    inner_payload = b64decode(orjson.loads(payload)["bytes"])
+    return str(orjson.loads(inner_payload)["type"]).encode(), inner_payload
 
 
 def _error_payload(headers: dict[str, Any], payload: bytes) -> bytes:
@@ -170,10 +170,10 @@ class ConverseAdapter(Adapter):
 
 def _encode_conversation(request: ChatRequest, field_filter: FieldFilter) -> Json:
     """Builds the system prompt, tools and messages, merging consecutive same-role messages."""
-    system_messages, rest = split_system_messages(request.messages)
-    field_filter.ignore("system role", any(m.role in ("system", "developer") for m in rest))
+    system_messages, turns = split_system_messages(request.messages)
+    field_filter.ignore("system role", any(m.role in ("system", "developer") for m in turns))
     messages: list[Json] = []
-    for is_assistant, group in groupby(rest, lambda message: message.role == "assistant"):
+    for is_assistant, group in groupby(turns, lambda message: message.role == "assistant"):
         role = "assistant" if is_assistant else "user"
         messages.append({"role": role, "content": _encode_content(list(group), field_filter)})
     tools, system = (
@@ -237,10 +237,10 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if not media.data:
         raise field_filter.unsupported(f"{media.kind} by URL")
-    rest = dict(media.extra)
-    name = str(rest.pop("filename", None) or rest.pop("title", None) or "document")
-    field_filter.ignore("detail", rest.pop("detail", None))
-    field_filter.extra(rest)
+    extra = dict(media.extra)
+    name = str(extra.pop("filename", None) or extra.pop("title", None) or "document")
+    field_filter.ignore("detail", extra.pop("detail", None))
+    field_filter.extra(extra)
     subtype = media.media_type.rpartition("/")[2]
     block: Json = {"format": _FORMATS.get(subtype, subtype), "source": {"bytes": media.data}}
     if media.kind == "document":

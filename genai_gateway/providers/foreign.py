@@ -20,28 +20,30 @@ def adapt_to_schema(
     Returns the updated request and the types of the dropped tools. ``name`` is the schema's display
     name. Raises CannotTranslate if a tool call is required and no tools remain.
     """
-    dropped = [tool for tool in request.tools if _should_drop(tool, schema)]
+    dropped_tools = [tool for tool in request.tools if _should_drop(tool, schema)]
     if any(_is_tool_reference(part) for part in request.parts()):
         messages = (
             replace(m, parts=tuple(map(_reference_to_text, m.parts))) for m in request.messages
         )
         request = replace(request, messages=tuple(messages))
-    if not dropped:
+    if not dropped_tools:
         return request, ()
-    types = tuple(str(tool.data.get("type")) for tool in dropped if isinstance(tool, Opaque))
-    remaining = tuple(tool for tool in request.tools if tool not in dropped)
-    if remaining:
-        return replace(request, tools=remaining), types
+    dropped_types = tuple(
+        str(tool.data.get("type")) for tool in dropped_tools if isinstance(tool, Opaque)
+    )
+    supported_tools = tuple(tool for tool in request.tools if tool not in dropped_tools)
+    if supported_tools:
+        return replace(request, tools=supported_tools), dropped_types
     choice = request.tool_choice
     if choice is not None and choice.mode in ("any", "one"):
         raise CannotTranslate(
             f"tool_choice requires a tool call, but this model's API schema ({name}) does not"
-            f" support tool {types[0]}",
+            f" support tool {dropped_types[0]}",
             "Remove tool_choice, or use a model whose provider supports this tool.",
             "tools",
         )
     # Providers reject tool settings in a request without tools.
-    return replace(request, tools=(), tool_choice=None, parallel_tools=None), types
+    return replace(request, tools=(), tool_choice=None, parallel_tools=None), dropped_types
 
 
 def _should_drop(tool: Tool | Opaque, schema: str) -> bool:

@@ -94,14 +94,14 @@ class GeminiAdapter(Adapter):
         field_filter.ignore("user", request.user)
         field_filter.ignore("metadata", bool(request.metadata))
         field_filter.refuse("parallel_tool_calls", request.parallel_tools is False)
-        system_messages, rest = split_system_messages(request.messages)
-        system = tuple(part for message in system_messages for part in message.parts)
+        system_messages, messages = split_system_messages(request.messages)
+        system_parts = tuple(part for message in system_messages for part in message.parts)
         # Gemini has no mid-conversation system messages, so they are sent as user messages.
-        field_filter.ignore("system role", any(m.role in ("system", "developer") for m in rest))
+        field_filter.ignore("system role", any(m.role in ("system", "developer") for m in messages))
         writer = _ContentWriter(field_filter)
-        body: Json = {"contents": writer.contents(rest)}
-        if system:
-            body["systemInstruction"] = {"parts": writer.parts(system)}
+        body: Json = {"contents": writer.contents(messages)}
+        if system_parts:
+            body["systemInstruction"] = {"parts": writer.parts(system_parts)}
         body |= _encode_tools(request, field_filter)
         settings = _generation_config(request)
         if settings:
@@ -118,8 +118,8 @@ class GeminiAdapter(Adapter):
         if not choices:
             raise UnreadableAnswer("the upstream's response is empty")
         usage = gemini_usage(body.get("usageMetadata") or {})
-        id_, model = str(body.get("responseId") or ""), str(body.get("modelVersion") or "")
-        return Answer(id_, model, 0, choices, usage, GEMINI)
+        response_id, model = str(body.get("responseId") or ""), str(body.get("modelVersion") or "")
+        return Answer(response_id, model, 0, choices, usage, GEMINI)
 
     def reader(self, request: ChatRequest) -> GeminiReader:
         return GeminiReader(request.choices)
@@ -135,9 +135,9 @@ class GeminiAdapter(Adapter):
         """Returns the strings to embed. Raises CannotTranslate for token IDs or unknown fields."""
         field_filter = FieldFilter(self.name)
         field_filter.extra(request.extra)
-        texts = [text for text in request.inputs if isinstance(text, str)]
-        field_filter.refuse("token numbers", len(texts) < len(request.inputs))
-        return texts
+        inputs = [text for text in request.inputs if isinstance(text, str)]
+        field_filter.refuse("token numbers", len(inputs) < len(request.inputs))
+        return inputs
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         # This schema reports no usage for embeddings.
@@ -176,8 +176,10 @@ class _ContentWriter:
         results = [part for part in parts if isinstance(part, ToolResult)]
         if len(results) < 2:
             return parts
-        ordered = iter(sorted(results, key=lambda r: self._calls.get(r.call_id, (0, ""))[0]))
-        return tuple(next(ordered) if isinstance(part, ToolResult) else part for part in parts)
+        sorted_results = iter(sorted(results, key=lambda r: self._calls.get(r.call_id, (0, ""))[0]))
+        return tuple(
+            next(sorted_results) if isinstance(part, ToolResult) else part for part in parts
+        )
 
     def _encode_part(self, part: Part) -> Json | None:
         if isinstance(part, Text):
@@ -218,18 +220,20 @@ class _ContentWriter:
     def _encode_media(self, media: Media) -> Json:
         if not media.data:
             raise self._field_filter.unsupported(f"{media.kind} by URL")
-        rest = dict(media.extra)
+        extra = dict(media.extra)
         for name in ("detail", "filename"):
-            self._field_filter.ignore(name, rest.pop(name, None))
-        self._field_filter.extra(rest)
+            self._field_filter.ignore(name, extra.pop(name, None))
+        self._field_filter.extra(extra)
         return {"inlineData": {"mimeType": media.media_type, "data": media.data}}
 
 
 def thought_signature(call: ToolCall) -> str:
     """Returns a tool call's Gemini signature, or an empty string if it has none."""
-    google = call.extra.get("extra_content", {})
-    google = google.get("google", {}) if isinstance(google, dict) else {}
-    return str(google.get("thought_signature") or "") if isinstance(google, dict) else ""
+    extra_content = call.extra.get("extra_content", {})
+    extra_content = extra_content.get("google", {}) if isinstance(extra_content, dict) else {}
+    return (
+        str(extra_content.get("thought_signature") or "") if isinstance(extra_content, dict) else ""
+    )
 
 
 def _encode_tools(request: ChatRequest, field_filter: FieldFilter) -> Json:
@@ -279,19 +283,19 @@ def _parse_choice(data: Json) -> Choice:
         if "functionCall" in part:
             call = part["functionCall"]
             arguments = orjson.dumps(call.get("args") or {}).decode()
-            id_, extra = call_id(call.get("id")), signature_field(part)
-            parts.append(ToolCall(id_, call["name"], arguments, extra))
+            tool_call_id, extra = call_id(call.get("id")), signature_field(part)
+            parts.append(ToolCall(tool_call_id, call["name"], arguments, extra))
         elif part.get("text"):
             parts.append(Reasoning(part["text"]) if part.get("thought") else Text(part["text"]))
     reason = data.get("finishReason")
-    stop = parse_stop_reason(reason, any(isinstance(part, ToolCall) for part in parts))
-    return Choice(tuple(parts), stop, reason=str(reason or ""))
+    stop_reason = parse_stop_reason(reason, any(isinstance(part, ToolCall) for part in parts))
+    return Choice(tuple(parts), stop_reason, reason=str(reason or ""))
 
 
 def parse_stop_reason(reason: object, has_tool_calls: bool) -> StopReason:
     """Maps a Gemini finish reason to a stop reason. Gemini has no finish reason for tool calls."""
-    stop = _STOP_REASONS.get(reason, "other")
-    return "tools" if has_tool_calls and stop == "stop" else stop
+    stop_reason = _STOP_REASONS.get(reason, "other")
+    return "tools" if has_tool_calls and stop_reason == "stop" else stop_reason
 
 
 def signature_field(part: Json) -> Extra:
@@ -308,8 +312,8 @@ def signature_field(part: Json) -> Extra:
 class GeminiReader(StreamReader):
     """Parses a streamed response, which is complete once every choice has a finish reason."""
 
-    def __init__(self, choices: int = 1) -> None:
-        self._choices = choices
+    def __init__(self, choice_count: int = 1) -> None:
+        self._choices = choice_count
         self._finished: set[int] = set()
         self._started = False
         self._tools: dict[int, int] = {}
@@ -336,22 +340,26 @@ class GeminiReader(StreamReader):
                 yield from self._call(part, choice_index)
             elif part.get("text"):
                 text = part["text"]
-                thought = part.get("thought")
+                is_thought = part.get("thought")
                 yield (
-                    ReasoningDelta(text, choice_index) if thought else TextDelta(text, choice_index)
+                    ReasoningDelta(text, choice_index)
+                    if is_thought
+                    else TextDelta(text, choice_index)
                 )
         reason = candidate.get("finishReason")
         if reason and choice_index not in self._finished:
             self._finished.add(choice_index)
             self.complete = len(self._finished) >= self._choices
-            stop = parse_stop_reason(reason, bool(self._tools.get(choice_index)))
-            yield Finished(stop, choice_index, reason=str(reason))
+            stop_reason = parse_stop_reason(reason, bool(self._tools.get(choice_index)))
+            yield Finished(stop_reason, choice_index, reason=str(reason))
 
     def _call(self, part: Json, choice_index: int) -> Iterator[Event]:
         call = part["functionCall"]
         index = self._tools[choice_index] = self._tools.get(choice_index, 0) + 1
-        id_ = call_id(call.get("id"))
-        yield ToolStarted(index - 1, id_, call["name"], choice_index, signature_field(part))
+        tool_call_id = call_id(call.get("id"))
+        yield ToolStarted(
+            index - 1, tool_call_id, call["name"], choice_index, signature_field(part)
+        )
         yield ToolDelta(index - 1, orjson.dumps(call.get("args") or {}).decode(), choice_index)
 
 
@@ -364,13 +372,13 @@ class VertexGemini(GeminiAdapter):
     folder = ""
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
-        texts = self.texts(request)
-        body: Json = {"instances": [{"content": text} for text in texts]}
+        inputs = self.texts(request)
+        body: Json = {"instances": [{"content": text} for text in inputs]}
         if request.dimensions is not None:
             body["parameters"] = {"outputDimensionality": request.dimensions}
         return Call(f"/{quote(model)}:predict", body)
 
     def embedding(self, body: Json) -> EmbeddingAnswer:
         rows = [row["embeddings"] for row in body["predictions"]]
-        tokens = sum(read_token_count(row, "statistics", "token_count") for row in rows)
-        return EmbeddingAnswer("", tuple(row["values"] for row in rows), Usage(tokens))
+        token_count = sum(read_token_count(row, "statistics", "token_count") for row in rows)
+        return EmbeddingAnswer("", tuple(row["values"] for row in rows), Usage(token_count))

@@ -105,9 +105,9 @@ class OpenAIAdapter(Adapter):
             ``max_completion_tokens``. For other servers, the default is the name that the client
             used, since they may ignore an unknown name or forward requests to OpenAI.
         key_header: The API key header (``api-key`` for Azure).
-        address: Builds model-specific request paths.
-        reads_tokens: Whether to accept token IDs as embedding input. This is safe only if clients
-            know the model's vocabulary.
+        build_path: Builds model-specific request paths.
+        accepts_token_ids: Whether to accept token IDs as embedding input. This is safe only if
+            clients know the model's vocabulary.
     """
 
     schema = OPENAI_CHAT
@@ -118,8 +118,8 @@ class OpenAIAdapter(Adapter):
         base_url: str = "",
         limit_field: str = "",
         key_header: str = "authorization",
-        address: PathBuilder | None = None,
-        reads_tokens: bool = False,
+        build_path: PathBuilder | None = None,
+        accepts_token_ids: bool = False,
     ) -> None:
         # Reasoning from earlier turns is sent only to servers other than OpenAI and Azure.
         self._is_openai_host = (urlsplit(base_url).hostname or "").endswith(_OPENAI_DOMAINS)
@@ -127,15 +127,15 @@ class OpenAIAdapter(Adapter):
             "max_completion_tokens" if self._is_openai_host else "max_tokens"
         )
         self._use_client_limit_field = not (self._is_openai_host or limit_field)
-        self._reads_tokens = reads_tokens or self._is_openai_host
+        self._reads_tokens = accepts_token_ids or self._is_openai_host
         self._key_header = key_header
-        self._address = address or (lambda operation, _: operation)
+        self._address = build_path or (lambda operation, _: operation)
 
     def headers(self, secret: str) -> dict[str, str]:
         if not secret:
             return {}
-        bearer = self._key_header == "authorization"
-        return {self._key_header: f"Bearer {secret}" if bearer else secret}
+        is_bearer = self._key_header == "authorization"
+        return {self._key_header: f"Bearer {secret}" if is_bearer else secret}
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         if request.schema == OPENAI_COMPLETIONS and request.document:
@@ -307,14 +307,17 @@ def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Jso
     results = [
         _tool_message(part, field_filter) for part in message.parts if isinstance(part, ToolResult)
     ]
-    rest = tuple(part for part in message.parts if not isinstance(part, ToolResult))
+    other_parts = tuple(part for part in message.parts if not isinstance(part, ToolResult))
     extra = dict(message.extra)
     reasoning = {_REASONING: extra.pop(_REASONING)} if _REASONING in extra else {}
     extra = {**field_filter.extra(extra), **reasoning}
     if results:
         results[-1] |= extra
-        return [*results, *([_encode_message(message.role, rest, field_filter)] if rest else [])]
-    return [{**extra, **_encode_message(message.role, rest, field_filter)}]
+        return [
+            *results,
+            *([_encode_message(message.role, other_parts, field_filter)] if other_parts else []),
+        ]
+    return [{**extra, **_encode_message(message.role, other_parts, field_filter)}]
 
 
 def _tool_message(result: ToolResult, field_filter: FieldFilter) -> Json:
@@ -334,21 +337,28 @@ def _encode_message(role: str, parts: tuple[Part, ...], field_filter: FieldFilte
     field_filter.ignore("reasoning", has_reasoning)
     calls = [part for part in parts if isinstance(part, ToolCall)]
     refusal = "".join(part.text for part in parts if isinstance(part, Refusal))
-    rest = [
+    other_parts = [
         p
         for p in parts
         if not (isinstance(p, (ToolCall, Refusal, Reasoning)) or is_encrypted_reasoning(p))
     ]
-    custom = [p.data for p in rest if isinstance(p, Opaque) and p.data.get("type") == "custom"]
-    content = tuple(p for p in rest if not (isinstance(p, Opaque) and p.data in custom))
+    custom_calls = [
+        p.data for p in other_parts if isinstance(p, Opaque) and p.data.get("type") == "custom"
+    ]
+    content = tuple(
+        p for p in other_parts if not (isinstance(p, Opaque) and p.data in custom_calls)
+    )
     message: Json = {
         "role": "assistant",
         "content": _encode_content(content, field_filter) if content else None,
     }
     if refusal:
         message["refusal"] = refusal
-    if calls or custom:
-        message["tool_calls"] = [*(_encode_tool_call(c, field_filter) for c in calls), *custom]
+    if calls or custom_calls:
+        message["tool_calls"] = [
+            *(_encode_tool_call(c, field_filter) for c in calls),
+            *custom_calls,
+        ]
     return message
 
 
@@ -390,9 +400,9 @@ def _encode_part(part: Part, field_filter: FieldFilter) -> Json:
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
-    rest = dict(media.extra)
-    detail, name = rest.pop("detail", None), rest.pop("filename", None)
-    extra = dict(field_filter.extra(rest))
+    other_fields = dict(media.extra)
+    detail, name = other_fields.pop("detail", None), other_fields.pop("filename", None)
+    extra = dict(field_filter.extra(other_fields))
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         image = {**extra.pop("image_url", {}), **options, "url": data_url(media)}
@@ -441,8 +451,8 @@ def _response_format(output: OutputFormat | None) -> Json | None:
 
 def _parse_choice(data: Json) -> Choice:
     reason = str(data.get("finish_reason") or "stop")
-    stop = OPENAI_STOPS.get(reason, "other")
-    return Choice(tuple(_parse_parts(_choice_message(data))), stop, reason=reason)
+    stop_reason = OPENAI_STOPS.get(reason, "other")
+    return Choice(tuple(_parse_parts(_choice_message(data))), stop_reason, reason=reason)
 
 
 def _choice_message(choice: Json) -> Json:
@@ -479,9 +489,9 @@ def _read_content(content: Any) -> Iterator[Part]:
         if kind == "text":
             yield Text(part["text"])
         elif kind == "thinking":
-            thoughts = part["thinking"]
-            pieces = thoughts if isinstance(thoughts, list) else [{"text": thoughts}]
-            yield Reasoning("".join(piece.get("text", "") for piece in pieces))
+            reasoning = part["thinking"]
+            chunks = reasoning if isinstance(reasoning, list) else [{"text": reasoning}]
+            yield Reasoning("".join(chunk.get("text", "") for chunk in chunks))
         else:
             yield Opaque(OPENAI_CHAT, part)
 
@@ -490,8 +500,8 @@ def _read_tool_call(call: Json) -> Part:
     if call.get("function") is None and call.get("type", "function") != "function":
         return Opaque(OPENAI_CHAT, call)
     function = call["function"]
-    id_, extra = call_id(call.get("id")), _omit_keys(call, _CALL_FIELDS) or NOTHING
-    return ToolCall(id_, function["name"], function.get("arguments") or "", extra)
+    tool_call_id, extra = call_id(call.get("id")), _omit_keys(call, _CALL_FIELDS) or NOTHING
+    return ToolCall(tool_call_id, function["name"], function.get("arguments") or "", extra)
 
 
 def _omit_keys(data: Json, names: set[str]) -> Json:
@@ -501,8 +511,8 @@ def _omit_keys(data: Json, names: set[str]) -> Json:
 class OpenAIReader(StreamReader):
     """Parses a chat completion stream, which is complete once every choice has finished."""
 
-    def __init__(self, choices: int = 1) -> None:
-        self._choices = choices
+    def __init__(self, choice_count: int = 1) -> None:
+        self._choices = choice_count
         self._finished: set[int] = set()
         self._started = False
         self._used: dict[int, set[int]] = {}
@@ -554,32 +564,39 @@ class OpenAIReader(StreamReader):
             yield RefusalDelta(delta["refusal"], choice_index)
         for call in delta.get("tool_calls") or ():
             yield from self._parse_tool_delta(call, choice_index)
-        pages = tuple(parse_citations(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
-        if pages:
-            yield Cited(pages, choice_index)
-        unknown = {k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY}
-        if unknown:
-            yield Unknown(OPENAI_CHAT, unknown, choice_index)
+        citations = (
+            tuple(parse_citations(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
+        )
+        if citations:
+            yield Cited(citations, choice_index)
+        unknown_fields = {
+            k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY
+        }
+        if unknown_fields:
+            yield Unknown(OPENAI_CHAT, unknown_fields, choice_index)
 
     def _parse_tool_delta(self, call: Json, choice_index: int) -> Iterator[Event]:
         key = choice_index, call.get("index") or 0
         function: dict[str, Any] = call.get("function") or {}
         index, latest_id = self._tools.get(key, (0, ""))
-        id_, name = call.get("id"), function.get("name")
+        tool_call_id, name = call.get("id"), function.get("name")
         # Some servers give all parallel calls the same index.
-        is_new = key not in self._tools or (name and id_ and id_ != latest_id)
+        is_new = key not in self._tools or (name and tool_call_id and tool_call_id != latest_id)
         if not function and is_new:
             # A type of call that exists only in this schema.
             yield Unknown(OPENAI_CHAT, {"tool_calls": [call]}, choice_index)
             return
         if is_new:
-            used_indexes, id_ = self._used.setdefault(choice_index, set()), call_id(id_)
+            used_indexes, tool_call_id = (
+                self._used.setdefault(choice_index, set()),
+                call_id(tool_call_id),
+            )
             index = max(used_indexes) + 1 if key[1] in used_indexes else key[1]
             used_indexes.add(index)
-            self._tools[key] = index, id_
-            self._patch_tool_call(call, "id", id_)
+            self._tools[key] = index, tool_call_id
+            self._patch_tool_call(call, "id", tool_call_id)
             extra = _omit_keys(call, _CALL_FIELDS) or NOTHING
-            yield ToolStarted(index, id_, function["name"], choice_index, extra)
+            yield ToolStarted(index, tool_call_id, function["name"], choice_index, extra)
         self._patch_tool_call(call, "index", index)
         if function.get("arguments"):
             yield ToolDelta(index, function["arguments"], choice_index)

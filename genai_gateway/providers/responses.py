@@ -102,13 +102,16 @@ class ResponsesAdapter(OpenAIAdapter):
         if body.get("error") or body.get("status") == "failed":
             raise failure_from_body(body)
         parts = tuple(part for item in body["output"] for part in _read_item(item))
-        stop, reason = response_stop_reason(body)
-        if stop == "stop" and any(isinstance(part, ToolCall) for part in parts):
-            stop = "tools"
+        stop_reason, raw_reason = response_stop_reason(body)
+        if stop_reason == "stop" and any(isinstance(part, ToolCall) for part in parts):
+            stop_reason = "tools"
         usage = openai_usage(body["usage"], RESPONSES) if body.get("usage") else None
-        created, choices = int(body.get("created_at") or 0), (Choice(parts, stop, reason=reason),)
+        created_at, choices = (
+            int(body.get("created_at") or 0),
+            (Choice(parts, stop_reason, reason=raw_reason),),
+        )
         model = str(body.get("model") or "")
-        return Answer(body["id"], model, created, choices, usage, OPENAI_RESPONSES, body)
+        return Answer(body["id"], model, created_at, choices, usage, OPENAI_RESPONSES, body)
 
     def reader(self, request: ChatRequest) -> StreamReader:
         return ResponsesReader()
@@ -123,11 +126,13 @@ def _passthrough_call(request: ChatRequest, model: str) -> Call:
     items = document["input"]
     if not isinstance(items, list):
         return Call("/responses", document)
-    readable = [item for item in items if not _has_foreign_signature(item)]
-    document["input"] = readable if document["store"] else list(_drop_references(readable))
+    supported_items = [item for item in items if not _has_foreign_signature(item)]
+    document["input"] = (
+        supported_items if document["store"] else list(_drop_references(supported_items))
+    )
     document["input"] = [strip_signature(item) for item in document["input"]]
     return Call(
-        "/responses", document, ignored=("reasoning",) if len(readable) < len(items) else ()
+        "/responses", document, ignored=("reasoning",) if len(supported_items) < len(items) else ()
     )
 
 
@@ -172,9 +177,9 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
         call = {"call_id": part.id, "name": part.name, "arguments": part.arguments}
         return {**field_filter.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
-        if any(not isinstance(inner, Text) for inner in part.parts):
+        if any(not isinstance(child, Text) for child in part.parts):
             raise field_filter.unsupported("a non-text tool result")
-        text = "".join(inner.text for inner in part.parts if isinstance(inner, Text))
+        text = "".join(child.text for child in part.parts if isinstance(child, Text))
         output = f"Error: {text}" if part.failed else text
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
         return {**field_filter.extra(part.extra), **result}
@@ -206,9 +211,9 @@ def _encode_content(part: Part, role: str, field_filter: FieldFilter) -> Json:
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
-    rest = dict(media.extra)
-    detail, name = rest.pop("detail", None), rest.pop("filename", None)
-    extra = field_filter.extra(rest)
+    other_fields = dict(media.extra)
+    detail, name = other_fields.pop("detail", None), other_fields.pop("filename", None)
+    extra = field_filter.extra(other_fields)
     if media.kind == "image":
         options = {"detail": detail} if detail else {}
         return {**extra, "type": "input_image", "image_url": data_url(media), **options}
@@ -246,8 +251,8 @@ def _read_item(item: Json) -> Iterator[Part]:
             elif part["type"] != "output_text":
                 yield Opaque(OPENAI_RESPONSES, part)
             else:
-                sources = part.get("annotations")
-                yield Text(part["text"], {"annotations": sources} if sources else NOTHING)
+                citations = part.get("annotations")
+                yield Text(part["text"], {"annotations": citations} if citations else NOTHING)
     elif kind == "reasoning" and not item.get("encrypted_content"):
         text = "".join(part.get("text", "") for part in item.get("summary") or ())
         if text:
@@ -287,8 +292,8 @@ class ResponsesReader(StreamReader):
             yield ToolDelta(self._tools[_item_key(body)], body["delta"])
         elif kind == "response.created":
             response = body["response"]
-            created = int(response.get("created_at") or 0)
-            yield Started(str(response["id"]), str(response.get("model") or ""), created)
+            created_at = int(response.get("created_at") or 0)
+            yield Started(str(response["id"]), str(response.get("model") or ""), created_at)
         elif kind in ("error", "response.failed"):
             raise failure_from_body(_normalize_error(body))
         else:
@@ -304,8 +309,8 @@ class ResponsesReader(StreamReader):
             self._part_starts = self._length
         elif kind == "response.output_text.annotation.added":
             yield Unknown(OPENAI_RESPONSES, body)
-            pages = parse_citations({"annotations": [body["annotation"]]}, self._length)
-            if citations := tuple(page.after(self._part_starts) for page in pages):
+            part_citations = parse_citations({"annotations": [body["annotation"]]}, self._length)
+            if citations := tuple(citation.after(self._part_starts) for citation in part_citations):
                 yield Cited(citations)
         elif kind == "response.refusal.delta":
             yield RefusalDelta(body["delta"])
@@ -324,8 +329,10 @@ class ResponsesReader(StreamReader):
 
     def _end(self, response: Json) -> Iterator[Event]:
         self.complete = True
-        stop, reason = response_stop_reason(response)
-        yield Finished("tools" if stop == "stop" and self._tools else stop, reason=reason)
+        stop_reason, raw_reason = response_stop_reason(response)
+        yield Finished(
+            "tools" if stop_reason == "stop" and self._tools else stop_reason, reason=raw_reason
+        )
         if response.get("usage"):
             yield UsageReported(openai_usage(response["usage"], RESPONSES))
 
@@ -343,18 +350,18 @@ class _EventIndexer:
         indexes: Json = {"sequence_number": next(self._events)}
         if "response" in body:
             return {**indexes, **body, "response": {"output": [], **body["response"]}}
-        if item := _item_id(body):
-            indexes["output_index"] = self._items.setdefault(item, len(self._items))
-            self._parts[item] += body["type"] == "response.content_part.added"
+        if item_id := _item_id(body):
+            indexes["output_index"] = self._items.setdefault(item_id, len(self._items))
+            self._parts[item_id] += body["type"] == "response.content_part.added"
         if "item_id" in body and "function_call" not in body["type"]:
-            indexes["content_index"] = max(self._parts[item] - 1, 0)
+            indexes["content_index"] = max(self._parts[item_id] - 1, 0)
         return {**indexes, **body}
 
 
 def _item_key(body: Json) -> int | str:
     """Returns an item's output index, or its ID if the server sends no indexes."""
-    number: int | None = body.get("output_index")
-    return _item_id(body) if number is None else number
+    index: int | None = body.get("output_index")
+    return _item_id(body) if index is None else index
 
 
 def _item_id(body: Json) -> str:

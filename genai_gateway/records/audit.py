@@ -21,7 +21,7 @@ class AuditFile(Recorder):
     """Appends records to an audit log file. Only one process may write to the file.
 
     A partial last line left by a crash is truncated on open. If the disk is full, records are
-    buffered in memory, and ``check`` rejects new requests once that buffer is full.
+    buffered in memory, and ``check_capacity`` rejects new requests once that buffer is full.
     """
 
     def __init__(self, path: Path) -> None:

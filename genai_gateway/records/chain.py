@@ -62,8 +62,8 @@ def verify_audit(path: Path) -> Verdict:
     previous_hash, count = _INITIAL_HASH, 0
     with path.open("rb") as file:
         for count, line in enumerate(file, start=1):
-            entry = _LINE.fullmatch(line)
-            digest, body = entry.groups() if entry else (b"", b"")
+            match = _LINE.fullmatch(line)
+            digest, body = match.groups() if match else (b"", b"")
             if digest.decode() != _chain_hash(previous_hash, body.decode("utf-8", "replace")):
                 return Verdict(count - 1, count)
             previous_hash = digest.decode()

@@ -66,8 +66,12 @@ class MetricsRecorder(Recorder):
     def record(self, record: ExchangeRecord) -> None:
         model_labels = {"model": record.model, "served": record.served}
         project_labels = {**model_labels, "project": record.project}
-        outcome = {"surface": record.surface, "outcome": record.outcome, "cache": record.cache}
-        self._count(REQUESTS, 1, {**project_labels, **outcome})
+        outcome_labels = {
+            "surface": record.surface,
+            "outcome": record.outcome,
+            "cache": record.cache,
+        }
+        self._count(REQUESTS, 1, {**project_labels, **outcome_labels})
         self._count(RETRIES, max(record.attempts - 1, 0), model_labels)
         for kind in ("input", "output", "cached", "reasoning"):
             if amount := getattr(record.usage, kind):

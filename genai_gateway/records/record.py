@@ -72,14 +72,14 @@ class ExchangeRecord:
 
 
 def build_record(
-    exchange: Exchange, outcome: str, error: str, finished: int, events: int
+    exchange: Exchange, outcome: str, error: str, finished_at: int, event_count: int
 ) -> ExchangeRecord:
     """Builds the record for a completed request."""
     caller, request, report = exchange.caller, exchange.request, exchange.report
     return ExchangeRecord(
         id=exchange.id,
         at=exchange.started,
-        finished=finished,
+        finished=finished_at,
         first_token=exchange.first_token,
         surface=exchange.surface,
         project=caller.project,
@@ -97,7 +97,7 @@ def build_record(
         excess_nano_usd=exchange.excess_nano_usd,
         scanned=report.data() if report is not None else None,
         estimated=exchange.estimated,
-        events=events,
+        events=event_count,
         prompt=exchange.prompt,
         trace=exchange.headers.get("traceparent", "")[:_MAX_TRACE_LENGTH],
     )
@@ -225,11 +225,11 @@ class RecordingLayer:
             recorder.check()
 
     def _write(
-        self, exchange: Exchange, error: BaseException | None = None, events: int = 0
+        self, exchange: Exchange, error: BaseException | None = None, event_count: int = 0
     ) -> None:
         name = type(error).__name__ if error is not None else ""
         now = self._clock.now()
-        record = build_record(exchange, _classify_outcome(error), name, now, events)
+        record = build_record(exchange, _classify_outcome(error), name, now, event_count)
         for recorder in self._recorders:
             recorder.record(record)
 

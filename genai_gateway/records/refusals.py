@@ -33,13 +33,15 @@ class RejectionMerger:
         if self._counts[record.key] < MAX_PER_DAY:
             self._counts[record.key] += 1
             return False
-        first = self._merged.get(record.key) or replace(record, attempts=0)
-        attempts = first.attempts + max(record.attempts, 1)
-        self._merged[record.key] = replace(first, attempts=attempts, finished=record.finished)
+        merged_record = self._merged.get(record.key) or replace(record, attempts=0)
+        attempts = merged_record.attempts + max(record.attempts, 1)
+        self._merged[record.key] = replace(
+            merged_record, attempts=attempts, finished=record.finished
+        )
         return True
 
     def due(self, now: int | None) -> list[ExchangeRecord]:
         """Removes and returns merged records at least a minute old, or all if ``now`` is None."""
-        merged = self._merged.items()
-        keys = [key for key, record in merged if now is None or now >= record.at + _MINUTE]
+        entries = self._merged.items()
+        keys = [key for key, record in entries if now is None or now >= record.at + _MINUTE]
         return [self._merged.pop(key) for key in keys]

@@ -39,23 +39,23 @@ class Spending:
     Only new records are read, so the log's size does not matter and old files can be deleted.
     """
 
-    def __init__(self, path: Path, audit: Path) -> None:
+    def __init__(self, path: Path, audit_folder: Path) -> None:
         self._path = path
-        self._audit = audit
+        self._audit = audit_folder
 
     def totals(
-        self, by: Sequence[str], since: int = 0, projects: Collection[str] | None = None
+        self, group_by: Sequence[str], since: int = 0, projects: Collection[str] | None = None
     ) -> list[Json]:
-        """Returns totals grouped by the columns in ``by``, highest cost first.
+        """Returns totals grouped by the columns in ``group_by``, highest cost first.
 
         Totals start on the day that contains ``since`` (UTC µs). Days are numbered from 1970 and
         sorted chronologically. ``projects`` restricts the result to those projects.
         """
         if not self._audit.exists():
             return []
-        names = ", ".join(name for name in GROUP_COLUMNS if name in by)
+        names = ", ".join(name for name in GROUP_COLUMNS if name in group_by)
         sums = ", ".join(f"sum({name}) as {name}" for name in _SUM_COLUMNS)
-        order = f"{'day, ' if 'day' in by else ''}nano_usd desc, requests desc"
+        order = f"{'day, ' if 'day' in group_by else ''}nano_usd desc, requests desc"
         where = "day >= ?"
         if projects is not None:
             where += f" and project in ({', '.join('?' * len(projects))})"
@@ -68,25 +68,27 @@ class Spending:
 
     def _catch_up(self, db: sqlite3.Connection) -> None:
         """Adds new audit log records to the totals."""
-        for log in sorted(self._audit.glob("*.jsonl")):
-            size = log.stat().st_size
+        for log_path in sorted(self._audit.glob("*.jsonl")):
+            size = log_path.stat().st_size
             # Reread the offset in the transaction, or two readers could add the same records.
-            while self._read_offset(db, log) < size:
+            while self._read_offset(db, log_path) < size:
                 db.execute("begin immediate")
-                offset = self._read_offset(db, log)
-                with log.open("rb") as records:
-                    records.seek(offset)
-                    lines = records.read(_CHUNK_BYTES)
+                offset = self._read_offset(db, log_path)
+                with log_path.open("rb") as log_file:
+                    log_file.seek(offset)
+                    lines = log_file.read(_CHUNK_BYTES)
                 complete_lines = lines[: lines.rfind(b"\n") + 1]
                 db.executemany(_UPSERT_SQL, _aggregate(complete_lines))
                 offset += len(complete_lines)
-                db.execute("insert or replace into read_until values (?, ?)", (log.name, offset))
+                db.execute(
+                    "insert or replace into read_until values (?, ?)", (log_path.name, offset)
+                )
                 db.execute("commit")
                 if not complete_lines:
                     break
 
-    def _read_offset(self, db: sqlite3.Connection, log: Path) -> int:
-        row = db.execute("select place from read_until where file = ?", (log.name,)).fetchone()
+    def _read_offset(self, db: sqlite3.Connection, log_path: Path) -> int:
+        row = db.execute("select place from read_until where file = ?", (log_path.name,)).fetchone()
         return int(row[0]) if row else 0
 
 

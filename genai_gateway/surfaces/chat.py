@@ -114,8 +114,8 @@ class ChatSurface(Surface):
 def _parse_message(fields: Fields) -> Message:
     role = fields.text("role")
     if role == "tool":
-        call = fields.text("tool_call_id")
-        parts: tuple[Part, ...] = (ToolResult(call, _parse_content(fields)),)
+        call_id = fields.text("tool_call_id")
+        parts: tuple[Part, ...] = (ToolResult(call_id, _parse_content(fields)),)
     elif role == "assistant":
         parts = (*_read_thinking_blocks(fields), *_parse_content(fields), *_parse_refusal(fields))
         parts += tuple(map(_parse_tool_call, fields.each("tool_calls", [])))
@@ -146,9 +146,11 @@ def _parse_part(fields: Fields) -> Part:
         return _parse_image(fields.inner("image_url"), fields.rest())
     if kind == "input_audio":
         audio = fields.inner("input_audio")
-        media_type, base64 = f"audio/{audio.text('format')}", audio.text("data")
+        media_type, audio_data = f"audio/{audio.text('format')}", audio.text("data")
         audio.done()
-        return Media("audio", media_type=media_type, data=base64, extra=fields.rest() or NOTHING)
+        return Media(
+            "audio", media_type=media_type, data=audio_data, extra=fields.rest() or NOTHING
+        )
     return (_parse_file(fields.data) if kind == "file" else None) or Opaque(
         OPENAI_CHAT, fields.data
     )
@@ -160,12 +162,15 @@ def _parse_file(data: Json) -> Media | None:
     These stay opaque so that secret scanning reads them like any other field.
     """
     file = data.get("file")
-    if not isinstance(file, dict) or (split := split_data_url(str(file.get("file_data")))) is None:
+    if (
+        not isinstance(file, dict)
+        or (url_parts := split_data_url(str(file.get("file_data")))) is None
+    ):
         return None
-    if split[0].startswith("text/"):
+    if url_parts[0].startswith("text/"):
         return None
     extra = {name: value for name, value in file.items() if name != "file_data"}
-    return Media("document", media_type=split[0], data=split[1], extra=extra or NOTHING)
+    return Media("document", media_type=url_parts[0], data=url_parts[1], extra=extra or NOTHING)
 
 
 def _parse_image(fields: Fields, part_extra: Json) -> Media:
@@ -174,10 +179,10 @@ def _parse_image(fields: Fields, part_extra: Json) -> Media:
     extra = {
         name: value for name, value in details.items() if value is not None
     } | part_extra or NOTHING
-    split = split_data_url(url)
-    if split is None:
+    url_parts = split_data_url(url)
+    if url_parts is None:
         return Media("image", url=url, extra=extra)
-    return Media("image", media_type=split[0], data=split[1], extra=extra)
+    return Media("image", media_type=url_parts[0], data=url_parts[1], extra=extra)
 
 
 def _read_thinking_blocks(fields: Fields) -> list[Part]:
@@ -283,7 +288,7 @@ def read_stop(fields: Fields) -> tuple[str, ...]:
         return ()
     if isinstance(value, str):
         return (value,)
-    if isinstance(value, list) and all(isinstance(word, str) for word in value):
+    if isinstance(value, list) and all(isinstance(item, str) for item in value):
         return tuple(value)
     raise fields.wrong("stop", "a string or a list of strings", value)
 
@@ -317,7 +322,7 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
         data[THINKING_BLOCKS] = thinking_blocks
     if calls:
         data["tool_calls"] = calls
-    annotations = [page.chat_annotation() for page in _collect_citations(parts)]
+    annotations = [citation.chat_annotation() for citation in _collect_citations(parts)]
     if annotations:
         data["annotations"] = annotations
     return data
@@ -325,11 +330,13 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
 
 def _collect_citations(parts: tuple[Part, ...]) -> Iterator[WebCitation]:
     """Yields the web citations, with offsets relative to the concatenated text."""
-    length = 0
+    offset = 0
     for part in parts:
         if isinstance(part, Text):
-            yield from (page.after(length) for page in parse_citations(part.extra, len(part.text)))
-            length += len(part.text)
+            yield from (
+                citation.after(offset) for citation in parse_citations(part.extra, len(part.text))
+            )
+            offset += len(part.text)
 
 
 def _format_thinking_block(part: Part) -> Json | None:
@@ -354,8 +361,8 @@ def _format_tool_calls(parts: tuple[Part, ...]) -> Iterator[Json]:
 class ChatWriter(StreamWriter):
     """Encodes a streamed response as chat completion chunks."""
 
-    def __init__(self, with_usage: bool) -> None:
-        self._with_usage = with_usage
+    def __init__(self, include_usage: bool) -> None:
+        self._with_usage = include_usage
         self._head: Json = {}
         self._prefix = b""
         self._usage: Usage | None = None
@@ -380,10 +387,10 @@ class ChatWriter(StreamWriter):
             return self._redacted_chunk(event)
         signed_chunk = b""
         if isinstance(event, ReasoningDelta):
-            thoughts = self._thoughts.setdefault(event.choice, [])
-            thoughts.append(event.text)
+            reasoning_chunks = self._thoughts.setdefault(event.choice, [])
+            reasoning_chunks.append(event.text)
             if event.signature:
-                part = Reasoning("".join(thoughts), event.signature)
+                part = Reasoning("".join(reasoning_chunks), event.signature)
                 signed_chunk, self._thoughts[event.choice] = (
                     self._thinking_chunk(part, event.choice),
                     [],
@@ -391,11 +398,11 @@ class ChatWriter(StreamWriter):
         return self._chunk(event) + signed_chunk
 
     def end(self) -> bytes:
-        usage = b""
+        usage_chunk = b""
         if self._with_usage and self._usage is not None:
             data = {**self._head, "choices": [], "usage": format_openai_usage(self._usage)}
-            usage = data_event(orjson.dumps(data))
-        return usage + b"data: [DONE]\n\n"
+            usage_chunk = data_event(orjson.dumps(data))
+        return usage_chunk + b"data: [DONE]\n\n"
 
     def _redacted_chunk(self, event: Unknown) -> bytes:
         """Encodes Anthropic's encrypted reasoning, and drops other schema-specific events."""
@@ -420,9 +427,9 @@ class ChatWriter(StreamWriter):
         return b""
 
     def _chunk(self, event: Event) -> bytes:
-        index, finish = getattr(event, "choice", 0), None
+        index, finish_reason = getattr(event, "choice", 0), None
         if isinstance(event, Finished):
-            finish = openai_finish_reason(event.stop, event.reason)
+            finish_reason = openai_finish_reason(event.stop, event.reason)
         initial_fields: Json = {}
         if index not in self._started_choices:
             self._started_choices.add(index)
@@ -430,7 +437,7 @@ class ChatWriter(StreamWriter):
         choice = {
             "index": index,
             "delta": {**initial_fields, **_format_delta(event)},
-            "finish_reason": finish,
+            "finish_reason": finish_reason,
         }
         return self._prefix + orjson.dumps(choice) + _CHUNK_SUFFIX
 
@@ -450,5 +457,5 @@ def _format_delta(event: Event) -> dict[str, Any]:
         function = {"arguments": event.arguments}
         return {"tool_calls": [{"index": event.index, "function": function}]}
     if isinstance(event, Cited):
-        return {"annotations": [page.chat_annotation() for page in event.pages]}
+        return {"annotations": [citation.chat_annotation() for citation in event.pages]}
     return event.data if isinstance(event, Unknown) else {}

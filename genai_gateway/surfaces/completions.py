@@ -48,9 +48,9 @@ class CompletionsSurface(Surface):
             if len(prompts) == 1 and isinstance(prompts[0], Text)
             else {_UNSUPPORTED_PROMPT: True}
         )
-        choices = fields.integer("n", least=1, most=MAX_CHOICES) or 1
+        choice_count = fields.integer("n", least=1, most=MAX_CHOICES) or 1
         # Extra candidates would be generated and billed, but never returned.
-        fields.integer("best_of", most=choices)
+        fields.integer("best_of", most=choice_count)
         return ChatRequest(
             schema=OPENAI_COMPLETIONS,
             model=fields.text("model"),
@@ -60,7 +60,7 @@ class CompletionsSurface(Surface):
             top_p=fields.number("top_p", most=1.0),
             stop=read_stop(fields),
             seed=fields.integer("seed"),
-            choices=choices * len(prompts),
+            choices=choice_count * len(prompts),
             stream=bool(fields.flag("stream")),
             stream_usage=bool(options.flag("include_usage")),
             user=fields.text("user", ""),
@@ -113,7 +113,7 @@ def _parse_prompts(fields: Fields) -> list[Part]:
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
         raise fields.wrong("prompt", "a string or a list of strings", prompt)
-    return [_read_prompt(each, fields) for each in prompt]
+    return [_read_prompt(item, fields) for item in prompt]
 
 
 def _read_prompt(prompt: Any, fields: Fields) -> Part:
@@ -125,7 +125,7 @@ def _read_prompt(prompt: Any, fields: Fields) -> Part:
 
 
 def _is_token_list(prompt: Any) -> bool:
-    return isinstance(prompt, list) and bool(prompt) and all(type(each) is int for each in prompt)
+    return isinstance(prompt, list) and bool(prompt) and all(type(token) is int for token in prompt)
 
 
 def _active_settings(settings: Json) -> Json:
@@ -133,12 +133,12 @@ def _active_settings(settings: Json) -> Json:
     return {name: value for name, value in settings.items() if value or name == "logprobs"}
 
 
-def _response_metadata(id_: str, created_s: int, model: str) -> Json:
-    return {"id": id_, "object": "text_completion", "created": created_s, "model": model}
+def _response_metadata(response_id: str, created_s: int, model: str) -> Json:
+    return {"id": response_id, "object": "text_completion", "created": created_s, "model": model}
 
 
-def _format_choice(index: int, text: str, finish: str | None) -> Json:
-    return {"index": index, "text": text, "logprobs": None, "finish_reason": finish}
+def _format_choice(index: int, text: str, finish_reason: str | None) -> Json:
+    return {"index": index, "text": text, "logprobs": None, "finish_reason": finish_reason}
 
 
 def _choice_text(choice: Choice) -> str:

@@ -29,14 +29,14 @@ def read_embedding(body: Json) -> EmbeddingRequest:
     )
 
 
-def format_embedding_response(answer: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
+def format_embedding_response(response: EmbeddingAnswer, request: EmbeddingRequest) -> Json:
     """Builds the response body in the requested encoding."""
     rows = [
         {"object": "embedding", "index": n, "embedding": _encode_vector(vector, request.base64)}
-        for n, vector in enumerate(answer.vectors)
+        for n, vector in enumerate(response.vectors)
     ]
-    usage = {"prompt_tokens": answer.usage.input, "total_tokens": answer.usage.input}
-    return {"object": "list", "data": rows, "model": answer.model, "usage": usage}
+    usage = {"prompt_tokens": response.usage.input, "total_tokens": response.usage.input}
+    return {"object": "list", "data": rows, "model": response.model, "usage": usage}
 
 
 def _parse_inputs(fields: Fields) -> tuple[str | list[int], ...]:
@@ -71,6 +71,6 @@ def _encode_vector(vector: list[float] | str, as_base64: bool) -> list[float] | 
     if isinstance(vector, str) == as_base64:
         return vector
     if isinstance(vector, str):
-        raw = base64.b64decode(vector)
-        return list(struct.unpack(f"<{len(raw) // 4}f", raw))
+        vector_bytes = base64.b64decode(vector)
+        return list(struct.unpack(f"<{len(vector_bytes) // 4}f", vector_bytes))
     return base64.b64encode(struct.pack(f"<{len(vector)}f", *vector)).decode()

@@ -60,14 +60,14 @@ class MessagesSurface(Surface):
         """Parses a request. With ``count``, ``max_tokens`` is optional. Raises BadRequest."""
         fields = Fields(body)
         model = fields.text("model")
-        system = _parse_blocks(fields, "system")
+        system_parts = _parse_blocks(fields, "system")
         messages = tuple(map(_parse_message, fields.each("messages")))
         if not messages:
             raise BadRequest("messages must not be empty", "Send at least one message.", "messages")
         max_tokens = fields.integer("max_tokens", least=0)
         if max_tokens is None and not count:
             raise fields.missing("max_tokens")
-        choice, parallel = _parse_tool_choice(fields)
+        choice, allow_parallel = _parse_tool_choice(fields)
         metadata = dict(fields.mapping("metadata", {}))
         user = str(metadata.pop("user_id", None) or "")
         extra_metadata = {"metadata": metadata} if metadata else {}
@@ -76,10 +76,10 @@ class MessagesSurface(Surface):
         return ChatRequest(
             schema=ANTHROPIC,
             model=model,
-            messages=(Message("system", system), *messages) if system else messages,
+            messages=(Message("system", system_parts), *messages) if system_parts else messages,
             tools=tuple(map(_parse_tool, fields.each("tools", []))),
             tool_choice=choice,
-            parallel_tools=parallel,
+            parallel_tools=allow_parallel,
             max_tokens=max_tokens,
             temperature=fields.number("temperature", most=1.0),
             top_p=fields.number("top_p", most=1.0),
@@ -147,11 +147,11 @@ def _parse_block(fields: Fields) -> Part:
         return _parse_media(kind, fields)
     if kind == "tool_use":
         arguments = orjson.dumps(fields.mapping("input")).decode()
-        id_, name = fields.text("id"), fields.text("name")
-        return ToolCall(id_, name, arguments, fields.rest() or NOTHING)
+        tool_use_id, name = fields.text("id"), fields.text("name")
+        return ToolCall(tool_use_id, name, arguments, fields.rest() or NOTHING)
     if kind == "tool_result":
-        call, parts = fields.text("tool_use_id"), _parse_blocks(fields, "content")
-        return ToolResult(call, parts, bool(fields.flag("is_error")), fields.rest() or NOTHING)
+        call_id, parts = fields.text("tool_use_id"), _parse_blocks(fields, "content")
+        return ToolResult(call_id, parts, bool(fields.flag("is_error")), fields.rest() or NOTHING)
     if kind == "thinking":
         reasoning = Reasoning(fields.text("thinking"), fields.text("signature", ""))
         fields.done()
@@ -161,12 +161,12 @@ def _parse_block(fields: Fields) -> Part:
 
 def _parse_media(kind: Any, fields: Fields) -> Part:
     source = fields.inner("source")
-    origin = source.text("type")
+    source_type = source.text("type")
     extra = fields.rest() or NOTHING
-    if origin == "base64":
-        media_type, base64 = source.text("media_type"), source.text("data")
-        media = Media(kind, media_type=media_type, data=base64, extra=extra)
-    elif origin == "url":
+    if source_type == "base64":
+        media_type, encoded_data = source.text("media_type"), source.text("data")
+        media = Media(kind, media_type=media_type, data=encoded_data, extra=extra)
+    elif source_type == "url":
         media = Media(kind, url=source.text("url"), extra=extra)
     else:
         return Opaque(ANTHROPIC, fields.data)
@@ -221,14 +221,16 @@ def _parse_thinking(fields: Fields) -> tuple[int | None, Json]:
 
 def _parse_stop_sequences(fields: Fields) -> tuple[str, ...]:
     sequences = fields.items("stop_sequences", [])
-    if not all(isinstance(word, str) for word in sequences):
+    if not all(isinstance(sequence, str) for sequence in sequences):
         raise fields.wrong("stop_sequences", "a list of strings", sequences)
     return tuple(sequences)
 
 
 def _format_blocks(part: Part) -> Iterator[Json]:
     if isinstance(part, Text):
-        citations = [page.citation() for page in parse_citations(part.extra, len(part.text))]
+        citations = [
+            citation.citation() for citation in parse_citations(part.extra, len(part.text))
+        ]
         yield {"type": "text", "text": part.text, **({"citations": citations} if citations else {})}
     elif isinstance(part, Refusal):
         yield {"type": "text", "text": part.text}
@@ -274,14 +276,14 @@ class MessagesWriter(StreamWriter):
         return self._write_other(event)
 
     def end(self) -> bytes:
-        finished = self._finished
+        finish_event = self._finished
         delta = {
             "type": "message_delta",
             "delta": {
                 "stop_reason": anthropic_stop_reason(
-                    finished.stop, self._has_tool_calls, finished.reason
+                    finish_event.stop, self._has_tool_calls, finish_event.reason
                 ),
-                "stop_sequence": finished.stop_sequence or None,
+                "stop_sequence": finish_event.stop_sequence or None,
             },
             "usage": format_anthropic_usage(self._usage),
         }
@@ -322,12 +324,12 @@ class MessagesWriter(StreamWriter):
         }
         return _encode_event({"type": "message_start", "message": message})
 
-    def _write_text(self, kind: str, delta: str, text: str) -> bytes:
+    def _write_text(self, kind: str, delta_type: str, text: str) -> bytes:
         prefix, index = self._open_text(kind)
         if not text:
             return prefix
         name = "thinking" if kind == "thinking" else "text"
-        return prefix + _encode_delta(index, {"type": delta, name: text})
+        return prefix + _encode_delta(index, {"type": delta_type, name: text})
 
     def _write_reasoning(self, event: ReasoningDelta) -> bytes:
         text = self._write_text("thinking", "thinking_delta", event.text)

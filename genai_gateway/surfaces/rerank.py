@@ -20,25 +20,29 @@ def read_rerank(body: Json) -> RerankRequest:
     if len(documents) > _MAX_DOCUMENTS:
         message = f"too many documents: got {len(documents):,}, the limit is {_MAX_DOCUMENTS:,}"
         raise BadRequest(message, "Split the documents across multiple requests.", "documents")
-    texts = [_document_text(fields, index, document) for index, document in enumerate(documents)]
+    document_texts = [
+        _document_text(fields, index, document) for index, document in enumerate(documents)
+    ]
     return RerankRequest(
         model=fields.text("model"),
-        inputs=(query, *texts),
+        inputs=(query, *document_texts),
         top=fields.integer("top_n", least=1),
         returns_documents=bool(fields.flag("return_documents")),
         extra=fields.rest(),
     )
 
 
-def format_rerank_response(answer: RerankAnswer, request: RerankRequest, id_: str) -> Json:
+def format_rerank_response(
+    response: RerankAnswer, request: RerankRequest, response_id: str
+) -> Json:
     """Builds the response body, with the most relevant documents first."""
-    ranked = sorted(enumerate(answer.scores), key=lambda each: -each[1])[: request.top]
-    results: list[Json] = [{"index": n, "relevance_score": score} for n, score in ranked]
+    ranked_scores = sorted(enumerate(response.scores), key=lambda pair: -pair[1])[: request.top]
+    results: list[Json] = [{"index": n, "relevance_score": score} for n, score in ranked_scores]
     if request.returns_documents:
         for result in results:
             result["document"] = {"text": request.inputs[result["index"] + 1]}
-    usage = {"prompt_tokens": answer.usage.input, "total_tokens": answer.usage.input}
-    return {"id": id_, "model": answer.model, "results": results, "usage": usage}
+    usage = {"prompt_tokens": response.usage.input, "total_tokens": response.usage.input}
+    return {"id": response_id, "model": response.model, "results": results, "usage": usage}
 
 
 def _document_text(fields: Fields, index: int, document: Any) -> str:

@@ -49,9 +49,9 @@ def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
             yield read_tool(tool, "parameters", {})
         elif kind == "namespace":
             namespace = tool.text("name")
-            for inner in tool.each("tools"):
-                inner.any("type")
-                function = read_tool(inner, "parameters", {})
+            for nested_tool in tool.each("tools"):
+                nested_tool.any("type")
+                function = read_tool(nested_tool, "parameters", {})
                 yield replace(function, name=_qualified_name(namespace, function.name))
         elif kind == "custom":
             yield _custom_tool_to_function(tool)
@@ -89,8 +89,12 @@ class ClientTools:
             return call
         if not declaration.takes_text:
             return {**call, "name": declaration.name, "namespace": declaration.namespace}
-        rest = {name: value for name, value in call.items() if name != "arguments"}
-        return {**rest, "type": "custom_tool_call", "input": extract_tool_input(call["arguments"])}
+        other_fields = {name: value for name, value in call.items() if name != "arguments"}
+        return {
+            **other_fields,
+            "type": "custom_tool_call",
+            "input": extract_tool_input(call["arguments"]),
+        }
 
 
 def extract_tool_input(arguments: str) -> str:
@@ -120,8 +124,8 @@ def _custom_tool_to_function(tool: Fields) -> Tool:
 def _declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDeclaration]]:
     for tool in document.get("tools") or ():
         if tool["type"] == "namespace":
-            for inner in tool["tools"]:
-                declaration = _ToolDeclaration(inner["name"], tool["name"])
-                yield _qualified_name(tool["name"], inner["name"]), declaration
+            for nested_tool in tool["tools"]:
+                declaration = _ToolDeclaration(nested_tool["name"], tool["name"])
+                yield _qualified_name(tool["name"], nested_tool["name"]), declaration
         elif tool["type"] == "custom":
             yield tool["name"], _ToolDeclaration(tool["name"], takes_text=True)

@@ -126,8 +126,8 @@ class ResponsesSurface(Surface):
         choice = answer.choices[0]
         tools = ClientTools(request.document)
         output = [tools.item(item) for item in _output_items(choice, answer.id)]
-        head = _initial_response(answer.id, answer.model, answer.created_s, request)
-        return {**head, **_final_fields(choice.stop, choice.reason, output, answer.usage)}
+        base_response = _initial_response(answer.id, answer.model, answer.created_s, request)
+        return {**base_response, **_final_fields(choice.stop, choice.reason, output, answer.usage)}
 
     def writer(self, request: ChatRequest) -> ResponsesWriter:
         return ResponsesWriter(request)
@@ -154,10 +154,14 @@ def _parse_input(fields: Fields) -> list[Message]:
     messages: list[Message] = []
     for n, data in enumerate(items):
         message = _parse_item(Fields(data, f"input[{n}]"))
-        last = messages[-1] if messages else None
+        last_message = messages[-1] if messages else None
         # The assistant's text, reasoning and tool calls are separate items, but one turn.
-        if last is not None and last.role == message.role == "assistant" and not last.extra:
-            messages[-1] = Message("assistant", last.parts + message.parts, message.extra)
+        if (
+            last_message is not None
+            and last_message.role == message.role == "assistant"
+            and not last_message.extra
+        ):
+            messages[-1] = Message("assistant", last_message.parts + message.parts, message.extra)
         else:
             messages.append(message)
     return messages
@@ -219,10 +223,10 @@ def _parse_part(fields: Fields) -> Part:
 
 def _parse_media(kind: Any, url: str, extra: Extra) -> Media:
     extra = extra or NOTHING
-    split = split_data_url(url)
-    if split is None:
+    url_parts = split_data_url(url)
+    if url_parts is None:
         return Media(kind, url=url, extra=extra)
-    return Media(kind, media_type=split[0], data=split[1], extra=extra)
+    return Media(kind, media_type=url_parts[0], data=url_parts[1], extra=extra)
 
 
 def _parse_reasoning(data: Json) -> Part:
@@ -269,10 +273,10 @@ def _parse_output_format(text_config: Fields) -> OutputFormat | None:
     raise data.wrong("type", "text, json_object or json_schema", kind)
 
 
-def _initial_response(id_: str, model: str, created_s: int, request: ChatRequest) -> Json:
+def _initial_response(response_id: str, model: str, created_s: int, request: ChatRequest) -> Json:
     """Builds an ``in_progress`` response with the request's settings and no output."""
     return {
-        "id": id_,
+        "id": response_id,
         "object": "response",
         "created_at": created_s,
         "status": "in_progress",
@@ -298,19 +302,23 @@ def _initial_response(id_: str, model: str, created_s: int, request: ChatRequest
 
 
 def _final_fields(
-    stop: StopReason, reason: str, output: Sequence[Json], usage: Usage | None
+    stop_reason: StopReason, raw_reason: str, output: Sequence[Json], usage: Usage | None
 ) -> Json:
     """Returns the status, output and usage fields of a finished response."""
-    reason = (reason or "error") if stop == "other" else _INCOMPLETE_REASONS.get(stop, "")
+    raw_reason = (
+        (raw_reason or "error")
+        if stop_reason == "other"
+        else _INCOMPLETE_REASONS.get(stop_reason, "")
+    )
     return {
-        "status": "incomplete" if reason else "completed",
-        "incomplete_details": {"reason": reason} if reason else None,
+        "status": "incomplete" if raw_reason else "completed",
+        "incomplete_details": {"reason": raw_reason} if raw_reason else None,
         "output": list(output),
         "usage": format_openai_usage(usage, RESPONSES) if usage is not None else None,
     }
 
 
-def _output_items(choice: Choice, id_: str) -> list[Json]:
+def _output_items(choice: Choice, response_id: str) -> list[Json]:
     """Converts a choice to reasoning, message and tool call output items."""
     items: list[Json] = []
     for part in choice.parts:
@@ -320,12 +328,12 @@ def _output_items(choice: Choice, id_: str) -> list[Json]:
             if items and items[-1]["type"] == "message":
                 items[-1]["content"].append(content)
             else:
-                items.append(_message_item(f"msg_{id_}_{n}", [content]))
+                items.append(_message_item(f"msg_{response_id}_{n}", [content]))
         elif isinstance(part, ToolCall):
-            item = _call_item(f"fc_{id_}_{n}", part.id, part.name, part.arguments)
+            item = _call_item(f"fc_{response_id}_{n}", part.id, part.name, part.arguments)
             items.append({**part.extra, **item})
         elif isinstance(part, Reasoning):
-            items.append(_reasoning_item(f"rs_{id_}_{n}", part.text, part.signature))
+            items.append(_reasoning_item(f"rs_{response_id}_{n}", part.text, part.signature))
     return items
 
 
@@ -334,14 +342,14 @@ def _content_part(part: Part) -> Json:
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
     text, extra = (part.text, part.extra) if isinstance(part, Text) else ("", NOTHING)
-    annotations = [page.annotation() for page in parse_citations(extra, len(text))]
+    annotations = [citation.annotation() for citation in parse_citations(extra, len(text))]
     return {"type": "output_text", "text": text, "annotations": annotations, "logprobs": []}
 
 
-def _message_item(id_: str, content: list[Json], status: str = "completed") -> Json:
+def _message_item(item_id: str, content: list[Json], status: str = "completed") -> Json:
     """Builds an assistant ``message`` output item."""
     return {
-        "id": id_,
+        "id": item_id,
         "type": "message",
         "role": "assistant",
         "status": status,
@@ -350,11 +358,11 @@ def _message_item(id_: str, content: list[Json], status: str = "completed") -> J
 
 
 def _call_item(
-    id_: str, call_id: str, name: str, arguments: str, status: str = "completed"
+    item_id: str, call_id: str, name: str, arguments: str, status: str = "completed"
 ) -> Json:
     """Builds a ``function_call`` output item."""
     return {
-        "id": id_,
+        "id": item_id,
         "type": "function_call",
         "call_id": call_id,
         "name": name,
@@ -363,10 +371,10 @@ def _call_item(
     }
 
 
-def _reasoning_item(id_: str, text: str, signature: str) -> Json:
+def _reasoning_item(item_id: str, text: str, signature: str) -> Json:
     """Builds a ``reasoning`` output item, with any signature in ``encrypted_content``."""
     item: Json = {
-        "id": id_,
+        "id": item_id,
         "type": "reasoning",
         "summary": [{"type": "summary_text", "text": text}] if text else [],
     }
@@ -474,10 +482,13 @@ class ResponsesWriter(StreamWriter):
 
     def end(self) -> bytes:
         closing_events = b"".join(self._close_all())
-        output, finish = [self._done[n] for n in sorted(self._done)], self._finished
-        final = {**self._head, **_final_fields(finish.stop, finish.reason, output, self._usage)}
-        name = f"response.{final['status']}"
-        return closing_events + self._event(name, {"response": final})
+        output, finish_event = [self._done[n] for n in sorted(self._done)], self._finished
+        final_response = {
+            **self._head,
+            **_final_fields(finish_event.stop, finish_event.reason, output, self._usage),
+        }
+        name = f"response.{final_response['status']}"
+        return closing_events + self._event(name, {"response": final_response})
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         body = openai_problem(error, request_id)["error"]
@@ -508,10 +519,10 @@ class ResponsesWriter(StreamWriter):
             yield from self._close_all()
 
     def _start(self, event: Started) -> Iterator[bytes]:
-        head = _initial_response(event.id, event.model, event.created_s, self._request)
-        self._head = head
-        yield self._event("response.created", {"response": head})
-        yield self._event("response.in_progress", {"response": head})
+        base_response = _initial_response(event.id, event.model, event.created_s, self._request)
+        self._head = base_response
+        yield self._event("response.created", {"response": base_response})
+        yield self._event("response.in_progress", {"response": base_response})
 
     def _write_text(self, kind: str, text: str) -> Iterator[bytes]:
         if self._text_item is None or self._text_item.kind != kind:
@@ -527,20 +538,27 @@ class ResponsesWriter(StreamWriter):
         yield from self._write_text("text", "")
         item = self._text_item
         assert item is not None
-        offset = sum(len(each.text) for each in self._items[: item.index] if each.kind == "text")
-        for number, page in enumerate(event.pages, len(item.pages)):
-            annotation = page.after(-offset).annotation()
+        offset = sum(
+            len(prior_item.text)
+            for prior_item in self._items[: item.index]
+            if prior_item.kind == "text"
+        )
+        for index, citation in enumerate(event.pages, len(item.pages)):
+            annotation = citation.after(-offset).annotation()
             item.pages.append(annotation)
             data: Json = {"item_id": item.id, "output_index": item.index, "content_index": 0}
-            data |= {"annotation_index": number, "annotation": annotation}
+            data |= {"annotation_index": index, "annotation": annotation}
             yield self._event("response.output_text.annotation.added", data)
 
     def _create_item(self, kind: str) -> _OutputItem:
         prefix = {"tool": "fc", "reasoning": "rs"}.get(kind, "msg")
         index = len(self._items)
-        id_ = f"{prefix}_{self._head.get('id', '')}_{index}"
+        item_id = f"{prefix}_{self._head.get('id', '')}_{index}"
         item = _OutputItem(
-            kind, index, id_, {"item_id": id_, "output_index": index, **_LOCATION_FIELDS[kind]}
+            kind,
+            index,
+            item_id,
+            {"item_id": item_id, "output_index": index, **_LOCATION_FIELDS[kind]},
         )
         self._items.append(item)
         return item
@@ -565,9 +583,9 @@ class ResponsesWriter(StreamWriter):
         item, self._text_item = self._text_item, None
         if item is None:
             return
-        content = "refusal" if item.kind == "refusal" else "text"
+        content_field = "refusal" if item.kind == "refusal" else "text"
         name = _DELTA_EVENT_TYPES[item.kind].removesuffix("delta") + "done"
-        yield self._event(name, {**item.location, content: item.text})
+        yield self._event(name, {**item.location, content_field: item.text})
         yield self._part("done", item)
         yield self._finish(item)
 

@@ -78,22 +78,22 @@ class Surface(Protocol):
         return openai_problem(error, request_id)
 
 
-def read_tool(fields: Fields, schema: str, default: Json | None = None) -> Tool:
+def read_tool(fields: Fields, schema_field: str, default: Json | None = None) -> Tool:
     """Parses a function tool definition. Raises BadRequest if it is invalid.
 
-    ``schema`` is the name of the field that contains the parameters' JSON schema.
+    ``schema_field`` is the name of the field that contains the parameters' JSON schema.
     """
     return Tool(
         fields.text("name"),
         fields.text("description", ""),
-        fields.mapping(schema, default),
+        fields.mapping(schema_field, default),
         fields.flag("strict"),
         fields.rest() or NOTHING,
     )
 
 
 def read_content(
-    fields: Fields, name: str, read_part: Callable[[Fields], Part], items: str = "parts"
+    fields: Fields, name: str, read_part: Callable[[Fields], Part], item_label: str = "parts"
 ) -> tuple[Part, ...]:
     """Parses an optional field that holds a string or a list of parts. Raises BadRequest."""
     content = fields.any(name)
@@ -102,23 +102,23 @@ def read_content(
     if isinstance(content, str):
         return (Text(content),)
     if not isinstance(content, list):
-        raise fields.wrong(name, f"a string or a list of {items}", content)
+        raise fields.wrong(name, f"a string or a list of {item_label}", content)
     path = fields.place(name)
     return tuple(read_part(Fields(data, f"{path}[{n}]")) for n, data in enumerate(content))
 
 
-def passthrough_response(answer: Answer, schema: str) -> Json | None:
+def passthrough_response(response: Answer, schema: str) -> Json | None:
     """Returns the provider's response body, filling in a missing ID, model or timestamp.
 
     Returns None if the provider and the client use different schemas.
     """
-    if answer.schema != schema or not answer.document:
+    if response.schema != schema or not response.document:
         return None
-    document = dict(answer.document)
+    document = dict(response.document)
     defaults = {
-        "id": answer.id,
-        "model": answer.model,
-        _TIMESTAMP_FIELDS.get(schema, "id"): answer.created_s,
+        "id": response.id,
+        "model": response.model,
+        _TIMESTAMP_FIELDS.get(schema, "id"): response.created_s,
     }
     for name, value in defaults.items():
         document[name] = document.get(name) or value

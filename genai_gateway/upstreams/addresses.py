@@ -23,10 +23,10 @@ async def resolve(host: str, port: int, private: bool) -> list[str]:
     except (OSError, UnicodeError):
         raise UpstreamFailed("the upstream's hostname could not be resolved") from None
     addresses = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
-    allowed = [address for address in addresses if may_connect(address, private)]
-    if not allowed:
+    allowed_addresses = [address for address in addresses if may_connect(address, private)]
+    if not allowed_addresses:
         raise UpstreamFailed("the upstream resolves only to blocked IP addresses")
-    return allowed
+    return allowed_addresses
 
 
 def may_connect(address: str, private: bool) -> bool:
@@ -35,8 +35,8 @@ def may_connect(address: str, private: bool) -> bool:
     Link-local addresses and cloud metadata services are always blocked.
     """
     ip = ipaddress.ip_address(address.partition("%")[0])
-    mapped = getattr(ip, "ipv4_mapped", None)
-    ip = mapped or ip
+    mapped_ipv4 = getattr(ip, "ipv4_mapped", None)
+    ip = mapped_ipv4 or ip
     if ip.is_link_local or ip.is_multicast or ip.is_unspecified or str(ip) in _METADATA_ADDRESSES:
         return False
     return private or ip.is_global
@@ -63,8 +63,8 @@ def validate_base_url(url: str, private: bool) -> str:
     return url.rstrip("/")
 
 
-def _host_allowed(host: str, private: bool) -> bool:
+def _host_allowed(host: str, allow_private: bool) -> bool:
     try:
-        return may_connect(host, private)
+        return may_connect(host, allow_private)
     except ValueError:
-        return private or host != "localhost"
+        return allow_private or host != "localhost"

@@ -131,36 +131,38 @@ class RemoteBackend(Backend):
         }
 
     def turn(self, request: ChatRequest, model: str) -> RemoteTurn:
-        dropped: tuple[str, ...] = ()
+        dropped_tools: tuple[str, ...] = ()
         if request.schema != self._adapter.schema:
             adapter = self._adapter
-            request, dropped = adapt_to_schema(request, adapter.schema, adapter.name)
+            request, dropped_tools = adapt_to_schema(request, adapter.schema, adapter.name)
         call = self._adapter.chat(request, model)
-        return RemoteTurn(self, self._adapter, request, call, (*dropped, *call.ignored))
+        return RemoteTurn(self, self._adapter, request, call, (*dropped_tools, *call.ignored))
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         call = self._adapter.embed(request, model)
         with self.redact_errors():
             body, _ = await self.whole(call)
-            answer = _parse(lambda: self._adapter.embedding(body))
-        if len(answer.vectors) != len(request.inputs):
+            response = _parse(lambda: self._adapter.embedding(body))
+        if len(response.vectors) != len(request.inputs):
             raise UnreadableAnswer(
-                f"the upstream sent {len(answer.vectors)} vectors for {len(request.inputs)} inputs",
-                details=UpstreamDetails(usage=answer.usage),
+                f"the upstream sent {len(response.vectors)} vectors "
+                f"for {len(request.inputs)} inputs",
+                details=UpstreamDetails(usage=response.usage),
             )
-        return answer
+        return response
 
     async def rerank(self, request: RerankRequest, model: str) -> RerankAnswer:
         call = self._adapter.rerank(request, model)
         with self.redact_errors():
             body, _ = await self.whole(call)
-            answer = _parse(lambda: self._adapter.ranking(body))
-        if len(answer.scores) != len(request.inputs) - 1:
+            response = _parse(lambda: self._adapter.ranking(body))
+        if len(response.scores) != len(request.inputs) - 1:
             raise UnreadableAnswer(
-                f"the upstream ranked {len(answer.scores)} of {len(request.inputs) - 1} documents",
-                details=UpstreamDetails(usage=answer.usage),
+                f"the upstream ranked {len(response.scores)} "
+                f"of {len(request.inputs) - 1} documents",
+                details=UpstreamDetails(usage=response.usage),
             )
-        return answer
+        return response
 
     async def count(self, request: ChatRequest, model: str) -> int | None:
         call = self._adapter.count(request, model)
@@ -250,13 +252,13 @@ class RemoteTurn(Turn):
         adapter: Adapter,
         request: ChatRequest,
         call: Call,
-        ignored: tuple[str, ...],
+        ignored_fields: tuple[str, ...],
     ) -> None:
         self._backend = backend
         self._adapter = adapter
         self._request = request
         self._call = call
-        self.ignored = ignored
+        self.ignored = ignored_fields
 
     async def answer(self) -> Answer:
         with self._backend.redact_errors():
@@ -281,13 +283,15 @@ class RemoteTurn(Turn):
                     events: list[Event] = []
                     try:
                         for name, data in parser.feed(chunk):
-                            parsed = _parse_events(reader, name, data)
-                            events += parsed
-                            native = reader.amended or data
-                            if omit_usage and any(type(event) is UsageReported for event in parsed):
-                                native = _without_usage(native)
-                            if same_schema and native:
-                                events.append(Native(name, native))
+                            parsed_events = _parse_events(reader, name, data)
+                            events += parsed_events
+                            native_data = reader.amended or data
+                            if omit_usage and any(
+                                type(event) is UsageReported for event in parsed_events
+                            ):
+                                native_data = _without_usage(native_data)
+                            if same_schema and native_data:
+                                events.append(Native(name, native_data))
                     except UpstreamFailed:
                         # The client still gets what arrived before the failure.
                         if events:
@@ -320,17 +324,17 @@ def _without_usage(data: bytes) -> bytes:
     """Removes usage from a chunk. Returns empty bytes if no other content remains."""
     chunk = orjson.loads(data)
     chunk.pop("usage", None)
-    content = {name for name, value in chunk.items() if value} - _ENVELOPE_FIELDS
-    return orjson.dumps(chunk) if content else b""
+    content_fields = {name for name, value in chunk.items() if value} - _ENVELOPE_FIELDS
+    return orjson.dumps(chunk) if content_fields else b""
 
 
-async def _next_chunk(chunks: AsyncIterator[bytes], complete: bool) -> bytes | None:
+async def _next_chunk(chunks: AsyncIterator[bytes], is_complete: bool) -> bytes | None:
     """Returns the next chunk, or None at the end of the stream.
 
-    Once the response is ``complete``, only token usage can still arrive, so a disconnect or a brief
+    Once the response is complete, only token usage can still arrive, so a disconnect or a brief
     timeout is treated as the end of the stream rather than a failure.
     """
-    if not complete:
+    if not is_complete:
         return await anext(chunks, None)
     try:
         async with asyncio.timeout(_DRAIN_TIMEOUT_S):
@@ -382,12 +386,12 @@ def _validate_timestamp(seconds: int) -> None:
         raise ValueError("timestamp is out of range")
 
 
-def _validate_response(answer: Answer) -> Answer:
+def _validate_response(response: Answer) -> Answer:
     """Validates a complete response's timestamp and text types, and returns the response."""
-    _validate_timestamp(answer.created_s)
-    if not all(isinstance(text_of(part), str) for c in answer.choices for part in c.parts):
+    _validate_timestamp(response.created_s)
+    if not all(isinstance(text_of(part), str) for c in response.choices for part in c.parts):
         raise TypeError("response text must be a string")
-    return answer
+    return response
 
 
 def _parse(read: Callable[[], _Parsed]) -> _Parsed:

@@ -52,8 +52,8 @@ class HttpUpstream:
         parts = self._split.get(url)
         if parts is None:
             parts = self._split[url] = urlsplit(url)
-        secure = parts.scheme == "https"
-        origin = parts.scheme, parts.hostname or "", parts.port or (443 if secure else 80)
+        is_https = parts.scheme == "https"
+        origin = parts.scheme, parts.hostname or "", parts.port or (443 if is_https else 80)
         connection = self._take_idle(origin) or await self._connect(origin)
         try:
             connection.send(_encode_request_head(parts, headers, len(body)) + body)
@@ -73,9 +73,9 @@ class HttpUpstream:
 
     def _take_idle(self, origin: _Origin) -> _Connection | None:
         """Takes the most recently used open connection from the pool, or returns None."""
-        idle = self._idle.get(origin)
-        while idle:
-            connection = idle.pop()
+        pool = self._idle.get(origin)
+        while pool:
+            connection = pool.pop()
             if connection.is_usable():
                 return connection
             connection.abort()
@@ -117,11 +117,11 @@ class HttpUpstream:
         if self._closed:
             connection.abort()
             return
-        idle = self._idle.setdefault(connection.origin, [])
+        pool = self._idle.setdefault(connection.origin, [])
         # The first one has been idle longest. Dropping it shrinks the pool after a burst.
-        if idle and not idle[0].is_usable():
-            idle.pop(0).abort()
-        idle.append(connection)
+        if pool and not pool[0].is_usable():
+            pool.pop(0).abort()
+        pool.append(connection)
 
 
 class HttpResponse:

@@ -25,26 +25,26 @@ class Deadline:
         """Seconds until the deadline."""
         return self.end - self._loop.time()
 
-    async def within(self, work: Awaitable[_T], seconds: float, description: str) -> _T:
-        """Awaits ``work``. Raises UpstreamTimedOut if ``seconds`` or the deadline is exceeded."""
-        left_s = self.left_s
+    async def within(self, call: Awaitable[_T], seconds: float, description: str) -> _T:
+        """Awaits ``call``. Raises UpstreamTimedOut if ``seconds`` or the deadline is exceeded."""
+        remaining_s = self.left_s
         try:
-            async with asyncio.timeout(min(seconds, left_s)):
-                return await work
+            async with asyncio.timeout(min(seconds, remaining_s)):
+                return await call
         except TimeoutError:
-            raise self.late(seconds, left_s, description) from None
+            raise self.late(seconds, remaining_s, description) from None
 
-    def late(self, seconds: float, left_s: float, what: str) -> UpstreamTimedOut:
+    def late(self, seconds: float, remaining_s: float, description: str) -> UpstreamTimedOut:
         """Builds the error for an operation that timed out.
 
-        ``seconds`` is the operation's timeout, and ``left_s`` is the time that remained until the
-        deadline when it started. The error is not retryable if the deadline was reached.
+        ``seconds`` is the operation's timeout, and ``remaining_s`` is the time that remained until
+        the deadline when it started. The error is not retryable if the deadline was reached.
         """
         # Allow 10 ms of tolerance, because the two values are measured at slightly different times.
-        if left_s <= seconds + 0.01:
-            what = f"the upstream did not finish within {self._total_s:g} s"
-            return UpstreamTimedOut(what, retryable=False)
-        return UpstreamTimedOut(f"the upstream timed out: waited {seconds:g} s {what}")
+        if remaining_s <= seconds + 0.01:
+            description = f"the upstream did not finish within {self._total_s:g} s"
+            return UpstreamTimedOut(description, retryable=False)
+        return UpstreamTimedOut(f"the upstream timed out: waited {seconds:g} s {description}")
 
 
 class IdleTimeout:
@@ -97,10 +97,10 @@ class IdleTimeout:
         self._timer = None
         if self._waiting is None:
             return
-        due = self._due()
-        if self._loop.time() < due:
-            self._timer = self._loop.call_at(due, self._on_timer)
+        expires_at = self._due()
+        if self._loop.time() < expires_at:
+            self._timer = self._loop.call_at(expires_at, self._on_timer)
             return
-        left_s = self._limit.end - self._since
-        self._timeout_error = self._limit.late(self._seconds, left_s, self._what)
+        remaining_s = self._limit.end - self._since
+        self._timeout_error = self._limit.late(self._seconds, remaining_s, self._what)
         self._waiting.cancel()

@@ -96,8 +96,8 @@ class Dispatch:
 
         hedged_attempt = self._add_hedging(targets, route.hedge_after_s, attempt)
         result = await self._try_targets(route, targets, hedged_attempt, deadline, rng)
-        exchange.served, turn = result.target, result.turn
-        exchange.ignored, exchange.limits = turn.ignored, turn.limits
+        exchange.served, chat = result.target, result.turn
+        exchange.ignored, exchange.limits = chat.ignored, chat.limits
         if isinstance(result.reply, Answer):
             exchange.usage = result.reply.usage
         return result.reply
@@ -115,29 +115,29 @@ class Dispatch:
         )
 
     async def _call_unary(
-        self, exchange: Exchange, work: Callable[[Backend, str], Awaitable[_T]]
+        self, exchange: Exchange, call_backend: Callable[[Backend, str], Awaitable[_T]]
     ) -> _T:
         route = exchange.route
         deadline = Deadline(route.timeouts.total())
 
         async def attempt(target: Target, timeout_s: float) -> tuple[Target, _T]:
             exchange.attempts += 1
-            call = work(self._backends[target.provider], target.model)
+            call = call_backend(self._backends[target.provider], target.model)
             with _track_unpaid(exchange, target):
                 return target, await deadline.within(call, timeout_s, "for the full response")
 
-        exchange.served, answer = await self._try_targets(route, route.targets, attempt, deadline)
-        return answer
+        exchange.served, response = await self._try_targets(route, route.targets, attempt, deadline)
+        return response
 
     async def count(self, route: Route, request: ChatRequest) -> int:
         """Counts tokens with the first target's provider or tokenizer, or estimates them."""
         target = route.targets[0]
         backend, deadline = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
-        work = backend.count(request, target.model)
-        tokens = await deadline.within(work, deadline.left_s, "for a token count")
-        if tokens is None:
+        count_call = backend.count(request, target.model)
+        token_count = await deadline.within(count_call, deadline.left_s, "for a token count")
+        if token_count is None:
             return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
-        return tokens
+        return token_count
 
     async def _try_targets(
         self,
@@ -153,29 +153,29 @@ class Dispatch:
         request that fails on every target is itself at fault, and must not affect routing for other
         callers.
         """
-        retries, failed_targets = _RetryState(self._clock, route, deadline), list[Target]()
-        while ready := await retries.ready(targets):
-            target = order_targets(ready, self._health, rng or self._rng)[0]
+        retry_state, failed_targets = _RetryState(self._clock, route, deadline), list[Target]()
+        while ready_targets := await retry_state.ready(targets):
+            target = order_targets(ready_targets, self._health, rng or self._rng)[0]
             try:
-                result = await attempt(target, retries.attempt_timeout_s(ready))
+                result = await attempt(target, retry_state.attempt_timeout_s(ready_targets))
             except CannotTranslate as refusal:
-                retries.exclude(target, refusal)
+                retry_state.exclude(target, refusal)
             except UpstreamFailed as failure:
                 is_target_fault = failure.upstream_status not in _BAD_REQUEST_STATUSES
                 if is_target_fault and failure.retry_after_s:  # honor Retry-After
                     self._health.bad(target, failure.retry_after_s)
                 elif is_target_fault:
                     failed_targets.append(target)
-                retries.record_failure(target, failure)
+                retry_state.record_failure(target, failure)
             else:
-                for other in failed_targets:
-                    self._health.bad(other)
+                for failed_target in failed_targets:
+                    self._health.bad(failed_target)
                 self._health.good(target)
                 return result
-        if any(not retries.calls[t.name] and t.name not in retries.never for t in targets):
-            for other in failed_targets:
-                self._health.bad(other)
-        raise retries.final_error()
+        if any(not retry_state.calls[t.name] and t.name not in retry_state.never for t in targets):
+            for failed_target in failed_targets:
+                self._health.bad(failed_target)
+        raise retry_state.final_error()
 
     def _add_hedging(
         self,
@@ -188,8 +188,8 @@ class Dispatch:
             return attempt
 
         def pick_backup(target: Target) -> Target:
-            others = [other for other in targets if other != target]
-            return order_targets(others, self._health, self._rng)[0]
+            other_targets = [other for other in targets if other != target]
+            return order_targets(other_targets, self._health, self._rng)[0]
 
         return lambda target, timeout_s: race_with_delay(
             lambda: attempt(target, timeout_s),
@@ -201,31 +201,40 @@ class Dispatch:
     async def _attempt(
         self, exchange: Exchange, target: Target, deadline: Deadline, timeout_s: float
     ) -> _TargetReply:
-        turn = self._backends[target.provider].turn(exchange.request, target.model)
+        chat = self._backends[target.provider].turn(exchange.request, target.model)
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
-            answer = await deadline.within(turn.answer(), timeout_s, "for the full response")
-            check_response_not_empty(answer, exchange.request)
-            return _TargetReply(target, turn, _fill_metadata(answer, target, exchange, self._clock))
-        stream = turn.events()
+            response = await deadline.within(chat.answer(), timeout_s, "for the full response")
+            check_response_not_empty(response, exchange.request)
+            return _TargetReply(
+                target, chat, _fill_metadata(response, target, exchange, self._clock)
+            )
+        stream = chat.events()
         first_token_timeout = IdleTimeout(timeouts.first_token_s, deadline, "for its first token")
         next_token_timeout = IdleTimeout(timeouts.between_tokens_s, deadline, "for its next token")
         # When hedging, only a token shows which target is faster.
         relay_after_s = math.inf if exchange.route.hedge_after_s > 0 else RELAY_AFTER_S
         try:
-            head = await _read_until_first_token(stream, first_token_timeout, relay_after_s)
-            check_stream_start(head, exchange.request)
+            buffered_events = await _read_until_first_token(
+                stream, first_token_timeout, relay_after_s
+            )
+            check_stream_start(buffered_events, exchange.request)
         except BaseException:
             first_token_timeout.close()
             await _close(stream)
             raise
         fill_metadata = partial(_fill_metadata, target=target, exchange=exchange, clock=self._clock)
-        check = partial(check_stream_start, request=exchange.request)
+        check_start = partial(check_stream_start, request=exchange.request)
         return _TargetReply(
             target,
-            turn,
+            chat,
             _RelayStream(
-                head, stream, first_token_timeout, next_token_timeout, fill_metadata, check
+                buffered_events,
+                stream,
+                first_token_timeout,
+                next_token_timeout,
+                fill_metadata,
+                check_start,
             ),
         )
 
@@ -253,25 +262,25 @@ class _RetryState:
         ]
         if not candidates or self.limit.left_s <= 0:
             return []
-        earliest = min(self.not_before.get(target.name, 0) for target in candidates)
-        wait_s = (earliest - self.clock.now()) / SECOND
+        next_retry_at = min(self.not_before.get(target.name, 0) for target in candidates)
+        wait_s = (next_retry_at - self.clock.now()) / SECOND
         if wait_s > min(self.route.retries.longest_wait_s, self.limit.left_s):
             return []
         if wait_s > 0:
             await self.clock.wait(wait_s)
         # Timers can fire early, so treat the earliest retry time as reached.
-        now = max(earliest, self.clock.now())
-        ready = [t for t in candidates if self.not_before.get(t.name, 0) <= now]
-        min_calls = min(self.calls[target.name] for target in ready)
-        return [target for target in ready if self.calls[target.name] == min_calls]
+        now = max(next_retry_at, self.clock.now())
+        ready_targets = [t for t in candidates if self.not_before.get(t.name, 0) <= now]
+        min_calls = min(self.calls[target.name] for target in ready_targets)
+        return [target for target in ready_targets if self.calls[target.name] == min_calls]
 
-    def attempt_timeout_s(self, ready: list[Target]) -> float:
+    def attempt_timeout_s(self, ready_targets: list[Target]) -> float:
         """Returns the per-target timeout for a non-streaming request, in seconds.
 
         Progress cannot be observed without a stream, so the remaining time is split equally among
         the ready targets.
         """
-        return self.limit.left_s / len(ready)
+        return self.limit.left_s / len(ready_targets)
 
     def exclude(self, target: Target, error: CannotTranslate) -> None:
         """Excludes a target whose API does not support the request."""
@@ -304,8 +313,8 @@ class _RetryState:
                 f"timed out before any target for model {self.route.name} was tried"
             )
         if isinstance(last_error, UpstreamFailed) and self.calls.total() > 1:
-            message, *rest = last_error.args
-            return type(last_error)(f"{message} (after {self.calls.total()} attempts)", *rest)
+            message, *other_args = last_error.args
+            return type(last_error)(f"{message} (after {self.calls.total()} attempts)", *other_args)
         return last_error
 
 
@@ -339,15 +348,15 @@ async def _read_until_first_token(
 
     Raises UpstreamFailed if the stream ends first.
     """
-    head: list[Event] = []
+    buffered_events: list[Event] = []
     loop = asyncio.get_running_loop()
     relay_at = loop.time() + after_s
     with suppress(StopAsyncIteration):
         while True:
             events = await timeout.next(stream)
-            head += events
+            buffered_events += events
             if any(map(_is_content_or_finish, events)) or loop.time() >= relay_at:
-                return head
+                return buffered_events
     raise UpstreamFailed(EMPTY_RESPONSE_MESSAGE)
 
 
@@ -359,25 +368,25 @@ def _is_content_or_finish(event: Event) -> bool:
 class _RelayStream:
     """Relays buffered events to the client, then the rest of the stream with timeouts.
 
-    ``fill_metadata`` completes the start event, and ``check`` rejects an empty response. This is
-    not a generator, because closing an unstarted generator would not close the inner stream.
+    ``fill_metadata`` completes the start event, and ``check_start`` rejects an empty response. This
+    is not a generator, because closing an unstarted generator would not close the inner stream.
     """
 
     def __init__(
         self,
-        head: list[Event],
+        buffered_events: list[Event],
         stream: Stream,
         first_token_timeout: IdleTimeout,
         next_token_timeout: IdleTimeout,
         fill_metadata: Callable[[Started], Started],
-        check: Callable[[list[Event]], None],
+        check_start: Callable[[list[Event]], None],
     ) -> None:
-        self._head: list[Event] | None = head
+        self._head: list[Event] | None = buffered_events
         self._stream = stream
         self._first = first_token_timeout
         self._next_token_timeout = next_token_timeout
         self._name = fill_metadata
-        self._check = check
+        self._check = check_start
         self._start_sent = False
         self._has_content = False
 
@@ -392,8 +401,8 @@ class _RelayStream:
     async def _next_initial_events(self) -> list[Event]:
         """Returns the buffered events, or reads more using the first-token timeout."""
         if self._head is not None:
-            head, self._head = self._head, None
-            return head
+            buffered_events, self._head = self._head, None
+            return buffered_events
         try:
             return await self._first.next(self._stream)
         except StopAsyncIteration:
@@ -408,10 +417,10 @@ class _RelayStream:
             return events
         self._start_sent = True
         # Some servers begin with text, but clients need a start event.
-        start, rest = Started("", "", 0), events
+        start, other_events = Started("", "", 0), events
         if isinstance(events[0], Started):
-            start, rest = events[0], events[1:]
-        return [self._name(start), *rest]
+            start, other_events = events[0], events[1:]
+        return [self._name(start), *other_events]
 
     async def aclose(self) -> None:
         """Closes the upstream's stream."""
@@ -444,26 +453,26 @@ async def _close(stream: Stream) -> None:
 
 
 async def race_with_delay(
-    first: Callable[[], Awaitable[_T]],
-    second: Callable[[], Awaitable[_T]],
+    call_primary: Callable[[], Awaitable[_T]],
+    call_backup: Callable[[], Awaitable[_T]],
     after_s: float,
-    drop: Callable[[_T], Awaitable[None]],
+    discard: Callable[[_T], Awaitable[None]],
 ) -> _T:
     """Races two calls, starting the second after ``after_s`` seconds.
 
-    The slower call is canceled. If it has already finished, its result is passed to ``drop``.
+    The slower call is canceled. If it has already finished, its result is passed to ``discard``.
     Raises the first call's error if both calls fail, or if it fails before the second call starts.
     """
-    tasks: list[asyncio.Future[_T]] = [asyncio.ensure_future(first())]
+    tasks: list[asyncio.Future[_T]] = [asyncio.ensure_future(call_primary())]
     try:
         done, _ = await asyncio.wait(tasks, timeout=after_s)
         if not done:
-            tasks.append(asyncio.ensure_future(second()))
+            tasks.append(asyncio.ensure_future(call_backup()))
         winner = await _wait_for_first_success(tasks)
     except BaseException:
-        await _cancel_tasks(tasks, drop)
+        await _cancel_tasks(tasks, discard)
         raise
-    await _cancel_tasks([task for task in tasks if task is not winner], drop)
+    await _cancel_tasks([task for task in tasks if task is not winner], discard)
     return winner.result()
 
 
@@ -479,10 +488,10 @@ async def _wait_for_first_success(tasks: list[asyncio.Future[_T]]) -> asyncio.Fu
 
 
 async def _cancel_tasks(
-    tasks: list[asyncio.Future[_T]], drop: Callable[[_T], Awaitable[None]]
+    tasks: list[asyncio.Future[_T]], discard: Callable[[_T], Awaitable[None]]
 ) -> None:
     for task in tasks:
         task.cancel()
     for result in await asyncio.gather(*tasks, return_exceptions=True):
         if not isinstance(result, BaseException):
-            await drop(result)
+            await discard(result)

@@ -64,21 +64,23 @@ class EchoTurn(Turn):
         limit = len(words) if request.max_tokens is None else request.max_tokens
         if limit < len(words):
             part = Text(" ".join(words[:limit]))
-        stop: StopReason = "tools" if is_tool_call else "length" if limit < len(words) else "stop"
+        stop_reason: StopReason = (
+            "tools" if is_tool_call else "length" if limit < len(words) else "stop"
+        )
         return Answer(
             id=f"echo-{_digest(_last_text(request))}",
             model=self._model,
             created_s=self._clock.now() // SECOND,
-            choices=(Choice((part,), stop),) * request.choices,
+            choices=(Choice((part,), stop_reason),) * request.choices,
             usage=Usage(estimated_tokens(request), min(len(words), limit or len(words))),
         )
 
     async def events(self) -> Stream:
         for event in unfold(await self.answer()):
-            for piece in _split_event(event):
+            for chunk in _split_event(event):
                 if self._delay_s:
                     await self._clock.wait(self._delay_s)
-                yield [piece]
+                yield [chunk]
 
 
 def _build_response_part(request: ChatRequest) -> tuple[Part, bool]:
@@ -104,8 +106,10 @@ def _forced_tool(request: ChatRequest) -> Tool | None:
 
 def _last_text(request: ChatRequest) -> str:
     parts = request.messages[-1].parts
-    inner = [p for part in parts for p in (part.parts if isinstance(part, ToolResult) else (part,))]
-    return " ".join(text_of(part) for part in inner if text_of(part))
+    flat_parts = [
+        p for part in parts for p in (part.parts if isinstance(part, ToolResult) else (part,))
+    ]
+    return " ".join(text_of(part) for part in flat_parts if text_of(part))
 
 
 def _split_event(event: Event) -> list[Event]:

@@ -20,19 +20,19 @@ EMPTY_RESPONSE_MESSAGE = "the upstream's response is empty"
 _NATURAL_STOP_REASONS: frozenset[StopReason] = frozenset({"stop", "tools", "other"})
 
 
-def check_response_not_empty(answer: Answer, request: ChatRequest) -> None:
+def check_response_not_empty(response: Answer, request: ChatRequest) -> None:
     """Raises UnreadableAnswer if a complete response is unexpectedly empty."""
-    for choice in answer.choices:
+    for choice in response.choices:
         has_content = any(not isinstance(part, Text) or part.text for part in choice.parts)
         if has_content or choice.stop not in _NATURAL_STOP_REASONS:
             return
     # Chat completions have fields that the gateway does not read, such as audio.
-    for choice in answer.document.get("choices") or ():
+    for choice in response.document.get("choices") or ():
         message = choice.get("message") or {}
         if any(value for name, value in message.items() if name != "role"):
             return
     if _requires_content(request):
-        details = UpstreamDetails(usage=answer.usage)
+        details = UpstreamDetails(usage=response.usage)
         raise UnreadableAnswer(EMPTY_RESPONSE_MESSAGE, retryable=True, details=details)
 
 
@@ -58,5 +58,5 @@ def _requires_content(request: ChatRequest) -> bool:
     """
     if request.schema == OPENAI_COMPLETIONS or request.stop or request.max_tokens == 0:
         return False
-    last = request.messages[-1].parts if request.messages else ()
-    return not any(isinstance(part, ToolResult) for part in last)
+    last_parts = request.messages[-1].parts if request.messages else ()
+    return not any(isinstance(part, ToolResult) for part in last_parts)

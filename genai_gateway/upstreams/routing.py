@@ -139,10 +139,10 @@ def order_targets(
     """
     if len(targets) == 1:
         return list(targets)
-    ordered: list[Target] = []
+    ordered_targets: list[Target] = []
     for _, group in groupby(sorted(targets, key=lambda t: t.priority), lambda t: t.priority):
-        ordered += sorted(group, key=lambda t: _sampling_key(t, rng))
-    return sorted(ordered, key=health.paused_until)
+        ordered_targets += sorted(group, key=lambda t: _sampling_key(t, rng))
+    return sorted(ordered_targets, key=health.paused_until)
 
 
 def _sampling_key(target: Target, rng: random.Random) -> float:
@@ -156,22 +156,26 @@ def eligible_targets(route: Route, request: ChatRequest) -> tuple[Target, ...]:
         return route.targets
     # Only text is counted: the tokens of media are a guess, which must not exclude a target.
     tokenizers = {target.tokenizer for target in route.targets if target.context_tokens}
-    capabilities, tokens = (
+    capabilities, token_counts = (
         required_capabilities(request),
         {name: estimate_text_tokens(request, name) for name in tokenizers},
     )
-    eligible = tuple(
-        t for t in route.targets if not (t.lacks & capabilities) and _fits_context_window(t, tokens)
+    candidates = tuple(
+        t
+        for t in route.targets
+        if not (t.lacks & capabilities) and _fits_context_window(t, token_counts)
     )
-    if eligible:
-        return eligible
-    unsupported = frozenset.union(*(target.lacks for target in route.targets)) & capabilities
-    if unsupported:
+    if candidates:
+        return candidates
+    missing_capabilities = (
+        frozenset.union(*(target.lacks for target in route.targets)) & capabilities
+    )
+    if missing_capabilities:
         raise CannotTranslate(
-            f"no target for model {route.name} supports {', '.join(sorted(unsupported))}",
+            f"no target for model {route.name} supports {', '.join(sorted(missing_capabilities))}",
             "Change the request, or use another model.",
         )
-    min_tokens = min(tokens.values())
+    min_tokens = min(token_counts.values())
     raise CannotTranslate(
         f"the request has about {min_tokens:,} tokens, too many for every target of {route.name}",
         "Shorten the conversation.",
@@ -191,5 +195,5 @@ def required_capabilities(request: ChatRequest) -> frozenset[str]:
     return frozenset(capabilities)
 
 
-def _fits_context_window(target: Target, tokens: Mapping[str, int]) -> bool:
-    return not target.context_tokens or tokens[target.tokenizer] <= target.context_tokens
+def _fits_context_window(target: Target, token_counts: Mapping[str, int]) -> bool:
+    return not target.context_tokens or token_counts[target.tokenizer] <= target.context_tokens
