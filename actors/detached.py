@@ -10,7 +10,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 NAMESPACE = "tondo"
 
 
-def detached(actor: type, name: str, **options: Any) -> Any:
+def detached_actor(actor: type, name: str, **options: Any) -> Any:
     """Wraps a class as a named actor; ``remote()`` starts it or returns the running one."""
     return ray.remote(actor).options(
         name=name,
@@ -23,7 +23,7 @@ def detached(actor: type, name: str, **options: Any) -> Any:
     )
 
 
-def on_node(node: str = "", *, soft: bool = False) -> NodeAffinitySchedulingStrategy:
+def node_affinity(node: str = "", *, soft: bool = False) -> NodeAffinitySchedulingStrategy:
     """Returns a strategy that pins an actor to a node (default: the current node).
 
     With ``soft``, Ray may choose another node if that node is gone.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tondo.app.errors import TondoError
-from tondo.app.row_values import without_row_values
+from tondo.app.row_values import redact_row_values
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class Unknown:
     why: str = ""
 
 
-def failure_of(error: Exception, resource: str = "") -> Unknown:
+def to_inconclusive_check(error: Exception, resource: str = "") -> Unknown:
     """Converts a check's exception to an inconclusive result, with row values redacted."""
     reason = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-    return Unknown(resource, without_row_values(reason).partition("\n")[0] or type(error).__name__)
+    return Unknown(resource, redact_row_values(reason).partition("\n")[0] or type(error).__name__)

@@ -43,14 +43,19 @@ from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.starter.commands.deploy import deploy
 from tondo.app.streams import commands as streams
-from tondo.app.terminal.output import note
+from tondo.app.terminal.output import print_note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.examples.bench import command as bench
 from tondo.examples.demo import command as demo
 from tondo.features.errors import is_transient
-from tondo.features.system.boundary import Unexpected, is_from_user_code, summary_of, wrap_error
+from tondo.features.system.boundary import (
+    Unexpected,
+    is_from_user_code,
+    summarize_exception,
+    wrap_error,
+)
 
-DONE, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
+EXIT_SUCCESS, FAILED, EXIT_USAGE, EXIT_INTERRUPTED = 0, 1, 2, 130
 
 app = typer.Typer(
     name="tondo",
@@ -122,15 +127,15 @@ for command in (
     app.command()(command)
 
 # Several packages add commands to `tondo features`.
-_features = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
-discovery.register(_features)
+_features_app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
+discovery.register(_features_app)
 retrieval.register(features.app)
 for group in (features.app, streams.app, erasure.app):
-    _features.add_typer(group)
+    _features_app.add_typer(group)
 
-app.add_typer(_features, name="features")
+app.add_typer(_features_app, name="features")
 app.add_typer(lake.app, name="lake")
-app.add_typer(retrieval.sets, name="sets")
+app.add_typer(retrieval.sets_app, name="sets")
 app.add_typer(models.app, name="models")
 runs.app.command()(automation.backfill)
 app.add_typer(runs.app, name="runs")
@@ -149,7 +154,7 @@ def main() -> None:
     """Runs the CLI and exits with the command's exit code."""
     entry_point.is_command = True
     gc.freeze()  # imported objects live until exit: the collector can skip them
-    entry_point.is_background = sys.argv[1:2] == [entry_point.BACKGROUND]
+    entry_point.is_background = sys.argv[1:2] == [entry_point.BACKGROUND_FLAG]
     sys.exit(run(sys.argv[2 if entry_point.is_background else 1 :]))
 
 
@@ -167,11 +172,11 @@ def run(arguments: Sequence[str]) -> int:
     try:
         with new_session(_command_name(command)):
             for warning in repeated_option_warnings(_command_tree(), command):
-                note(f"Warning: {warning}")
+                print_note(f"Warning: {warning}")
             result = _command_tree()(args=command, prog_name="tondo", standalone_mode=False)
-        if result == INTERRUPTED:
+        if result == EXIT_INTERRUPTED:
             raise KeyboardInterrupt  # which typer had turned into an exit code
-        return result if isinstance(result, int) else DONE
+        return result if isinstance(result, int) else EXIT_SUCCESS
     except Exception as error:
         if debug:
             traceback.print_exc()
@@ -179,7 +184,7 @@ def run(arguments: Sequence[str]) -> int:
         return os.EX_TEMPFAIL if entry_point.is_background and is_transient(error) else exit_code
     except KeyboardInterrupt:
         _print_error("interrupted", "")
-        return INTERRUPTED
+        return EXIT_INTERRUPTED
 
 
 def _command_name(arguments: Sequence[str]) -> str:
@@ -199,17 +204,19 @@ def _report_error(error: Exception) -> int:
     if isinstance(error, BrokenPipeError):
         # The reader closed the pipe, as `head` does; that is not an error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return DONE
+        return EXIT_SUCCESS
     if isinstance(error, typer.Abort):
         _print_error("aborted: nothing was changed", "Answer y, or pass --yes.")
     elif not isinstance(tondo_error := wrap_error(error), Unexpected):
         _print_error(tondo_error.what, tondo_error.hint)
     elif tondo_error is not error and is_from_user_code(error):
         traceback.print_exception(error)
-        _print_error(summary_of(error), "Fix the error in your code: see the traceback above.")
+        _print_error(
+            summarize_exception(error), "Fix the error in your code: see the traceback above."
+        )
     else:
         _print_error(tondo_error.what, "Run the command again with --debug to see the traceback.")
-    return WRONG_USAGE if isinstance(error, Usage | SettingsError) else FAILED
+    return EXIT_USAGE if isinstance(error, Usage | SettingsError) else FAILED
 
 
 def _report_usage_error(error: typer.TyperException) -> int:
@@ -223,13 +230,13 @@ def _report_usage_error(error: typer.TyperException) -> int:
     else:
         context = getattr(error, "ctx", None)
         _print_error(message, f"See {context.command_path if context else 'tondo'} --help.")
-    return WRONG_USAGE
+    return EXIT_USAGE
 
 
 def _print_error(message: str, hint: str) -> None:
-    note(f"Error: {message}")
+    print_note(f"Error: {message}")
     if hint:
-        note(f"Hint: {hint}")
+        print_note(f"Hint: {hint}")
 
 
 if __name__ == "__main__":

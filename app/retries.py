@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 
-def backoff(retries: int, initial_us: int, max_us: int) -> int:
+def backoff_delay(retries: int, initial_us: int, max_us: int) -> int:
     """Returns the delay (µs): ``initial_us``, doubled per retry and capped at ``max_us``."""
     return min(initial_us << min(max(retries, 0), 30), max_us)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from types import CodeType, ModuleType
 
 PACKAGES = frozenset({"actors", "app", "features", "genai_gateway", "serving", "training"})
-_MOVED = {
+_MOVED_MODULES = {
     # These names were public in release 0.1.
     "app.bench": "examples.bench",
     "app.demo": "examples.demo",
@@ -38,15 +38,15 @@ _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 def install() -> None:
     """Installs the import hook and replaces modules already imported under a short name."""
-    if any(isinstance(finder, _ShortNames) for finder in sys.meta_path):
+    if any(isinstance(finder, _ShortNameFinder) for finder in sys.meta_path):
         return
-    sys.meta_path.insert(0, _ShortNames())
+    sys.meta_path.insert(0, _ShortNameFinder())
     for name, module in list(sys.modules.items()):
         if name.partition(".")[0] in PACKAGES and _is_tondo_module(module):
             sys.modules[name] = importlib.import_module(_full_name(name))
 
 
-class _ShortNames:
+class _ShortNameFinder:
     """An import hook that resolves short names, so that no module is loaded twice."""
 
     def find_spec(
@@ -96,7 +96,7 @@ class _ShortNames:
 def _full_name(name: str) -> str:
     """Returns a Tondo module's current fully qualified name."""
     short_name = name.removeprefix("tondo.")
-    for old_name, new_name in _MOVED.items():
+    for old_name, new_name in _MOVED_MODULES.items():
         if f"{short_name}.".startswith(f"{old_name}."):
             return f"tondo.{new_name}{short_name.removeprefix(old_name)}"
     return name if name == "tondo" else f"tondo.{short_name}"

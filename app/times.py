@@ -7,18 +7,26 @@ from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 from tondo.app.errors import BadInput
-from tondo.features.durations import CALENDAR, DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_duration
+from tondo.features.durations import (
+    CALENDAR_SPAN,
+    DAY,
+    HOUR,
+    MILLISECOND,
+    MINUTE,
+    SECOND,
+    is_duration,
+)
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _DATE_PATTERN = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _UTC_DATE_PATTERN = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
-_NUMBER = re.compile(r"-?[0-9]{1,20}")
+_INTEGER_PATTERN = re.compile(r"-?[0-9]{1,20}")
 _DURATION_HINT = "Use a duration such as 7d, 6h, 30min, 90s or 250ms."
 _DURATION_PATTERN = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
 _PLAUSIBLE_TIMESTAMPS = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
-_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
+_DURATION_UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 
 def format_time(timestamp: int) -> str:
@@ -41,7 +49,7 @@ def parse_time(text: str, zone: str | None = None) -> int:
     A date such as 2013-11-01Z means the start of that day. ``zone`` is the default time zone.
     Raises BadInput if the time is invalid or has no zone.
     """
-    if _NUMBER.fullmatch(text):
+    if _INTEGER_PATTERN.fullmatch(text):
         return _validate_year(check_microseconds(int(text)))
     try:
         timestamp = datetime.fromisoformat(_UTC_DATE_PATTERN.sub(r"\1T00:00:00Z", text))
@@ -85,7 +93,7 @@ def _parse_compact_date(digits: str) -> datetime | None:
         return None
 
 
-def read_span(text: str) -> tuple[int, int]:
+def parse_time_range(text: str) -> tuple[int, int]:
     """Parses a UTC date such as 2013-11-01, or FROM/UNTIL, into [start, end) in µs.
 
     FROM and UNTIL must be UTC dates or timestamps with a time zone. Raises BadInput if the format
@@ -100,21 +108,21 @@ def read_span(text: str) -> tuple[int, int]:
             f"invalid time range {text!r}",
             "Specify a date, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
-    start, end = map(_read_bound, parts)
+    start, end = map(_parse_range_bound, parts)
     if end <= start:
         raise BadInput(f"time range {text} must end after it starts", "Use the format FROM/UNTIL.")
     return start, end
 
 
-def _read_bound(text: str) -> int:
+def _parse_range_bound(text: str) -> int:
     """Parses a timestamp into µs. A UTC date resolves to the start of that day."""
     date_match = _DATE_PATTERN.fullmatch(text)
     return parse_time(f"{date_match[1]}Z" if date_match else text)
 
 
-def read_as_of(text: str) -> int:
+def parse_as_of(text: str) -> int:
     """Parses a timestamp into µs. A UTC date resolves to the last microsecond of that day."""
-    return read_span(text)[1] - 1 if _DATE_PATTERN.fullmatch(text) else parse_time(text)
+    return parse_time_range(text)[1] - 1 if _DATE_PATTERN.fullmatch(text) else parse_time(text)
 
 
 def _validate_year(timestamp: int) -> int:
@@ -123,19 +131,19 @@ def _validate_year(timestamp: int) -> int:
     return timestamp
 
 
-def read_duration(text: str) -> int:
+def parse_duration(text: str) -> int:
     """Parses a duration such as ``7d`` into µs. Raises BadInput if invalid or zero."""
-    micros = read_duration_or_zero(text)
+    micros = parse_duration_or_zero(text)
     if not micros:
         raise BadInput(f"invalid duration {text!r}: must be greater than zero", _DURATION_HINT)
     return micros
 
 
-def read_duration_or_zero(text: str) -> int:
+def parse_duration_or_zero(text: str) -> int:
     """Parses a duration such as ``7d`` into µs, allowing zero (``0s``)."""
     match = _DURATION_PATTERN.fullmatch(text.strip())
     if match is None:
         raise BadInput(f"invalid duration {text!r}", _DURATION_HINT)
-    if (micros := int(match[1]) * _UNITS[match[2]]) > CALENDAR:
+    if (micros := int(match[1]) * _DURATION_UNITS[match[2]]) > CALENDAR_SPAN:
         raise BadInput(f"invalid duration {text!r}: must not exceed 10,000 years", _DURATION_HINT)
     return micros

@@ -6,7 +6,7 @@ from tondo.features.system.lazy import lazy_exports
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
-    from tondo.features.definitions.expecting import Expect
+    from tondo.features.definitions.expectations import Expect
     from tondo.features.definitions.library import Library, resolve
     from tondo.features.definitions.plan import ServicePlan
     from tondo.features.definitions.sources import Entity, Source

@@ -18,7 +18,7 @@ MINUTE = 60 * SECOND
 HOUR = 60 * MINUTE
 DAY = 24 * HOUR
 FOREVER = 1 << 63
-CALENDAR = 3_652_059 * DAY
+CALENDAR_SPAN = 3_652_059 * DAY
 """The maximum duration, which spans the years 1 to 9999."""
 _MIN_TIMESTAMP = 10**14
 """A number at least this large (1973 in µs) is treated as a timestamp in sums."""
@@ -46,7 +46,7 @@ def _with_unit(number: Any, unit: int = 1) -> Any:
     return ScaledDuration(number, unit) if isinstance(number, Real) else number
 
 
-def _unit(number: Any) -> int:
+def _get_unit(number: Any) -> int:
     return number.unit if isinstance(number, ScaledDuration) else 1
 
 
@@ -56,10 +56,10 @@ def _sum(operation: _Operation, a: Any, b: Any) -> Any:
     has_timestamp = any(
         not is_duration(operand) and operand >= _MIN_TIMESTAMP for operand in (a, b)
     )
-    return result if has_timestamp else _with_unit(result, max(_unit(a), _unit(b)))
+    return result if has_timestamp else _with_unit(result, max(_get_unit(a), _get_unit(b)))
 
 
-def _product(operation: _Operation, a: Any, b: Any) -> Any:
+def _multiply(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(to_plain_number(a), to_plain_number(b))
     length, factor = (a, b) if is_duration(a) else (b, a)
     if is_duration(factor):  # an integer is too large to pass for a number of seconds
@@ -67,7 +67,7 @@ def _product(operation: _Operation, a: Any, b: Any) -> Any:
     return _with_scaled_unit(result, length, 1 / float(factor) if factor else 1)
 
 
-def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
+def _divide(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(to_plain_number(a), to_plain_number(b))
     if operation is operator.truediv and not is_duration(a) and 0 < abs(a) < SECOND:
         return DurationPower(result)  # a larger number may be a length or a time in µs
@@ -76,10 +76,10 @@ def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
 
 def _with_scaled_unit(result: Any, length: Any, divisor: float) -> Any:
     """Wraps a scaled value as a duration, except for a conversion to seconds (``/ 1e6``)."""
-    unit = _unit(length) * divisor
+    unit = _get_unit(length) * divisor
     if is_multiple(unit, SECOND):
         return result
-    return _with_unit(result, MILLISECOND if math.isclose(unit, MILLISECOND) else _unit(length))
+    return _with_unit(result, MILLISECOND if math.isclose(unit, MILLISECOND) else _get_unit(length))
 
 
 def is_multiple(number: float, divisor: float) -> bool:
@@ -127,9 +127,9 @@ class _Arithmetic:
     __add__, __radd__ = _operator_methods(_sum, operator.add)
     __sub__, __rsub__ = _operator_methods(_sum, operator.sub)
     __mod__, __rmod__ = _operator_methods(_sum, operator.mod)
-    __mul__, __rmul__ = _operator_methods(_product, operator.mul)
-    __truediv__, __rtruediv__ = _operator_methods(_quotient, operator.truediv)
-    __floordiv__, __rfloordiv__ = _operator_methods(_quotient, operator.floordiv)
+    __mul__, __rmul__ = _operator_methods(_multiply, operator.mul)
+    __truediv__, __rtruediv__ = _operator_methods(_divide, operator.truediv)
+    __floordiv__, __rfloordiv__ = _operator_methods(_divide, operator.floordiv)
     # NumPy's scalars also defer these operators to the duration, and `int` cannot handle them.
     __lt__, __gt__ = _operator_methods(_apply_without_unit, operator.lt)
     __le__, __ge__ = _operator_methods(_apply_without_unit, operator.le)
@@ -145,25 +145,25 @@ class _Arithmetic:
     __pow__ = _operator_methods(_apply_without_unit, operator.pow)[0]
 
     def __neg__(self) -> Any:
-        return _with_unit(-to_plain_number(self), _unit(self))
+        return _with_unit(-to_plain_number(self), _get_unit(self))
 
     def __pos__(self) -> Any:
         return self
 
     def __abs__(self) -> Any:
-        return _with_unit(abs(to_plain_number(self)), _unit(self))
+        return _with_unit(abs(to_plain_number(self)), _get_unit(self))
 
     def __floor__(self) -> Any:
-        return _with_unit(math.floor(to_plain_number(self)), _unit(self))
+        return _with_unit(math.floor(to_plain_number(self)), _get_unit(self))
 
     def __ceil__(self) -> Any:
-        return _with_unit(math.ceil(to_plain_number(self)), _unit(self))
+        return _with_unit(math.ceil(to_plain_number(self)), _get_unit(self))
 
     def __trunc__(self) -> Any:
-        return _with_unit(math.trunc(to_plain_number(self)), _unit(self))
+        return _with_unit(math.trunc(to_plain_number(self)), _get_unit(self))
 
     def __round__(self, digits: Any = None) -> Any:
-        return _with_unit(round(to_plain_number(self), digits), _unit(self))
+        return _with_unit(round(to_plain_number(self), digits), _get_unit(self))
 
 
 class Duration(_Arithmetic, int):

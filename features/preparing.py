@@ -13,11 +13,11 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, NotFound, TondoError
-from tondo.features.reading.file_order import file_order
-from tondo.features.reading.file_ranges import range_remarks
-from tondo.features.reading.files import DataFile, data_files, omission_remarks
+from tondo.features.reading.file_order import build_file_sort_key
+from tondo.features.reading.file_ranges import range_warnings
+from tondo.features.reading.files import DataFile, list_data_files, skipped_file_warnings
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import header_remarks
+from tondo.features.reading.names import header_warnings
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.boundary import boundary
@@ -42,7 +42,7 @@ def read_table(
     """
     paths = [paths] if isinstance(paths, str | Path) else paths
     tables = []
-    for file in data_files(paths):
+    for file in list_data_files(paths):
         table, remarks = _read_with_warnings(_open_typed_rows(file, schema, options))
         tables.append(table)
         for text in remarks:
@@ -70,10 +70,12 @@ def read_files(
     paths = [path for path in paths if path.is_file() or any(path.iterdir())]
     if not paths:
         raise NotFound(f"{folder} has no files for the table {name}", f"Add {name}.csv to it.")
-    files = [file for file in data_files(paths) if not file.name.startswith("~$")]  # Excel's locks
-    order = file_order(file.path for file in files)
+    files = [
+        file for file in list_data_files(paths) if not file.name.startswith("~$")
+    ]  # Excel's locks
+    order = build_file_sort_key(file.path for file in files)
     files.sort(key=lambda file: (file.path.parent != folder, order(file.path)))
-    tables_by_path, remarks = {}, [*omission_remarks(paths)]
+    tables_by_path, remarks = {}, [*skipped_file_warnings(paths)]
     headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:
         rows = _open_typed_rows(file, schema, options)
@@ -81,15 +83,15 @@ def read_files(
         remarks += file_remarks
         for column, header in rows.names.items():
             headers[column][str(file.path)] = header
-    remarks += [text for spellings in headers.values() for text in header_remarks(spellings)]
-    return tables_by_path, [*remarks, *range_remarks(tables_by_path)]
+    remarks += [text for spellings in headers.values() for text in header_warnings(spellings)]
+    return tables_by_path, [*remarks, *range_warnings(tables_by_path)]
 
 
 def _open_typed_rows(
     file: DataFile, schema: Mapping[str, Any], options: Mapping[str, Any]
 ) -> TypedRows:
     types = {name: dtype_of(kind) for name, kind in schema.items()}
-    return TypedRows.of(file, types, Format(**options))
+    return TypedRows.from_file(file, types, Format(**options))
 
 
 def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
@@ -104,9 +106,9 @@ def _read_with_warnings(rows: TypedRows) -> tuple[pa.Table, list[str]]:
         [(name, to_arrow(dtype)) for name, dtype in schema.items()]
     ).empty_table()
     table = pa.concat_tables([empty_table, *rows.tables()])
-    remarks = [*rows.remarks.texts()]
-    if rows.others:
-        remarks.append(f"ignored columns: {', '.join(rows.others)}")
+    remarks = [*rows.remarks.messages()]
+    if rows.undeclared_columns:
+        remarks.append(f"ignored columns: {', '.join(rows.undeclared_columns)}")
     if null_columns := [name for name in schema if table[name].null_count == len(table) > 0]:
         remarks.append(f"columns with only null values: {', '.join(null_columns)}")
     return table, [text if file.name in text else f"{file.name}: {text}" for text in remarks]

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from tondo.genai_gateway.caching.cache import MemoryCache
 from tondo.genai_gateway.caching.layer import CacheLayer
 from tondo.genai_gateway.clock import Clock, SystemClock
-from tondo.genai_gateway.clouds import open_authentication
+from tondo.genai_gateway.clouds import create_authentication
 from tondo.genai_gateway.config import GatewayConfig, ProviderConfig
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.gateway import Gateway
@@ -21,19 +21,19 @@ from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.tokens import open_tokenizer
-from tondo.genai_gateway.prompts.calling import HttpFeatures, StoredPrompts
+from tondo.genai_gateway.prompts.calling import FeatureServiceClient, StoredPrompts
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.providers.adapter import Adapter
-from tondo.genai_gateway.providers.anthropic import AnthropicAdapter, VertexClaude
-from tondo.genai_gateway.providers.gemini import GeminiAdapter, VertexGemini
+from tondo.genai_gateway.providers.anthropic import AnthropicAdapter, VertexClaudeAdapter
+from tondo.genai_gateway.providers.gemini import GeminiAdapter, VertexGeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter, azure_path_builder
 from tondo.genai_gateway.providers.responses import ResponsesAdapter
 from tondo.genai_gateway.records.record import Recorder, RecordingLayer
 from tondo.genai_gateway.upstreams.addresses import validate_base_url
 from tondo.genai_gateway.upstreams.backend import Backend, RemoteBackend
 from tondo.genai_gateway.upstreams.connection import HttpUpstream
-from tondo.genai_gateway.upstreams.credentials import open_secret
-from tondo.genai_gateway.upstreams.dispatch import Dispatch
+from tondo.genai_gateway.upstreams.credentials import load_secret
+from tondo.genai_gateway.upstreams.dispatch import Dispatcher
 from tondo.genai_gateway.upstreams.echo import EchoBackend
 
 
@@ -66,9 +66,9 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
             if target.tokenizer:
                 open_tokenizer(target.tokenizer)
     allowance = Allowance(parts.ledger, parts.replica, clock)
-    dispatcher = Dispatch(backends, clock)
+    dispatcher = Dispatcher(backends, clock)
     cache_layer = CacheLayer(dispatcher, MemoryCache(clock), clock)
-    guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.forget)
+    guardrail_layer = GuardrailLayer(cache_layer, config.policies, cache_layer.evict)
     urls = {p.name: p.base_url for p in config.providers if p.base_url and not p.private}
     prices = PriceTable(config.prices, urls)
     metering_layer = MeteringLayer(guardrail_layer, allowance, prices.price, config.projects)
@@ -97,9 +97,9 @@ def _open_prompts(
         return StoredPrompts(store) if store else None
     url, secret = (
         validate_base_url(features.base_url, features.private),
-        open_secret(features.secret),
+        load_secret(features.secret),
     )
-    return StoredPrompts(store, HttpFeatures(upstreams[features.private], url, secret))
+    return StoredPrompts(store, FeatureServiceClient(upstreams[features.private], url, secret))
 
 
 class _BackgroundTasks:
@@ -109,7 +109,7 @@ class _BackgroundTasks:
         self, allowance: Allowance, parts: GatewayParts, recording_layer: RecordingLayer
     ) -> None:
         self._allowance = allowance
-        self._recording = recording_layer
+        self._recording_layer = recording_layer
         self._parts = parts
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -127,14 +127,14 @@ class _BackgroundTasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks = []
-        self._recording.write_due(is_final=True)
-        await self._allowance.give_back()
+        self._recording_layer.flush_due_records(is_final=True)
+        await self._allowance.release_all()
         self._run_callbacks()
 
     async def _run_periodically(self) -> None:
         while self._parts.every_second:
             await self._parts.clock.wait(1.0)
-            self._recording.write_due()
+            self._recording_layer.flush_due_records()
             self._run_callbacks()
 
     def _run_callbacks(self) -> None:
@@ -152,10 +152,10 @@ def _create_backend(
 
         return MiniLmBackend(minilm_folder)
     base_url = validate_base_url(config.base_url, config.private)
-    secret = open_secret(config.secret)
+    secret = load_secret(config.secret)
     try:
         adapter = _create_adapter(config, base_url)
-        authentication = open_authentication(config, secret, clock)
+        authentication = create_authentication(config, secret, clock)
     except ImportError as error:
         extra, library = "azure" if config.auth == "azure" else "aws", str(error.name)
         raise ConfigurationError(
@@ -167,7 +167,7 @@ def _create_backend(
 
 def _create_adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "anthropic":
-        return _claude_adapter(base_url)
+        return _create_claude_adapter(base_url)
     if config.schema == "converse":
         from tondo.genai_gateway.providers.bedrock import ConverseAdapter
 
@@ -175,7 +175,11 @@ def _create_adapter(config: ProviderConfig, base_url: str) -> Adapter:
     if config.schema == "openai-responses":
         return ResponsesAdapter()
     if config.schema == "gemini":
-        return VertexGemini() if base_url.endswith("/publishers/google/models") else GeminiAdapter()
+        return (
+            VertexGeminiAdapter()
+            if base_url.endswith("/publishers/google/models")
+            else GeminiAdapter()
+        )
     key_header = "api-key" if config.auth == "azure" else config.key_header
     build_path = azure_path_builder(base_url, config.api_version) if config.api_version else None
     return OpenAIAdapter(
@@ -183,12 +187,12 @@ def _create_adapter(config: ProviderConfig, base_url: str) -> Adapter:
     )
 
 
-def _claude_adapter(base_url: str) -> AnthropicAdapter:
+def _create_claude_adapter(base_url: str) -> AnthropicAdapter:
     """Returns the Claude adapter for a base URL: Vertex AI, Bedrock or Anthropic's own API."""
     if base_url.endswith("/publishers/anthropic/models"):
-        return VertexClaude()
+        return VertexClaudeAdapter()
     if base_url.endswith("/model"):
-        from tondo.genai_gateway.providers.bedrock import BedrockClaude
+        from tondo.genai_gateway.providers.bedrock import BedrockClaudeAdapter
 
-        return BedrockClaude()
+        return BedrockClaudeAdapter()
     return AnthropicAdapter()

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from tondo.genai_gateway.conversation import NOTHING, Extra, Json
+from tondo.genai_gateway.conversation import EMPTY_MAPPING, Extra, Json
 
 _CITATION_FIELDS = ("annotations", "citations")
 
@@ -31,7 +31,7 @@ class WebCitation:
         span = {"start_index": self.start, "end_index": self.end}
         return {"type": "url_citation", "url": self.url, "title": self.title, **span}
 
-    def chat_annotation(self) -> Json:
+    def to_chat_annotation(self) -> Json:
         """Returns the citation in OpenAI's Chat Completions format."""
         data = self.annotation()
         return {"type": data.pop("type"), "url_citation": data}
@@ -60,10 +60,12 @@ def strip_citations(extra: Extra) -> Extra:
     """Removes citations from extra fields, since other models do not accept them as input."""
     if not any(name in extra for name in _CITATION_FIELDS):
         return extra
-    return {name: value for name, value in extra.items() if name not in _CITATION_FIELDS} or NOTHING
+    return {
+        name: value for name, value in extra.items() if name not in _CITATION_FIELDS
+    } or EMPTY_MAPPING
 
 
-def is_translated(extra: Extra) -> bool:
+def has_translated_citations(extra: Extra) -> bool:
     """Checks for citations translated by the gateway, which Anthropic would reject."""
     return any(data.get("encrypted_index") == "" for data in _object_list(extra, "citations"))
 

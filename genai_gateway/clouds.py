@@ -33,7 +33,7 @@ _GOOGLE_SCOPES = ["https://www.googleapis.com/auth/cloud-platform"]
 _log = logging.getLogger("tondo.llm")
 
 
-def open_authentication(
+def create_authentication(
     provider: ProviderConfig, secret: Secret, clock: Clock
 ) -> Authentication | None:
     """Returns a provider's cloud authentication, or None if it uses a plain API key header.
@@ -70,21 +70,21 @@ class TokenAuthentication(Authentication):
         self._fetch = fetch
         self._clock = clock
         self._token = AccessToken({}, 0)
-        self._renewal: asyncio.Task[UpstreamFailed | None] | None = None
+        self._renewal_task: asyncio.Task[UpstreamFailed | None] | None = None
 
     async def headers(self, url: str, body: bytes) -> Mapping[str, str]:
-        if self._expires_within(_RENEWAL_MARGIN) and self._renewal is None:
-            self._renewal = asyncio.create_task(self._renew())
-        if self._expires_within(_MIN_VALIDITY) and self._renewal is not None:
+        if self._expires_within(_RENEWAL_MARGIN) and self._renewal_task is None:
+            self._renewal_task = asyncio.create_task(self._renew())
+        if self._expires_within(_MIN_VALIDITY) and self._renewal_task is not None:
             # Other requests wait for this renewal, so it must survive a client disconnect.
-            failure = await asyncio.shield(self._renewal)
+            failure = await asyncio.shield(self._renewal_task)
             if failure is not None:
                 raise failure
         return self._token.headers
 
-    def hide(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         token = self._token.headers.get("authorization", "").removeprefix("Bearer ")
-        return Secret(token).hide(text)
+        return Secret(token).redact(text)
 
     def _expires_within(self, margin: int) -> bool:
         return self._token.expires - self._clock.now() < margin
@@ -96,7 +96,7 @@ class TokenAuthentication(Authentication):
         except Exception as error:
             return _credentials_error(error)
         finally:
-            self._renewal = None
+            self._renewal_task = None
         return None
 
 
@@ -197,7 +197,7 @@ class _SigV4Authentication(Authentication):
 
         try:
             # Use a thread, because refreshing expired role credentials blocks.
-            credentials = await asyncio.to_thread(self._keys)
+            credentials = await asyncio.to_thread(self._load_credentials)
         except Exception as error:
             raise _credentials_error(error) from None
         self._token = Secret(credentials.token or "")
@@ -205,11 +205,11 @@ class _SigV4Authentication(Authentication):
         SigV4Auth(credentials, self._service, self._region).add_auth(request)
         return dict(request.headers.items())
 
-    def hide(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         # AWS echoes the session token in signature mismatch errors.
-        return self._token.hide(text)
+        return self._token.redact(text)
 
-    def _keys(self) -> Any:
+    def _load_credentials(self) -> Any:
         from botocore.exceptions import NoCredentialsError
 
         credentials = self._session.get_credentials()

@@ -16,12 +16,12 @@ from tondo.genai_gateway.errors import BadRequest, ConfigurationError
 from tondo.genai_gateway.guardrails.policy import Policy, read_policy
 from tondo.genai_gateway.keys import ProjectLimits
 from tondo.genai_gateway.money.prices import Price, read_price
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.upstreams.routing import Retries, Route, Target, Timeouts
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.upstreams.routing import RetryPolicy, Route, Target, Timeouts
 
 SCHEMAS = ("anthropic", "converse", "echo", "gemini", "minilm", "openai", "openai-responses")
-_CLOUDS = ("aws", "azure", "google")
-_TIMEOUTS, _RETRIES = Timeouts(), Retries()
+_CLOUD_AUTH_TYPES = ("aws", "azure", "google")
+_DEFAULT_TIMEOUTS, _DEFAULT_RETRIES = Timeouts(), RetryPolicy()
 _log = logging.getLogger("tondo.gateway")
 _CAPABILITIES = frozenset({"audios", "choices", "documents", "images", "schema", "tools"})
 
@@ -76,12 +76,12 @@ class GatewayConfig:
 def read_config(data: Any) -> GatewayConfig:
     """Parses and validates a gateway configuration. Raises ConfigurationError if invalid."""
     try:
-        return _parse_config(Fields(data, "the gateway's configuration"))
+        return _parse_config(FieldReader(data, "the gateway's configuration"))
     except BadRequest as error:
         raise ConfigurationError(error.what, error.hint) from None
 
 
-def _parse_config(fields: Fields) -> GatewayConfig:
+def _parse_config(fields: FieldReader) -> GatewayConfig:
     fields.where = ""
     folder = _parse_directory(fields, "minilm_folder")
     config = GatewayConfig(
@@ -101,15 +101,15 @@ def _parse_config(fields: Fields) -> GatewayConfig:
     return config
 
 
-def _parse_directory(fields: Fields, name: str) -> str:
+def _parse_directory(fields: FieldReader, name: str) -> str:
     folder = fields.text(name, "")
     # Each replica has its own working directory.
     if folder and not Path(folder).expanduser().is_absolute():
-        raise fields.wrong(name, "an absolute path", folder)
+        raise fields.invalid_value_error(name, "an absolute path", folder)
     return folder
 
 
-def _parse_provider(name: str, fields: Fields) -> ProviderConfig:
+def _parse_provider(name: str, fields: FieldReader) -> ProviderConfig:
     config = ProviderConfig(
         name=name,
         schema=fields.text("schema"),
@@ -125,18 +125,20 @@ def _parse_provider(name: str, fields: Fields) -> ProviderConfig:
         reads_tokens=bool(fields.flag("reads_tokens")),
     )
     if config.schema not in SCHEMAS:
-        raise fields.wrong("schema", ", ".join(SCHEMAS), config.schema)
+        raise fields.invalid_value_error("schema", ", ".join(SCHEMAS), config.schema)
     if config.schema not in ("echo", "minilm") and not config.base_url:
         raise fields.missing("base_url")
-    if config.auth and config.auth not in _CLOUDS:
-        raise fields.wrong("auth", ", ".join(_CLOUDS), config.auth)
+    if config.auth and config.auth not in _CLOUD_AUTH_TYPES:
+        raise fields.invalid_value_error("auth", ", ".join(_CLOUD_AUTH_TYPES), config.auth)
     if config.api_version and config.schema != "openai":
-        raise fields.wrong("api_version", "omitted unless the schema is openai", config.schema)
+        raise fields.invalid_value_error(
+            "api_version", "omitted unless the schema is openai", config.schema
+        )
     _reject_unknown(fields)
     return config
 
 
-def _parse_features(fields: Fields) -> FeaturesConfig | None:
+def _parse_features(fields: FieldReader) -> FeaturesConfig | None:
     if not fields.data:
         return None
     config = FeaturesConfig(
@@ -146,21 +148,21 @@ def _parse_features(fields: Fields) -> FeaturesConfig | None:
     return config
 
 
-def _parse_route(name: str, fields: Fields) -> Route:
+def _parse_route(name: str, fields: FieldReader) -> Route:
     targets = tuple(map(_parse_target, fields.each("targets")))
     timeouts, retries = fields.inner("timeouts", {}), fields.inner("retries", {})
     route = Route(
         name=name,
         targets=targets,
         timeouts=Timeouts(
-            timeouts.number("first_token_s", 0.001) or _TIMEOUTS.first_token_s,
-            timeouts.number("between_tokens_s", 0.001) or _TIMEOUTS.between_tokens_s,
-            timeouts.number("total_s", 0.001) or _TIMEOUTS.total_s,
+            timeouts.number("first_token_s", 0.001) or _DEFAULT_TIMEOUTS.first_token_s,
+            timeouts.number("between_tokens_s", 0.001) or _DEFAULT_TIMEOUTS.between_tokens_s,
+            timeouts.number("total_s", 0.001) or _DEFAULT_TIMEOUTS.total_s,
         ),
-        retries=Retries(
+        retries=RetryPolicy(
             retries.integer("rounds", least=1) or 3,
-            _parse_seconds(retries, "backoff_s", _RETRIES.backoff_s),
-            _parse_seconds(retries, "longest_wait_s", _RETRIES.longest_wait_s),
+            _parse_seconds(retries, "backoff_s", _DEFAULT_RETRIES.backoff_s),
+            _parse_seconds(retries, "longest_wait_s", _DEFAULT_RETRIES.longest_wait_s),
         ),
         hedge_after_s=fields.number("hedge_after_s") or 0.0,
         policy=fields.text("policy", ""),
@@ -170,23 +172,23 @@ def _parse_route(name: str, fields: Fields) -> Route:
         allow_unpriced=bool(fields.flag("allow_unpriced")),
     )
     if not targets:
-        raise fields.wrong("targets", "at least one target", [])
+        raise fields.invalid_value_error("targets", "at least one target", [])
     if route.cache_by not in ("words", "wording"):
-        raise fields.wrong("cache_by", "words or wording", route.cache_by)
+        raise fields.invalid_value_error("cache_by", "words or wording", route.cache_by)
     for section in (fields, timeouts, retries):
         _reject_unknown(section)
     return route
 
 
-def _parse_seconds(fields: Fields, name: str, default: float) -> float:
+def _parse_seconds(fields: FieldReader, name: str, default: float) -> float:
     seconds = fields.number(name)
     return default if seconds is None else seconds
 
 
-def _parse_target(fields: Fields) -> Target:
+def _parse_target(fields: FieldReader) -> Target:
     missing_capabilities = frozenset(fields.items("lacks", []))
     if unknown_names := sorted(missing_capabilities - _CAPABILITIES):
-        raise fields.wrong(
+        raise fields.invalid_value_error(
             "lacks", f"one or more of {', '.join(sorted(_CAPABILITIES))}", unknown_names
         )
     weight = fields.number("weight")
@@ -203,7 +205,7 @@ def _parse_target(fields: Fields) -> Target:
     return target
 
 
-def _parse_project_limits(fields: Fields) -> ProjectLimits:
+def _parse_project_limits(fields: FieldReader) -> ProjectLimits:
     limits = ProjectLimits(
         usd_per_month=fields.number("usd_per_month") or 0.0,
         requests_per_minute=fields.integer("requests_per_minute", least=0) or 0,
@@ -217,8 +219,8 @@ def _parse_project_limits(fields: Fields) -> ProjectLimits:
     return limits
 
 
-def _reject_unknown(fields: Fields) -> None:
-    for name in fields.rest():
+def _reject_unknown(fields: FieldReader) -> None:
+    for name in fields.unread_fields():
         path = fields.place(name)
         raise ConfigurationError(
             f"{path} is not a valid setting", "Check the spelling or remove it."
@@ -230,9 +232,13 @@ def _check_references(config: GatewayConfig) -> None:
     for route in config.routes.values():
         for target in route.targets:
             if target.provider not in providers:
-                raise _undefined_error(route, "provider", target.provider, "providers", providers)
+                raise _undefined_reference_error(
+                    route, "provider", target.provider, "providers", providers
+                )
         if route.policy and route.policy not in config.policies:
-            raise _undefined_error(route, "policy", route.policy, "policies", config.policies)
+            raise _undefined_reference_error(
+                route, "policy", route.policy, "policies", config.policies
+            )
     models = {f"{t.provider}/{t.model}" for route in config.routes.values() for t in route.targets}
     for name in config.prices:
         if name not in providers and not any(fnmatchcase(name, model) for model in models):
@@ -240,7 +246,7 @@ def _check_references(config: GatewayConfig) -> None:
             _log.warning("prices.%s is not used: it matches none of %s", name, valid_names)
 
 
-def _undefined_error(
+def _undefined_reference_error(
     route: Route, kind: str, name: str, section: str, valid_names: Iterable[str]
 ) -> ConfigurationError:
     return ConfigurationError(

@@ -27,7 +27,7 @@ class _EmptyMapping(dict[str, Any]):
         raise TypeError("the shared empty mapping is immutable")
 
 
-NOTHING: Extra = _EmptyMapping()
+EMPTY_MAPPING: Extra = _EmptyMapping()
 
 OPENAI_CHAT = "openai-chat"
 OPENAI_COMPLETIONS = "openai-completions"
@@ -47,7 +47,7 @@ class Text:
     """The plain text content of a message."""
 
     text: str
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class Media:
     url: str = ""
     media_type: str = ""
     data: str = ""
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class ToolCall:
     id: str
     name: str
     arguments: str
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +78,7 @@ class ToolResult:
     call_id: str
     parts: tuple[Part, ...]
     failed: bool = False
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Reasoning:
 
     text: str
     signature: str = ""
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,7 +114,7 @@ class Message:
 
     role: Role
     parts: tuple[Part, ...]
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,9 +123,9 @@ class Tool:
 
     name: str
     description: str = ""
-    parameters: Extra = NOTHING
+    parameters: Extra = EMPTY_MAPPING
     strict: bool | None = None
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ class OutputFormat:
 
     kind: Literal["json", "schema"]
     name: str = "answer"
-    schema: Extra = NOTHING
+    schema: Extra = EMPTY_MAPPING
     strict: bool | None = None
     description: str = ""
 
@@ -174,9 +174,9 @@ class ChatRequest:
     stream: bool = False
     stream_usage: bool = False
     user: str = ""
-    metadata: Extra = NOTHING
-    extra: Extra = NOTHING
-    document: Extra = NOTHING
+    metadata: Extra = EMPTY_MAPPING
+    extra: Extra = EMPTY_MAPPING
+    document: Extra = EMPTY_MAPPING
 
     def parts(self) -> Iterator[Part]:
         """Yields all message parts, including those nested in tool results."""
@@ -249,7 +249,7 @@ class Answer:
     choices: tuple[Choice, ...]
     usage: Usage | None = None
     schema: str = ""
-    document: Extra = NOTHING
+    document: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,7 +261,7 @@ class EmbeddingRequest:
     dimensions: int | None = None
     base64: bool = False
     user: str = ""
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)

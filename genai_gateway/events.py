@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from tondo.genai_gateway.citations import WebCitation
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     Answer,
     Choice,
     Extra,
@@ -27,7 +27,7 @@ from tondo.genai_gateway.conversation import (
 
 
 @dataclass(frozen=True, slots=True)
-class Started:
+class StreamStarted:
     """The first event in a streamed response."""
 
     id: str
@@ -73,7 +73,7 @@ class ToolStarted:
     id: str
     name: str
     choice: int = 0
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,7 @@ class ToolDelta:
 
 
 @dataclass(frozen=True, slots=True)
-class Unknown:
+class UnknownEvent:
     """A schema-specific event that the gateway does not interpret."""
 
     schema: str
@@ -95,7 +95,7 @@ class Unknown:
 
 
 @dataclass(frozen=True, slots=True)
-class Cited:
+class CitationEvent:
     """A stream event with a choice's citations. Offsets are relative to the choice's text."""
 
     pages: tuple[WebCitation, ...]
@@ -103,7 +103,7 @@ class Cited:
 
 
 @dataclass(slots=True)
-class Native:
+class NativeEvent:
     """A raw provider event, for clients that use the same schema.
 
     It follows the events parsed from it. A client receives either the native events or the parsed
@@ -115,7 +115,7 @@ class Native:
 
 
 @dataclass(frozen=True, slots=True)
-class Finished:
+class ChoiceFinished:
     """The end of a choice. ``reason`` is the provider's stop reason if ``stop`` is ``other``."""
 
     stop: StopReason
@@ -132,23 +132,30 @@ class UsageReported:
 
 
 Event = (
-    Started
+    StreamStarted
     | TextDelta
     | ReasoningDelta
     | RefusalDelta
     | ToolStarted
     | ToolDelta
-    | Unknown
-    | Cited
-    | Native
-    | Finished
+    | UnknownEvent
+    | CitationEvent
+    | NativeEvent
+    | ChoiceFinished
     | UsageReported
 )
 
 Stream = AsyncIterator[list[Event]]
 """A streamed response: batches of events in arrival order. An empty batch is a keep-alive."""
 
-CONTENT = (TextDelta, ReasoningDelta, RefusalDelta, ToolStarted, ToolDelta, Unknown)
+CONTENT_EVENT_TYPES = (
+    TextDelta,
+    ReasoningDelta,
+    RefusalDelta,
+    ToolStarted,
+    ToolDelta,
+    UnknownEvent,
+)
 
 
 @dataclass(slots=True)
@@ -158,10 +165,10 @@ class _ChoiceBuilder:
     signed: list[Reasoning] = field(default_factory=list)
     refusal: list[str] = field(default_factory=list)
     tools: dict[int, tuple[ToolStarted, list[str]]] = field(default_factory=dict)
-    finished: Finished | None = None
+    finished: ChoiceFinished | None = None
 
     def complete(self) -> Choice:
-        finish_event = self.finished or Finished("stop")
+        finish_event = self.finished or ChoiceFinished("stop")
         return Choice(
             tuple(self._parts()),
             finish_event.stop,
@@ -185,19 +192,19 @@ class StreamAccumulator:
     """Accumulates stream events into the equivalent non-streaming response."""
 
     def __init__(self) -> None:
-        self._started = Started("", "", 0)
+        self._started = StreamStarted("", "", 0)
         self._choices: dict[int, _ChoiceBuilder] = {}
         self.usage: Usage | None = None
 
     def add(self, event: Event) -> None:
         """Merges a stream event into the accumulated response."""
         if isinstance(event, TextDelta):
-            self._choice(event.choice).text.append(event.text)
-        elif isinstance(event, Started):
+            self._get_choice_builder(event.choice).text.append(event.text)
+        elif isinstance(event, StreamStarted):
             self._started, self.usage = event, event.usage
         elif isinstance(event, UsageReported):
             self.usage = event.usage
-        elif not isinstance(event, (Unknown, Cited, Native)):
+        elif not isinstance(event, (UnknownEvent, CitationEvent, NativeEvent)):
             self._add_choice_event(event)
 
     def answer(self) -> Answer:
@@ -211,15 +218,15 @@ class StreamAccumulator:
         """Whether all choices have finished. False if none has started."""
         return bool(self._choices) and all(c.finished for c in self._choices.values())
 
-    def _choice(self, index: int) -> _ChoiceBuilder:
+    def _get_choice_builder(self, index: int) -> _ChoiceBuilder:
         if index not in self._choices:
             self._choices[index] = _ChoiceBuilder()
         return self._choices[index]
 
     def _add_choice_event(
-        self, event: ReasoningDelta | RefusalDelta | ToolStarted | ToolDelta | Finished
+        self, event: ReasoningDelta | RefusalDelta | ToolStarted | ToolDelta | ChoiceFinished
     ) -> None:
-        choice = self._choice(event.choice)
+        choice = self._get_choice_builder(event.choice)
         if isinstance(event, ReasoningDelta):
             choice.reasoning.append(event.text)
             if event.signature:
@@ -235,7 +242,7 @@ class StreamAccumulator:
             choice.finished = event
 
 
-def fold(events: Iterable[Event]) -> Answer:
+def events_to_response(events: Iterable[Event]) -> Answer:
     """Combines stream events into a complete response."""
     accumulator = StreamAccumulator()
     for event in events:
@@ -243,20 +250,20 @@ def fold(events: Iterable[Event]) -> Answer:
     return accumulator.answer()
 
 
-def unfold(response: Answer) -> Iterator[Event]:
+def response_to_events(response: Answer) -> Iterator[Event]:
     """Yields a complete response as events, for caches and providers that cannot stream."""
-    yield Started(response.id, response.model, response.created_s)
+    yield StreamStarted(response.id, response.model, response.created_s)
     for choice_index, choice in enumerate(response.choices):
         tool_index = 0
         for part in choice.parts:
-            yield from _unfold_part(part, choice_index, tool_index)
+            yield from _part_to_events(part, choice_index, tool_index)
             tool_index += isinstance(part, ToolCall)
-        yield Finished(choice.stop, choice_index, choice.stop_sequence, choice.reason)
+        yield ChoiceFinished(choice.stop, choice_index, choice.stop_sequence, choice.reason)
     if response.usage is not None:
         yield UsageReported(response.usage)
 
 
-def _unfold_part(part: Part, choice_index: int, tool_index: int) -> Iterator[Event]:
+def _part_to_events(part: Part, choice_index: int, tool_index: int) -> Iterator[Event]:
     if isinstance(part, Text):
         yield TextDelta(part.text, choice_index)
     elif isinstance(part, Reasoning):

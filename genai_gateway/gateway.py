@@ -22,15 +22,18 @@ from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.money.layer import MeteringLayer
 from tondo.genai_gateway.prompts.calling import PromptCall, StoredPrompts
 from tondo.genai_gateway.records.record import RecordingLayer
-from tondo.genai_gateway.surfaces.embeddings import format_embedding_response, read_embedding
+from tondo.genai_gateway.surfaces.embeddings import (
+    format_embedding_response,
+    parse_embedding_request,
+)
 from tondo.genai_gateway.surfaces.messages import MessagesSurface
 from tondo.genai_gateway.surfaces.registry import Endpoint
-from tondo.genai_gateway.surfaces.rerank import format_rerank_response, read_rerank
+from tondo.genai_gateway.surfaces.rerank import format_rerank_response, parse_rerank_request
 from tondo.genai_gateway.surfaces.surface import Surface
-from tondo.genai_gateway.upstreams.dispatch import Dispatch
+from tondo.genai_gateway.upstreams.dispatch import Dispatcher
 from tondo.genai_gateway.upstreams.routing import Route
 
-_CREATED_S = 1_700_000_000
+_MODEL_CREATED_AT_S = 1_700_000_000
 
 
 @dataclass(slots=True)
@@ -54,7 +57,7 @@ class Gateway:
         self,
         routes: Mapping[str, Route],
         handler: RecordingLayer,
-        dispatch: Dispatch,
+        dispatch: Dispatcher,
         clock: Clock,
         guardrails: GuardrailLayer,
         metering: MeteringLayer,
@@ -85,13 +88,13 @@ class Gateway:
             headers=origin.headers,
         )
         origin.is_recorded = True
-        if not caller.may_use(exchange.route.name):
-            raise self.handler.refused(
+        if not caller.can_use_model(exchange.route.name):
+            raise self.handler.record_rejection(
                 exchange, _forbidden_model_error(caller, exchange.route.name)
             )
         return exchange
 
-    def called(self, surface: Surface, data: Json, caller: Caller) -> PromptCall:
+    def parse_prompt_request(self, surface: Surface, data: Json, caller: Caller) -> PromptCall:
         """Parses a request that references a stored prompt."""
         # In the legacy Completions API, ``prompt`` is literal text, not a stored prompt.
         if self._prompts is None or surface.schema == OPENAI_COMPLETIONS:
@@ -100,7 +103,7 @@ class Gateway:
 
     async def embed(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
         """Handles an embedding request. Returns the response body and the exchange."""
-        request = read_embedding(data)
+        request = parse_embedding_request(data)
         # Embeddings have no conversation; this request only holds what is recorded.
         exchange = self.open(origin, ChatRequest(OPENAI_EMBEDDINGS, request.model, ()))
 
@@ -114,7 +117,7 @@ class Gateway:
 
     async def rerank(self, origin: RequestOrigin, data: Json) -> tuple[Json, Exchange]:
         """Handles a rerank request. Returns the response body and the exchange."""
-        request = read_rerank(data)
+        request = parse_rerank_request(data)
         exchange = self.open(origin, ChatRequest(RERANK, request.model, ()))
 
         async def fetch_ranking() -> RerankAnswer:
@@ -140,13 +143,13 @@ class Gateway:
         Raises NotFound if that model is unknown, or Forbidden if the API key lacks permission.
         """
         is_anthropic = "anthropic-version" in headers
-        describe = _anthropic_model if is_anthropic else _openai_model
+        describe = _describe_anthropic_model if is_anthropic else _describe_openai_model
         if endpoint.model:
             name = self._resolve_route(caller, endpoint.model).name
-            if not caller.may_use(name):
+            if not caller.can_use_model(name):
                 raise _forbidden_model_error(caller, name)
             return describe(name)
-        models = [describe(name) for name in sorted(self._routes) if caller.may_use(name)]
+        models = [describe(name) for name in sorted(self._routes) if caller.can_use_model(name)]
         if not is_anthropic:
             return {"object": "list", "data": models}
         cursors = {"first_id": models[0]["id"], "last_id": models[-1]["id"]} if models else {}
@@ -155,7 +158,7 @@ class Gateway:
     def _resolve_route(self, caller: Caller, model: str) -> Route:
         route = self._routes.get(model)
         if route is None:
-            names = sorted(name for name in self._routes if caller.may_use(name))
+            names = sorted(name for name in self._routes if caller.can_use_model(name))
             raise NotFound(
                 f"model {model[:100]!r} not found",
                 f"Check the model name. Available: {', '.join(names) or 'none'}.",
@@ -170,10 +173,10 @@ def _forbidden_model_error(caller: Caller, model: str) -> Forbidden:
     )
 
 
-def _openai_model(name: str) -> Json:
-    return {"id": name, "object": "model", "created": _CREATED_S, "owned_by": "tondo"}
+def _describe_openai_model(name: str) -> Json:
+    return {"id": name, "object": "model", "created": _MODEL_CREATED_AT_S, "owned_by": "tondo"}
 
 
-def _anthropic_model(name: str) -> Json:
+def _describe_anthropic_model(name: str) -> Json:
     created_at = "2023-11-14T22:13:20Z"
     return {"id": name, "type": "model", "display_name": name, "created_at": created_at}

@@ -13,12 +13,12 @@ import orjson
 
 from tondo.genai_gateway.conversation import Answer, Json
 from tondo.genai_gateway.errors import BadRequest, GatewayError, Limited, TooLarge, Unauthorized
-from tondo.genai_gateway.events import Event, Native, Stream
+from tondo.genai_gateway.events import Event, NativeEvent, Stream
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.gateway import Gateway, RequestOrigin
 from tondo.genai_gateway.keys import Caller, ExpiredKey, KeyAuthenticator
-from tondo.genai_gateway.money.prices import USD
-from tondo.genai_gateway.problems import error_headers, limit_headers, status_of
+from tondo.genai_gateway.money.prices import NANOS_PER_USD
+from tondo.genai_gateway.problems import encode_rate_limit_headers, error_headers, http_status
 from tondo.genai_gateway.reading import parse_object
 from tondo.genai_gateway.surfaces.registry import Endpoint, resolve_endpoint, surface_for_errors
 from tondo.genai_gateway.surfaces.surface import (
@@ -34,25 +34,25 @@ Receive = Callable[[], Awaitable[Message]]
 Send = Callable[[Message], Awaitable[None]]
 Headers = list[tuple[bytes, bytes]]
 
-PREFIX = "/llm"
-_JSON = (b"content-type", b"application/json")
+PATH_PREFIX = "/llm"
+_JSON_CONTENT_TYPE = (b"content-type", b"application/json")
 _STREAM_HEADERS = [
     (b"content-type", b"text/event-stream; charset=utf-8"),
     (b"cache-control", b"no-cache"),
     (b"x-accel-buffering", b"no"),
 ]
 # An SSE comment that prevents clients and proxies from timing out while the model is idle.
-_KEEP_ALIVE = b":\n\n"
+_KEEP_ALIVE_COMMENT = b":\n\n"
 # The headers that the layers use.
 _LAYER_HEADERS = ("cache-control", "traceparent")
 _WATCH_DELAY_S = 0.01
-_MOST_BODIES = 64
+_MAX_BUFFERED_BODIES = 64
 
 _log = logging.getLogger("tondo.llm")
 
 
 @dataclass(slots=True)
-class Request:
+class RequestState:
     """The state of an in-flight HTTP request.
 
     Header names are lowercase. If a header is repeated, the last value wins.
@@ -93,21 +93,21 @@ class GatewayApp:
         self._authenticator = authenticator
         self._max_body_bytes = max_body_bytes
         self._buffered_bytes = 0
-        self._begin = begin
+        self._on_start = begin
         self.close = close
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serves one ASGI connection: a request, or the lifespan protocol."""
-        self._begin()
+        self._on_start()
         if scope["type"] == "http":
             await self._serve(scope, receive, send)
         elif scope["type"] == "lifespan":
-            await self._lifespan(receive, send)
+            await self._handle_lifespan(receive, send)
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         headers = {k.decode("latin-1"): v.decode("latin-1") for k, v in scope["headers"]}
         request_id = headers.get("x-request-id", "")[:128] or f"req_{uuid4().hex}"
-        request = Request(scope, receive, send, headers, request_id)
+        request = RequestState(scope, receive, send, headers, request_id)
         try:
             await self._handle(request)
         except Exception as error:
@@ -122,12 +122,12 @@ class GatewayApp:
         finally:
             self._buffered_bytes -= request.held
 
-    async def _handle(self, request: Request) -> None:
+    async def _handle(self, request: RequestState) -> None:
         scope = request.scope
         endpoint = request.endpoint = resolve_endpoint(scope["method"], _relative_path(scope))
         if endpoint.kind == "health":
             return await _send_json(request, 200, b'{"status":"ok"}', [])
-        caller = request.caller = self._authenticator.admit(
+        caller = request.caller = self._authenticator.authenticate(
             request.headers.get("authorization", ""),
             request.headers.get("x-api-key", ""),
             request.headers.get("host", ""),
@@ -151,9 +151,11 @@ class GatewayApp:
             # The layers have released their resources, and there is no client to answer.
             watcher.task.uncancel()
         finally:
-            watcher.forget()
+            watcher.stop()
 
-    async def _handle_non_chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
+    async def _handle_non_chat(
+        self, request: RequestState, origin: RequestOrigin, data: Json
+    ) -> None:
         """Handles embedding, rerank and token count requests, which are never streamed."""
         if origin.endpoint.kind != "count":
             is_rerank = origin.endpoint.kind == "rerank"
@@ -164,10 +166,10 @@ class GatewayApp:
             body = await self._gateway.count(origin, data)
             await _send_json(request, 200, orjson.dumps(body), [])
 
-    async def _handle_chat(self, request: Request, origin: RequestOrigin, data: Json) -> None:
+    async def _handle_chat(self, request: RequestState, origin: RequestOrigin, data: Json) -> None:
         surface, prompt_call = origin.endpoint.surface, None
         if type(data.get("prompt")) is dict:
-            prompt_call = self._gateway.called(surface, data, origin.caller)
+            prompt_call = self._gateway.parse_prompt_request(surface, data, origin.caller)
         chat_request = prompt_call.request if prompt_call else surface.read(data)
         exchange = self._gateway.open(origin, chat_request)
         if prompt_call:
@@ -180,11 +182,11 @@ class GatewayApp:
             )
             await _send_json(request, 200, orjson.dumps(body), _exchange_headers(exchange))
         else:
-            await self._stream(request, surface, surface.writer(chat_request), exchange, reply)
+            await self._send_stream(request, surface, surface.writer(chat_request), exchange, reply)
 
-    async def _stream(
+    async def _send_stream(
         self,
-        request: Request,
+        request: RequestState,
         surface: Surface,
         writer: StreamWriter,
         exchange: Exchange,
@@ -200,10 +202,10 @@ class GatewayApp:
             while events is not None:
                 if is_first_batch and events:
                     is_first_batch = False
-                    if any(type(event) is Native for event in events):
+                    if any(type(event) is NativeEvent for event in events):
                         writer = NativeWriter(surface.schema, writer)
                 # Events that arrived together are sent together: each write is a system call.
-                data = b"".join(map(writer.event, events)) if events else _KEEP_ALIVE
+                data = b"".join(map(writer.event, events)) if events else _KEEP_ALIVE_COMMENT
                 if data:
                     await send({"type": "http.response.body", "body": data, "more_body": True})
                 events = await anext(stream, None)
@@ -214,14 +216,14 @@ class GatewayApp:
             await stream.aclose()  # type: ignore[attr-defined]
         await send({"type": "http.response.body", "body": final_chunk})
 
-    async def _send_error(self, request: Request, error: GatewayError) -> None:
+    async def _send_error(self, request: RequestState, error: GatewayError) -> None:
         if request.begun:
             return
         surface = surface_for_errors(request.endpoint, request.headers)
         body = orjson.dumps(surface.problem(error, request.id))
-        await _send_json(request, status_of(error), body, error_headers(error))
+        await _send_json(request, http_status(error), body, error_headers(error))
 
-    async def _read_body(self, request: Request) -> bytes:
+    async def _read_body(self, request: RequestState) -> bytes:
         """Reads the request body, enforcing the per-request and total size limits."""
         parts: list[bytes] = []
         size, message = 0, await request.receive()
@@ -231,7 +233,7 @@ class GatewayApp:
             # Read and discard what exceeds the limits: the response follows the whole request.
             if (
                 size <= self._max_body_bytes
-                and self._buffered_bytes < _MOST_BODIES * self._max_body_bytes
+                and self._buffered_bytes < _MAX_BUFFERED_BODIES * self._max_body_bytes
             ):
                 parts.append(part)
                 request.held += len(part)
@@ -250,7 +252,7 @@ class GatewayApp:
             raise Limited("too many uploads are in progress", "Try again.", 1.0)
         return b"".join(parts)
 
-    async def _lifespan(self, receive: Receive, send: Send) -> None:
+    async def _handle_lifespan(self, receive: Receive, send: Send) -> None:
         while True:
             message = await receive()
             if message["type"] == "lifespan.shutdown":
@@ -262,10 +264,10 @@ class GatewayApp:
 
 def _relative_path(scope: Scope) -> str:
     path: str = scope["path"]
-    return path[len(PREFIX) :] if path.startswith(f"{PREFIX}/") else path
+    return path[len(PATH_PREFIX) :] if path.startswith(f"{PATH_PREFIX}/") else path
 
 
-def _public_error(error: Exception, request: Request) -> GatewayError:
+def _public_error(error: Exception, request: RequestState) -> GatewayError:
     """Returns a client-safe error. Unexpected exceptions are logged and masked."""
     if isinstance(error, GatewayError):
         return error
@@ -282,24 +284,24 @@ def _exchange_headers(exchange: Exchange) -> Headers:
     if exchange.ignored:
         values.append((b"x-tondo-ignored", ", ".join(exchange.ignored)))
     if exchange.is_priced:
-        values.append((b"x-tondo-cost-usd", f"{exchange.cost_nano_usd / USD:.9f}"))
+        values.append((b"x-tondo-cost-usd", f"{exchange.cost_nano_usd / NANOS_PER_USD:.9f}"))
     if exchange.cache:
         values.append((b"x-tondo-cache", exchange.cache))
     if exchange.prompt:
         values.append((b"x-tondo-prompt", exchange.prompt))
     headers = [(name, value.encode("latin-1", "replace")) for name, value in values]
-    return headers + limit_headers(exchange.limits) if exchange.limits else headers
+    return headers + encode_rate_limit_headers(exchange.limits) if exchange.limits else headers
 
 
-async def _send_json(request: Request, status: int, body: bytes, headers: Headers) -> None:
+async def _send_json(request: RequestState, status: int, body: bytes, headers: Headers) -> None:
     request.begun = True
     await _start_response(
-        request, status, [_JSON, (b"content-length", b"%d" % len(body)), *headers]
+        request, status, [_JSON_CONTENT_TYPE, (b"content-length", b"%d" % len(body)), *headers]
     )
     await request.send({"type": "http.response.body", "body": body})
 
 
-async def _start_response(request: Request, status: int, headers: Headers) -> None:
+async def _start_response(request: RequestState, status: int, headers: Headers) -> None:
     request_id = request.id.encode("latin-1", "replace")
     all_headers = [(b"x-request-id", request_id), (b"request-id", request_id), *headers]
     await request.send({"type": "http.response.start", "status": status, "headers": all_headers})
@@ -316,17 +318,17 @@ class _DisconnectWatcher:
         assert task is not None
         self.task, self.gone = task, False
         self._receive = receive
-        self._watcher: asyncio.Task[None] | None = None
-        self._timer = asyncio.get_running_loop().call_later(_WATCH_DELAY_S, self._watch)
+        self._watch_task: asyncio.Task[None] | None = None
+        self._timer = asyncio.get_running_loop().call_later(_WATCH_DELAY_S, self._start_watching)
 
-    def forget(self) -> None:
+    def stop(self) -> None:
         """Stops watching for a client disconnect."""
         self._timer.cancel()
-        if self._watcher is not None:
-            self._watcher.cancel()
+        if self._watch_task is not None:
+            self._watch_task.cancel()
 
-    def _watch(self) -> None:
-        self._watcher = asyncio.create_task(self._cancel_on_disconnect())
+    def _start_watching(self) -> None:
+        self._watch_task = asyncio.create_task(self._cancel_on_disconnect())
 
     async def _cancel_on_disconnect(self) -> None:
         while (await self._receive())["type"] != "http.disconnect":

@@ -17,8 +17,10 @@ from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.errors import ConfigurationError, Forbidden, Unauthorized
 
 SCOPES = frozenset({"chat", "embeddings", "models"})
-_LOCAL_HOST = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
-_HINT = "Send Authorization: Bearer KEY or x-api-key: KEY. Get a key with `tondo llm keys create`."
+_LOCALHOST_PATTERN = re.compile(r"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?", re.ASCII)
+_AUTHENTICATION_HINT = (
+    "Send Authorization: Bearer KEY or x-api-key: KEY. Get a key with `tondo llm keys create`."
+)
 
 _log = logging.getLogger("tondo.llm")
 
@@ -64,7 +66,7 @@ class Caller:
                 f"Use a key with this scope. Current scopes: {', '.join(sorted(self.scopes))}.",
             )
 
-    def may_use(self, model: str) -> bool:
+    def can_use_model(self, model: str) -> bool:
         """Checks whether the API key is allowed to use ``model``."""
         return any(fnmatchcase(model, pattern) for pattern in self.models)
 
@@ -75,18 +77,18 @@ class ExpiredKey(Unauthorized):
     caller: Caller | None = None
 
 
-class FixedKeys:
+class StaticKeyStore:
     """An in-memory store built from plaintext API keys, for tests and demos."""
 
     def __init__(self, callers: dict[str, Caller]) -> None:
-        self._callers = {digest(api_key): caller for api_key, caller in callers.items()}
+        self._callers = {hash_api_key(api_key): caller for api_key, caller in callers.items()}
 
     def find(self, sha256: str) -> Caller | None:
         """Returns the caller for a key's SHA-256 hex digest, or None if not found."""
         return self._callers.get(sha256)
 
 
-class FileKeys:
+class FileKeyStore:
     """An API key store backed by JSON files. Changes take effect within a second.
 
     A file is a list of objects with ``name``, ``sha256`` and the other fields of ``Caller``. While
@@ -96,7 +98,7 @@ class FileKeys:
     def __init__(self, paths: Sequence[Path], clock: Clock) -> None:
         self._paths = tuple(paths)
         self._clock = clock
-        self._stamps: dict[Path, tuple[int, int]] = {}
+        self._file_signatures: dict[Path, tuple[int, int]] = {}
         self._keys_by_path: dict[Path, dict[str, Caller]] = {}
         self._next_refresh = 0
 
@@ -113,16 +115,16 @@ class FileKeys:
         try:
             stat = path.stat()
             signature = (stat.st_mtime_ns, stat.st_size)
-            if signature != self._stamps.get(path):
+            if signature != self._file_signatures.get(path):
                 entries = orjson.loads(path.read_bytes())
                 # Keys restricted to specific prediction models have no gateway access.
                 self._keys_by_path[path] = dict(
                     parse_key_entry(e) for e in entries if not e.get("only")
                 )
-                self._stamps[path] = signature
+                self._file_signatures[path] = signature
         except FileNotFoundError:
             self._keys_by_path.pop(path, None)
-            self._stamps.pop(path, None)
+            self._file_signatures.pop(path, None)
         except (OSError, ValueError, KeyError, TypeError, ConfigurationError) as error:
             _log.error("could not read the API keys: %s", error)
 
@@ -153,28 +155,35 @@ class KeyAuthenticator:
     """Authenticates callers by their request headers."""
 
     def __init__(
-        self, store: FileKeys | FixedKeys, clock: Clock, anonymous_caller: Caller | None = None
+        self,
+        store: FileKeyStore | StaticKeyStore,
+        clock: Clock,
+        anonymous_caller: Caller | None = None,
     ) -> None:
         self._store = store
         self._clock = clock
-        self._anonymous = anonymous_caller
+        self._anonymous_caller = anonymous_caller
 
-    def admit(self, authorization: str, api_key: str, host: str = "") -> Caller:
+    def authenticate(self, authorization: str, api_key: str, host: str = "") -> Caller:
         """Authenticates a request and returns its caller.
 
         Raises Unauthorized if the key is missing, unknown or expired. With access control off,
         raises Forbidden for a non-local ``host``, to prevent DNS rebinding.
         """
-        if self._anonymous is not None and host and _LOCAL_HOST.fullmatch(host) is None:
+        if (
+            self._anonymous_caller is not None
+            and host
+            and _LOCALHOST_PATTERN.fullmatch(host) is None
+        ):
             message = f"host {host} is not allowed while access control is off"
             raise Forbidden(message, "Use localhost or 127.0.0.1, or set http.auth to on.")
         key = _parse_bearer_token(authorization) or api_key
-        caller = self._store.find(digest(key)) if key else None
+        caller = self._store.find(hash_api_key(key)) if key else None
         if caller is None:
-            if self._anonymous is not None:
-                return self._anonymous
+            if self._anonymous_caller is not None:
+                return self._anonymous_caller
             message = "invalid API key" if key else "the request has no API key"
-            raise Unauthorized(message, _HINT)
+            raise Unauthorized(message, _AUTHENTICATION_HINT)
         if caller.expires_at and caller.expires_at <= self._clock.now():
             error = ExpiredKey(
                 f"API key {caller.key} has expired", "Ask the operator for a new key."
@@ -184,7 +193,7 @@ class KeyAuthenticator:
         return caller
 
 
-def digest(text: str) -> str:
+def hash_api_key(text: str) -> str:
     """Returns an API key's SHA-256 digest as lowercase hex."""
     return hashlib.sha256(text.strip().encode()).hexdigest()
 

@@ -17,26 +17,26 @@ from ray.util import metrics as ray_metrics
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from tondo.features.system.ray_internals import (
-    await_proxies,
     delete_application,
-    serve_applications,
+    get_serve_applications,
+    wait_for_proxies,
 )
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.money.ledger import Balance, Batch, BlockRequest, Grant, Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
-from tondo.genai_gateway.records.metrics import Meters
+from tondo.genai_gateway.records.metrics import MetricsSink
 from tondo.genai_gateway.upstreams.routing import Timeouts
 
-APP = "tondo-llm"
-DEPLOYMENT = "Gateway"
-LEDGER = "tondo:ledger"
-BuildGateway = Callable[[str], GatewayApp]
+APP_NAME = "tondo-llm"
+DEPLOYMENT_NAME = "Gateway"
+LEDGER_ACTOR_NAME = "tondo:ledger"
+GatewayFactory = Callable[[str], GatewayApp]
 _GC_THRESHOLD = 50_000
 """The number of new objects after which the garbage collector runs."""
-_REFUSES_AFTER_S = 3.0
+_DRAIN_DELAY_S = 3.0
 """A stopping replica accepts requests for another 2 s, until every HAProxy is updated."""
-_POLL_S = 0.1
+_POLL_INTERVAL_S = 0.1
 _MAX_IN_FLIGHT = 1024
 
 _BUCKETS_MS = (0.5, 1, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 60_000)
@@ -81,7 +81,7 @@ def start_ledger(
     """
     this_node = NodeAffinitySchedulingStrategy(ray.get_runtime_context().get_node_id(), soft=False)
     actor = ray.remote(LedgerActor).options(
-        name=LEDGER,
+        name=LEDGER_ACTOR_NAME,
         namespace=namespace,
         lifetime="detached",
         get_if_exists=True,
@@ -95,7 +95,7 @@ def start_ledger(
 
 def find_ledger(namespace: str) -> Any:
     """Returns the ledger actor. Raises ValueError if it is not running."""
-    return ray.get_actor(LEDGER, namespace=namespace)
+    return ray.get_actor(LEDGER_ACTOR_NAME, namespace=namespace)
 
 
 def stop_ledger(namespace: str) -> None:
@@ -103,7 +103,7 @@ def stop_ledger(namespace: str) -> None:
     ray.kill(find_ledger(namespace), no_restart=True)
 
 
-def balances(namespace: str) -> list[Balance]:
+def fetch_balances(namespace: str) -> list[Balance]:
     """Fetches all account balances from the ledger actor."""
     return ray.get(find_ledger(namespace).balances.remote(), timeout=10.0)  # type: ignore[no-any-return]
 
@@ -111,7 +111,7 @@ def balances(namespace: str) -> list[Balance]:
 class GatewayReplica:
     """A Ray Serve replica that hosts one gateway instance."""
 
-    def __init__(self, build: BuildGateway) -> None:
+    def __init__(self, build: GatewayFactory) -> None:
         self._app = build(uuid4().hex[:12])
         # Ray and its libraries stay in memory: scanning them again and again would delay streams.
         gc.collect()
@@ -127,7 +127,7 @@ class GatewayReplica:
 
 
 def deploy(
-    build: BuildGateway,
+    build: GatewayFactory,
     *,
     replicas: int = 1,
     placed: Mapping[str, Any] | None = None,
@@ -145,7 +145,7 @@ def deploy(
         timeout_s: The startup timeout, in seconds.
     """
     deployment = serve.deployment(
-        name=DEPLOYMENT,
+        name=DEPLOYMENT_NAME,
         num_replicas=replicas,
         max_ongoing_requests=_MAX_IN_FLIGHT,
         max_queued_requests=_MAX_IN_FLIGHT,
@@ -156,51 +156,51 @@ def deploy(
         graceful_shutdown_timeout_s=Timeouts().total(stream=True),
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(GatewayReplica))
-    old_ids = _running_replica_ids(application())
-    target = serve.RunTarget(deployment.bind(build), APP, "/llm")
+    old_ids = _running_replica_ids(application_status())
+    target = serve.RunTarget(deployment.bind(build), APP_NAME, "/llm")
     serve.run_many([target], wait_for_applications_running=False)
-    _await_takeover(old_ids, replicas, timeout_s)
-    await_proxies()
+    _wait_for_rollout(old_ids, replicas, timeout_s)
+    wait_for_proxies()
 
 
-def _await_takeover(old_ids: set[str], replicas: int, timeout_s: float) -> None:
+def _wait_for_rollout(old_ids: set[str], replicas: int, timeout_s: float) -> None:
     """Waits until the new replicas are running and the old ones stop accepting requests.
 
     Unlike Serve, this does not wait for open streams. Raises RuntimeError if no replica starts.
     """
     ready_at, deadline = 0.0, time.monotonic() + timeout_s
     while True:
-        details = application()
+        details = application_status()
         if details["status"] == "DEPLOY_FAILED":
-            raise RuntimeError(details["deployments"][DEPLOYMENT]["message"])
+            raise RuntimeError(details["deployments"][DEPLOYMENT_NAME]["message"])
         running_ids = _running_replica_ids(details)
         if len(running_ids) >= replicas and not running_ids & old_ids:
             ready_at = ready_at or time.monotonic()
-            if details["status"] == "RUNNING" or time.monotonic() > ready_at + _REFUSES_AFTER_S:
+            if details["status"] == "RUNNING" or time.monotonic() > ready_at + _DRAIN_DELAY_S:
                 return
         elif time.monotonic() > deadline:
             raise RuntimeError(
                 f"{len(running_ids)} of {replicas} replicas ready after {timeout_s:g} s"
             )
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def undeploy(wait_s: float = 5.0) -> None:
     """Removes the gateway, aborting responses still in progress after ``wait_s`` seconds."""
-    replicas = _replicas(application())
-    delete_application(APP)
+    replicas = _replicas(application_status())
+    delete_application(APP_NAME)
     deadline = time.monotonic() + wait_s
-    while application()["status"] != "NOT_STARTED":
+    while application_status()["status"] != "NOT_STARTED":
         for replica in replicas if time.monotonic() > deadline else ():
             with suppress(ValueError):
                 ray.kill(ray.get_actor(replica["actor_name"], namespace="serve"))
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
-def application() -> Mapping[str, Any]:
+def application_status() -> Mapping[str, Any]:
     """Returns Serve's status for the gateway and its replicas, including draining replicas."""
     default_status = {"status": "NOT_STARTED", "deployments": {}}
-    details: dict[str, Any] = serve_applications().get(APP, default_status)
+    details: dict[str, Any] = get_serve_applications().get(APP_NAME, default_status)
     return details
 
 
@@ -212,7 +212,7 @@ def _running_replica_ids(details: Mapping[str, Any]) -> set[str]:
     return {r["replica_id"] for r in _replicas(details) if r["state"] == "RUNNING"}
 
 
-class RayMeters(Meters):
+class RayMetricsSink(MetricsSink):
     """Exports metrics to Ray's Prometheus endpoint through ``ray.util.metrics``."""
 
     def __init__(self) -> None:

@@ -54,7 +54,7 @@ _CODES_BY_STATUS: dict[int, tuple[str, str | None, str]] = {
 }
 
 
-def openai_problem(error: GatewayError, request_id: str) -> Json:
+def openai_error_body(error: GatewayError, request_id: str) -> Json:
     """Builds an OpenAI error body, including details from an OpenAI-compatible upstream."""
     error_type, code = _error_codes(error)[:2]
     field = error.field if isinstance(error, BadRequest) else ""
@@ -75,7 +75,7 @@ def openai_problem(error: GatewayError, request_id: str) -> Json:
     }
 
 
-def anthropic_problem(error: GatewayError, request_id: str) -> Json:
+def anthropic_error_body(error: GatewayError, request_id: str) -> Json:
     """Builds an Anthropic error body, including details from an Anthropic upstream."""
     body = {"type": _error_codes(error)[2]}
     if isinstance(error, UpstreamFailed) and error.details.schema == ANTHROPIC:
@@ -87,7 +87,7 @@ def anthropic_problem(error: GatewayError, request_id: str) -> Json:
     }
 
 
-def status_of(error: GatewayError) -> int:
+def http_status(error: GatewayError) -> int:
     """Returns an error's HTTP status, or the upstream's status if it is relevant to the client."""
     if isinstance(error, UpstreamFailed) and error.upstream_status in _CODES_BY_STATUS:
         return error.upstream_status
@@ -109,11 +109,11 @@ def error_headers(error: GatewayError) -> list[tuple[bytes, bytes]]:
         # gateway has already tried every target.
         headers.append((b"x-should-retry", b"false"))
     if isinstance(error, UpstreamFailed):
-        headers += limit_headers(error.details.limits)
+        headers += encode_rate_limit_headers(error.details.limits)
     return headers
 
 
-def limit_headers(limits: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
+def encode_rate_limit_headers(limits: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
     """Encodes a provider's rate limit headers for forwarding to the client."""
     return [(name.encode(), value.encode("latin-1", "replace")) for name, value in limits.items()]
 

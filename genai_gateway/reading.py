@@ -59,7 +59,7 @@ def _scalar_value(text: str) -> Any:
     return getattr(text, "meaning", text)
 
 
-class Fields:
+class FieldReader:
     """Reads typed fields from a JSON object. ``unread_fields()`` returns the unread fields.
 
     Methods raise BadRequest if a value has the wrong type. Null values are treated as missing. For
@@ -78,11 +78,11 @@ class Fields:
 
     def text(self, name: str, default: str | None = None) -> str:
         """Reads a string field."""
-        return str(self._take(name, str, "a string", default))
+        return str(self._pop_typed_value(name, str, "a string", default))
 
     def optional_text(self, name: str) -> str | None:
         """Reads a string field. Returns None if it is missing or empty."""
-        value: str | None = self._take(name, str, "a string", "") or None
+        value: str | None = self._pop_typed_value(name, str, "a string", "") or None
         return value
 
     def flag(self, name: str) -> bool | None:
@@ -91,7 +91,7 @@ class Fields:
         if isinstance(value, str):
             value = _scalar_value(value)
         if value is not None and not isinstance(value, bool):
-            raise self.wrong(name, "true or false", value)
+            raise self.invalid_value_error(name, "true or false", value)
         return value
 
     def integer(self, name: str, least: int | None = None, most: int | None = None) -> int | None:
@@ -102,11 +102,11 @@ class Fields:
         if isinstance(value, str):
             value = _scalar_value(value)
         if isinstance(value, bool) or not isinstance(value, int):
-            raise self.wrong(name, "an integer", value)
+            raise self.invalid_value_error(name, "an integer", value)
         if least is not None and value < least:
-            raise self.wrong(name, f"at least {least}", value)
+            raise self.invalid_value_error(name, f"at least {least}", value)
         if most is not None and value > most:
-            raise self.wrong(name, f"at most {most}", value)
+            raise self.invalid_value_error(name, f"at most {most}", value)
         return value
 
     def number(self, name: str, least: float = 0.0, most: float = float("inf")) -> float | None:
@@ -117,48 +117,50 @@ class Fields:
         if isinstance(value, str):
             value = _scalar_value(value)
         if isinstance(value, bool) or not isinstance(value, (int, float)):
-            raise self.wrong(name, "a number", value)
+            raise self.invalid_value_error(name, "a number", value)
         if not least <= value <= most:
-            raise self.wrong(name, f"between {least:g} and {most:g}", value)
+            raise self.invalid_value_error(name, f"between {least:g} and {most:g}", value)
         return value
 
     def items(self, name: str, default: list[Any] | None = _MISSING) -> list[Any]:
         """Reads a list field."""
         fallback = None if default is _MISSING else (default or [])
-        value: list[Any] = self._take(name, list, "a list", fallback)
+        value: list[Any] = self._pop_typed_value(name, list, "a list", fallback)
         return value
 
     def mapping(self, name: str, default: Json | None = None) -> Json:
         """Reads an object field as a dict."""
-        value: Json = self._take(name, dict, "an object", default)
+        value: Json = self._pop_typed_value(name, dict, "an object", default)
         return value
 
-    def inner(self, name: str, default: Json | None = None) -> Fields:
+    def inner(self, name: str, default: Json | None = None) -> FieldReader:
         """Returns a reader for a nested object."""
-        return Fields(self.mapping(name, default), self.place(name))
+        return FieldReader(self.mapping(name, default), self.place(name))
 
-    def each(self, name: str, default: list[Any] | None = _MISSING) -> list[Fields]:
+    def each(self, name: str, default: list[Any] | None = _MISSING) -> list[FieldReader]:
         """Returns a reader for each object in a list field."""
         path = self.place(name)
-        return [Fields(data, f"{path}[{n}]") for n, data in enumerate(self.items(name, default))]
+        return [
+            FieldReader(data, f"{path}[{n}]") for n, data in enumerate(self.items(name, default))
+        ]
 
-    def named(self, name: str) -> list[tuple[str, Fields]]:
+    def named(self, name: str) -> list[tuple[str, FieldReader]]:
         """Returns a ``(key, reader)`` pair for each entry in an optional mapping of objects."""
         path = self.place(name)
         objects = self.mapping(name, {})
-        return [(key, Fields(data, f"{path}.{key}")) for key, data in objects.items()]
+        return [(key, FieldReader(data, f"{path}.{key}")) for key, data in objects.items()]
 
     def any(self, name: str) -> Any:
         """Reads an optional field of any type."""
         return self._unread.pop(name, None)
 
-    def rest(self) -> Json:
+    def unread_fields(self) -> Json:
         """Returns the non-null fields that have not been read."""
         return {name: value for name, value in self._unread.items() if value is not None}
 
     def done(self) -> None:
         """Rejects unknown fields by raising BadRequest if any field is still unread."""
-        for name in self.rest():
+        for name in self.unread_fields():
             path = self.place(name)
             raise BadRequest(f"{path} is not a known field", f"Remove {path}.", path)
 
@@ -166,7 +168,7 @@ class Fields:
         """Returns a field's dotted path, for use in error messages."""
         return f"{self.where}.{name}" if self.where else name
 
-    def wrong(self, name: str, expected: str, value: object) -> BadRequest:
+    def invalid_value_error(self, name: str, expected: str, value: object) -> BadRequest:
         """Returns the error to raise when a field has an invalid value."""
         path = self.place(name)
         text = f"{value!r}"
@@ -178,12 +180,12 @@ class Fields:
         path = self.place(name)
         return BadRequest(f"{path} is missing", f"Add {path}.", path)
 
-    def _take(self, name: str, kind: type, expected: str, default: Any) -> Any:
+    def _pop_typed_value(self, name: str, kind: type, expected: str, default: Any) -> Any:
         value = self._unread.pop(name, None)
         if value is None:
             if default is None:
                 raise self.missing(name)
             return default
         if not isinstance(value, kind):
-            raise self.wrong(name, expected, value)
+            raise self.invalid_value_error(name, expected, value)
         return value

@@ -58,11 +58,11 @@ def encode_raw_event(name: bytes, data: bytes) -> bytes:
     return b"event: %b\ndata: %b\n\n" % (name, data) if name else b"data: %b\n\n" % data
 
 
-def data_event(data: bytes) -> bytes:
+def encode_data_event(data: bytes) -> bytes:
     """Encodes an unnamed server-sent event."""
     return b"data: " + data + b"\n\n"
 
 
-def named_event(name: str, data: bytes) -> bytes:
+def encode_named_event(name: str, data: bytes) -> bytes:
     """Encodes a named server-sent event."""
     return b"event: " + name.encode() + b"\ndata: " + data + b"\n\n"

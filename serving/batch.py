@@ -19,8 +19,8 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.exchange import ExchangePath, read_partition, write_parts
 from tondo.features.offline.outputs import write_tables
-from tondo.features.offline.staged_join import Runner
-from tondo.features.system.lake_files import file_system
+from tondo.features.offline.staged_join import StageRunner
+from tondo.features.system.lake_files import resolve_file_system
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 from tondo.training.package.scoring import score_table
@@ -42,7 +42,7 @@ class BatchModel:
 
 
 @dataclass(frozen=True, slots=True)
-class _Part:
+class _RowGroupTask:
     """One row group of the joined rows, and the file for its predictions."""
 
     model: BatchModel
@@ -61,7 +61,7 @@ def check_columns(spine: Sequence[str], answer: Answer) -> None:
 
 
 def predict_file(
-    model: BatchModel, joined_path: ExchangePath, out: Path, scratch: ExchangePath, run: Runner
+    model: BatchModel, joined_path: ExchangePath, out: Path, scratch: ExchangePath, run: StageRunner
 ) -> int:
     """Scores a Parquet file of joined rows and returns the row count.
 
@@ -71,8 +71,10 @@ def predict_file(
     """
     with _open_parquet(joined_path) as file:
         groups = range(file.num_row_groups)
-    tasks = [_Part(model, str(joined_path), n, f"{scratch}/predicted-{n}.arrow") for n in groups]
-    scored_paths = run("predict", _predict_part, tasks)
+    tasks = [
+        _RowGroupTask(model, str(joined_path), n, f"{scratch}/predicted-{n}.arrow") for n in groups
+    ]
+    scored_paths = run("predict", _predict_row_group, tasks)
     return write_tables(out, (read_partition([file], 0) for file in scored_paths))
 
 
@@ -100,7 +102,7 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     return rows
 
 
-def _predict_part(task: _Part) -> str:
+def _predict_row_group(task: _RowGroupTask) -> str:
     with _open_parquet(task.joined) as file:
         rows = file.read_row_group(task.group)
     write_parts(task.out, [predict_table(task.model, rows)])
@@ -108,7 +110,7 @@ def _predict_part(task: _Part) -> str:
 
 
 def _open_parquet(location: ExchangePath) -> pq.ParquetFile:
-    files, path = file_system(str(location))
+    files, path = resolve_file_system(str(location))
     return pq.ParquetFile(path, filesystem=files, pre_buffer=False)
 
 

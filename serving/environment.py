@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-_CALLBACK = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
+_CALLBACK_ENV_VAR = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
 _BASE_ENV: Mapping[str, str] = {
     "RAY_SERVE_ENABLE_HA_PROXY": "1",
     "RAY_SERVE_THROUGHPUT_OPTIMIZED": "1",
@@ -20,7 +20,7 @@ _BASE_ENV: Mapping[str, str] = {
     # Predictions bypass Serve's own request path (see serving/web/shell.py).
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "tondo.serving.web.shell.ingress_middlewares",
     # The rules of HAProxy are in configs/haproxy.cfg.
-    _CALLBACK: "tondo.serving.front_door.on_ray.prepare",
+    _CALLBACK_ENV_VAR: "tondo.serving.front_door.on_ray.prepare",
     "RAY_SERVE_HAPROXY_OBSERVE_ERROR_LIMIT": "1",
     # Every change of a replica replaces the process of HAProxy. The old one ends when its last
     # stream does: an answer of a language model may take an hour.
@@ -56,7 +56,7 @@ def observes_haproxy(environ: Mapping[str, str]) -> bool:
 
     False for a cluster started by an earlier release, until Ray is restarted.
     """
-    return environ.get(_CALLBACK) == _BASE_ENV[_CALLBACK]
+    return environ.get(_CALLBACK_ENV_VAR) == _BASE_ENV[_CALLBACK_ENV_VAR]
 
 
 def serve_environment(

@@ -23,20 +23,20 @@ from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
-from tondo.serving.refusals import Refusal, RefusalBuffer, is_denial
+from tondo.serving.refusals import RefusalBuffer, RejectedRequest, is_denial
 from tondo.serving.web.access import (
-    KeyCheck,
+    ApiKeyValidator,
     OpenAccess,
     require_api_key,
     require_local_host,
-    subject_of,
+    resource_from_path,
 )
-from tondo.serving.web.problem import message_of, status_of
+from tondo.serving.web.problem import error_message_and_hint, error_status
 from tondo.serving.web.request_body import CLIENT_GONE, IncomingBody
 
-_PROCESS = token_hex(10)
-_COUNT = itertools.count()
-_FAVICON = "/favicon.ico"
+_REQUEST_ID_PREFIX = token_hex(10)
+_REQUEST_COUNTER = itertools.count()
+_FAVICON_PATH = "/favicon.ico"
 """Excluded from the audit log, because browsers request it without an API key."""
 
 _log = logging.getLogger("tondo.serving")
@@ -49,7 +49,7 @@ class RequestHandler:
     new requests receive a 503 response.
     """
 
-    def __init__(self, predictor: Predictor, keys: KeyCheck, metrics: Metrics) -> None:
+    def __init__(self, predictor: Predictor, keys: ApiKeyValidator, metrics: Metrics) -> None:
         self.predictor = predictor
         self.keys = keys
         self.metrics = metrics
@@ -89,7 +89,7 @@ class RequestHandler:
                 request.until = CLIENT_GONE
             request.check_cost(len(call.body))
         with request:
-            reply = request.answered(self.predictor, call.answer)
+            reply = request.run_when_loaded(self.predictor, call.answer)
             return await (body.await_reply(reply, request) if body and request.is_long else reply)
 
     def check_key(self, call: Call) -> None:
@@ -100,13 +100,13 @@ class RequestHandler:
 
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""
-        status, title = status_of(error)
-        if self.refusals is not None and is_denial(error) and call.path != _FAVICON:
+        status, title = error_status(error)
+        if self.refusals is not None and is_denial(error) and call.path != _FAVICON_PATH:
             actor = self.keys.actor(call.headers.get(b"authorization", b""))
             protocol = "gRPC" if call.operation.name.startswith("grpc_") else "HTTP"
-            summary, (reason, _) = f"{protocol}: {title}", message_of(error)
-            self.refusals.add(Refusal(actor, "serving", call.path, summary, reason))
-        if isinstance(error, NotFound) and not self.keys.covers(
+            summary, (reason, _) = f"{protocol}: {title}", error_message_and_hint(error)
+            self.refusals.add(RejectedRequest(actor, "serving", call.path, summary, reason))
+        if isinstance(error, NotFound) and not self.keys.allows_path(
             call.headers.get(b"authorization", b""), ""
         ):
             # The original may have the names of models that are not for this key.
@@ -122,7 +122,7 @@ class RequestHandler:
 
     def _log_context(self, call: Call) -> dict[str, object]:
         """Returns context for an error log: the model version and the request's field names."""
-        name = subject_of(call.path).partition("/")[2]
+        name = resource_from_path(call.path).partition("/")[2]
         model = self.predictor.loaded.models.get(name)
         context = {"operation": call.operation.name.removeprefix("grpc_")}
         return context | {
@@ -161,14 +161,14 @@ class RequestScope:
     The id is added to all later log lines in the same context.
     """
 
-    __slots__ = ("_call", "_handler", "_started")
+    __slots__ = ("_call", "_handler", "_start_ns")
 
     def __init__(self, handler: RequestHandler, call: Call) -> None:
         self._handler = handler
         self._call = call
-        self._started = perf_counter_ns()
+        self._start_ns = perf_counter_ns()
         call.id = call.id or (
-            call.headers.get(b"x-request-id", b"")[:128].decode("latin-1") or _new_id()
+            call.headers.get(b"x-request-id", b"")[:128].decode("latin-1") or _new_request_id()
         )
         REQUEST_ID.set(call.id)
 
@@ -182,13 +182,13 @@ class RequestScope:
                 return  # the request is retried on the slow path, or was canceled
             is_server_error = current_deadline().until != CLIENT_GONE
             status = self._handler.failed(self._call, error, is_server_error)
-        latency_us = (perf_counter_ns() - self._started) / 1_000
+        latency_us = (perf_counter_ns() - self._start_ns) / 1_000
         self._handler.metrics.answered(self._call.operation.name, status, latency_us)
 
 
-def _new_id() -> str:
+def _new_request_id() -> str:
     """Returns a unique 32-digit hex ID: a random per-process prefix followed by a counter.
 
     Random digits for every request would need a system call each time.
     """
-    return f"{_PROCESS}{next(_COUNT):012x}"
+    return f"{_REQUEST_ID_PREFIX}{next(_REQUEST_COUNTER):012x}"

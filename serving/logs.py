@@ -11,7 +11,7 @@ from contextvars import ContextVar
 
 import orjson
 
-Ids = Mapping[str, str]
+CorrelationIds = Mapping[str, str]
 """``request_id``, and the W3C ``traceparent`` if the request is traced."""
 REQUEST_ID = ContextVar("request_id", default="")
 TRACEPARENT = ContextVar("traceparent", default="")
@@ -24,7 +24,7 @@ def current_ids() -> dict[str, str]:
 
 
 @contextmanager
-def request_context(ids: Ids) -> Iterator[None]:
+def request_context(ids: CorrelationIds) -> Iterator[None]:
     """Tags log lines with the IDs of a request forwarded from another process."""
     request_token = REQUEST_ID.set(ids.get("request_id", ""))
     trace_token = TRACEPARENT.set(ids.get("traceparent", ""))

@@ -20,47 +20,51 @@ from ray.util import metrics as ray_metrics
 
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import (
+    bind_to_node_address,
     delete_application,
-    listen_on_own_address,
-    serve_applications,
+    get_serve_applications,
     serve_latency_buckets,
     with_fixed_version,
 )
-from tondo.serving.capacity.autoscaling import IMPORTANT_MODEL_METRIC, METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import (
+    IMPORTANT_MODEL_METRIC,
+    UTILIZATION_METRIC,
+    ByBusyTime,
+)
 from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
     DEDICATED_PREFIX,
     NO_RESOURCES,
-    SHARED,
+    SHARED_GROUP,
     DedicatedAppStatus,
     ReplicaGroup,
     ReplicaResources,
     dedicated_route_prefix,
     tier_path_prefix,
 )
-from tondo.serving.capacity.node_pools import FOR_SERVING, POOL
+from tondo.serving.capacity.node_pools import POOL_LABEL, SERVING_NODE_SELECTOR
 from tondo.serving.errors import Unavailable
 from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredState
-from tondo.serving.models.fallback_counts import FallbackUse
+from tondo.serving.models.fallback_counts import FallbackUsage
 from tondo.serving.monitoring.input_counts import NamedCounts
 from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 from tondo.serving.prediction_logs.buffer import LogCounts
 from tondo.serving.replica import Replica, Traffic, tune_interpreter
 from tondo.serving.web.response_buffering import enable_write_coalescing
-from tondo.serving.web.shell import FastLane
+from tondo.serving.web.shell import FastPathMiddleware
 
-APP = "tondo"
-DEPLOYMENT = "Predictor"
-BuildReplica = Callable[[ReplicaGroup], Replica]
+APP_NAME = "tondo"
+DEPLOYMENT_NAME = "Predictor"
+ReplicaFactory = Callable[[ReplicaGroup], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
 _DRAIN_TIMEOUT_S = 30
 """How long a stopping replica may take to drain. This matches the tier 4 deadline."""
-_STOPPING_S = 120.0
+_SHUTDOWN_TIMEOUT_S = 120.0
 """After this long, a replica assumes that the shutdown was aborted and serves again."""
-_LOOK_BACK_S = 15.0
+_AUTOSCALING_WINDOW_S = 15.0
 """Autoscaling uses the mean load over this time. Replicas report theirs every 10 s."""
 
 _log = logging.getLogger("tondo.serving")
@@ -69,17 +73,17 @@ _log = logging.getLogger("tondo.serving")
 class PredictorReplica:
     """The Serve deployment: each replica is a process with one predictor."""
 
-    def __init__(self, build: BuildReplica, group: ReplicaGroup) -> None:
+    def __init__(self, build: ReplicaFactory, group: ReplicaGroup) -> None:
         log_as_json(_log)
-        listen_on_own_address()
+        bind_to_node_address()
         enable_write_coalescing()
         self._replica = build(group)
         self._replica.start()
         tune_interpreter()
-        FastLane.open(self._replica.http)
-        self._busy = UtilizationMeter()
-        self._started = SystemClock().now()
-        self._catching_up: asyncio.Task[None] | None = None
+        FastPathMiddleware.open(self._replica.http)
+        self._utilization = UtilizationMeter()
+        self._started_at = SystemClock().now()
+        self._catch_up_task: asyncio.Task[None] | None = None
 
     async def __del__(self) -> None:
         """Closes the replica. Serve calls this after draining, or if initialization failed."""
@@ -92,7 +96,10 @@ class PredictorReplica:
     def record_autoscaling_stats(self) -> dict[str, float]:
         """Returns load metrics. Serve polls this every few seconds when autoscaling is on."""
         is_important = self._replica.slots.desired.has_important_model
-        return {METRIC: self._busy(), IMPORTANT_MODEL_METRIC: float(is_important)}
+        return {
+            UTILIZATION_METRIC: self._utilization(),
+            IMPORTANT_MODEL_METRIC: float(is_important),
+        }
 
     async def __serve_build_asgi_app__(self) -> object:
         """Returns the ASGI app that Serve mounts for requests that do not use the fast path.
@@ -124,7 +131,7 @@ class PredictorReplica:
 
         The first call also reads the state file, to pick up updates that were sent during startup.
         """
-        self._catching_up = self._catching_up or asyncio.create_task(
+        self._catch_up_task = self._catch_up_task or asyncio.create_task(
             asyncio.to_thread(self._replica.catch_up)
         )
         return [status.data() for status in self._replica.slots.status()]
@@ -132,7 +139,9 @@ class PredictorReplica:
     async def stop_answering(self) -> None:
         """Rejects new requests because the cluster is about to stop."""
         self._replica.set_stopping(True)
-        asyncio.get_running_loop().call_later(_STOPPING_S, self._replica.set_stopping, False)
+        asyncio.get_running_loop().call_later(
+            _SHUTDOWN_TIMEOUT_S, self._replica.set_stopping, False
+        )
 
     async def flush(self) -> LogCounts:
         """Flushes the prediction log to the spool and returns the cumulative row counts."""
@@ -146,13 +155,13 @@ class PredictorReplica:
         """Returns request outcome counts. ``is_direct`` omits requests that the proxy counts."""
         admission, now = self._replica.app.admission, SystemClock().now()
         counts = admission.outcomes(is_direct=is_direct)
-        return Report(admission.replica, now, [(self._started, now)], counts)
+        return Report(admission.replica, now, [(self._started_at, now)], counts)
 
     async def traffic(self) -> Traffic:
         """Returns per-model traffic statistics since the replica started."""
         return self._replica.traffic()
 
-    async def take_fallback_counts(self) -> FallbackUse:
+    async def take_fallback_counts(self) -> FallbackUsage:
         """Returns and resets the response counts of models and their fallbacks."""
         predictor = self._replica.predictor
         return predictor.fallback_counts.take(predictor.has_fallback)
@@ -163,8 +172,8 @@ class PredictorReplica:
 
 
 def deploy(
-    build: BuildReplica,
-    places: Iterable[ReplicaGroup] = (SHARED,),
+    build: ReplicaFactory,
+    places: Iterable[ReplicaGroup] = (SHARED_GROUP,),
     *,
     are_asked: bool = True,
     replicas: int = 2,
@@ -190,8 +199,8 @@ def deploy(
     places = tuple(places)
     is_fixed_size = max_replicas <= replicas
     deployment = serve.deployment(
-        name=DEPLOYMENT,
-        **_scaling(replicas, max_replicas, redundant_replicas, spare_s),
+        name=DEPLOYMENT_NAME,
+        **_scaling_options(replicas, max_replicas, redundant_replicas, spare_s),
         max_ongoing_requests=max_in_flight,
         max_queued_requests=max_in_flight,
         # A new version of a single replica starts before the old one ends; of several, one by one.
@@ -199,22 +208,24 @@ def deploy(
         max_replicas_per_node=replicas - 1
         if is_spread and is_fixed_size and replicas > 1
         else None,
-        ray_actor_options={"num_cpus": num_cpus, **_options_for(needs)},
+        ray_actor_options={"num_cpus": num_cpus, **_actor_options(needs)},
         health_check_period_s=1,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(PredictorReplica))
     serve.run_many(
-        [_target(deployment, build, group, are_asked) for group in places],
+        [_build_run_target(deployment, build, group, are_asked) for group in places],
         wait_for_applications_running=is_awaited
         and not any(isinstance(group, str) for group in places),
     )
 
 
-def _options_for(resources: ReplicaResources) -> dict[str, Any]:
+def _actor_options(resources: ReplicaResources) -> dict[str, Any]:
     """Returns a replica's Ray actor options. GPU replicas may also run on training nodes."""
-    options: dict[str, Any] = {"label_selector": FOR_SERVING}
+    options: dict[str, Any] = {"label_selector": SERVING_NODE_SELECTOR}
     if resources.gpus:
-        selector = {name: rule for name, rule in FOR_SERVING.items() if name != POOL}
+        selector = {
+            name: rule for name, rule in SERVING_NODE_SELECTOR.items() if name != POOL_LABEL
+        }
         options |= {"num_gpus": resources.gpus, "label_selector": selector}
     if resources.gpu_type:
         options["accelerator_type"] = resources.gpu_type
@@ -223,7 +234,7 @@ def _options_for(resources: ReplicaResources) -> dict[str, Any]:
     return options
 
 
-def _needs_in(options: Mapping[str, Any]) -> ReplicaResources:
+def _requested_resources(options: Mapping[str, Any]) -> ReplicaResources:
     """Returns the resources requested in Ray actor options."""
     memory_gb = round((options.get("memory") or 0) / 1e9, 6)
     return ReplicaResources(
@@ -231,7 +242,7 @@ def _needs_in(options: Mapping[str, Any]) -> ReplicaResources:
     )
 
 
-def _scaling(
+def _scaling_options(
     min_replicas: int, max_replicas: int, redundant_replicas: int, downscale_delay_s: float
 ) -> dict[str, Any]:
     """Returns Serve's options for the replica count and the graceful shutdown timeout."""
@@ -242,7 +253,7 @@ def _scaling(
     autoscaling_config = AutoscalingConfig(
         min_replicas=min_replicas,
         max_replicas=max_replicas,
-        look_back_period_s=_LOOK_BACK_S,
+        look_back_period_s=_AUTOSCALING_WINDOW_S,
         # The policy has its own delays.
         upscale_delay_s=0,
         downscale_delay_s=0,
@@ -254,8 +265,8 @@ def _scaling(
     }
 
 
-def _target(
-    deployment: Any, build: BuildReplica, group: ReplicaGroup, receives_traffic: bool
+def _build_run_target(
+    deployment: Any, build: ReplicaFactory, group: ReplicaGroup, receives_traffic: bool
 ) -> serve.RunTarget:
     route: str | None = tier_path_prefix(group) or "/"
     if isinstance(group, str):
@@ -265,12 +276,12 @@ def _target(
     return serve.RunTarget(deployment.bind(build, group), app_name(group), route)
 
 
-def unhealthy() -> str:
+def describe_unhealthy_apps() -> str:
     """Describes the applications that have lost a replica, or returns "" if all are healthy."""
     names = [
         name
-        for name, application in serve_applications().items()
-        if is_ours(name)
+        for name, application in get_serve_applications().items()
+        if is_platform_app(name)
         and any(
             deployment["status"] == "UNHEALTHY"
             for deployment in application["deployments"].values()
@@ -279,37 +290,42 @@ def unhealthy() -> str:
     return f"a replica of {', '.join(names)} has exited or is not responding" if names else ""
 
 
-def end_own(model: str) -> None:
+def remove_dedicated_replicas(model: str) -> None:
     """Drains and removes a model's dedicated replicas."""
     delete_application(app_name(model))
 
 
-def are_spread(groups: Iterable[int]) -> bool:
+def are_replicas_spread(groups: Iterable[int]) -> bool:
     """Whether these groups' running applications were deployed with ``is_spread``."""
-    applications = serve_applications()
+    applications = get_serve_applications()
     running_apps = [applications[name] for name in map(app_name, groups) if name in applications]
-    deployments = [app["deployments"][DEPLOYMENT] for app in running_apps if app["deployments"]]
+    deployments = [
+        app["deployments"][DEPLOYMENT_NAME] for app in running_apps if app["deployments"]
+    ]
     return all(app["deployment_config"].get("max_replicas_per_node") for app in deployments)
 
 
-def own_replicas() -> dict[str, DedicatedAppStatus]:
+def dedicated_app_statuses() -> dict[str, DedicatedAppStatus]:
     """Returns the status of each model's dedicated replicas."""
-    applications = serve_applications().items()
+    applications = get_serve_applications().items()
     return {
-        n.removeprefix(DEDICATED_PREFIX): _own(app)
+        n.removeprefix(DEDICATED_PREFIX): _dedicated_app_status(app)
         for n, app in applications
         if n.startswith(DEDICATED_PREFIX)
     }
 
 
-def _own(application: Mapping[str, Any]) -> DedicatedAppStatus:
-    deployment = application["deployments"].get(DEPLOYMENT, {})
+def _dedicated_app_status(application: Mapping[str, Any]) -> DedicatedAppStatus:
+    deployment = application["deployments"].get(DEPLOYMENT_NAME, {})
     replicas = deployment.get("replicas", ())
     options = deployment.get("deployment_config", {}).get("ray_actor_options") or {}
     running_count = sum(replica["state"] == "RUNNING" for replica in replicas)
     state = ApplicationStatus(application["status"]).value
     return DedicatedAppStatus(
-        state, running_count, application.get("route_prefix") is not None, _needs_in(options)
+        state,
+        running_count,
+        application.get("route_prefix") is not None,
+        _requested_resources(options),
     )
 
 
@@ -317,37 +333,37 @@ def app_name(group: ReplicaGroup) -> str:
     """Returns the Serve application name for a replica group."""
     if isinstance(group, str):
         return f"{DEDICATED_PREFIX}{group}"
-    return f"{APP}-t{group}" if group else APP
+    return f"{APP_NAME}-t{group}" if group else APP_NAME
 
 
-def is_ours(application: str) -> bool:
+def is_platform_app(application: str) -> bool:
     """Whether a Serve application belongs to the platform."""
-    return application == APP or application.startswith(f"{APP}-")
+    return application == APP_NAME or application.startswith(f"{APP_NAME}-")
 
 
-def quiet() -> None:
+def quiet_serve_logs() -> None:
     """Limits Serve's log messages in this process to warnings and errors."""
     logging.getLogger("ray.serve").setLevel(logging.WARNING)
 
 
-def busy(groups: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
+def collect_busy_times(groups: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
     """Returns the time (µs) that each replica has spent on each model."""
     return _call_all(groups, timeout_s, "busy")
 
 
-def outcomes(
+def collect_outcomes(
     groups: Iterable[int], timeout_s: float = 10.0, is_direct: bool = False
 ) -> list[Report]:
     """Returns each replica's request outcomes; see ``Outcomes``."""
     return _call_all(groups, timeout_s, "outcomes", is_direct)
 
 
-def traffic(places: Iterable[int], timeout_s: float = 10.0) -> list[Traffic]:
+def collect_traffic(places: Iterable[int], timeout_s: float = 10.0) -> list[Traffic]:
     """Returns each replica's per-model traffic statistics since it started."""
     return _call_all(places, timeout_s, "traffic")
 
 
-def take_fallback_counts(groups: Iterable[int], timeout_s: float = 10.0) -> list[FallbackUse]:
+def take_fallback_counts(groups: Iterable[int], timeout_s: float = 10.0) -> list[FallbackUsage]:
     """Returns and resets each replica's model and fallback response counts."""
     return _call_all(groups, timeout_s, "take_fallback_counts")
 
@@ -360,10 +376,10 @@ def take_inputs(
     Also returns the number of replicas that did not respond.
     """
     results: list[Any] = []
-    all_groups: list[ReplicaGroup] = [*groups, *_with_dedicated()]
+    all_groups: list[ReplicaGroup] = [*groups, *_models_with_dedicated_replicas()]
     for group in all_groups:
         try:
-            responses = _responses(group, "take_inputs")
+            responses = _broadcast(group, "take_inputs")
             results += responses.results(timeout_s=timeout_s, return_exceptions=True)
         except Exception as error:  # none of its replicas can be reached
             results.append(error)
@@ -387,26 +403,26 @@ def replica_statuses(
 
 def stop_answering(groups: Iterable[int], timeout_s: float = 10.0) -> None:
     """Makes all replicas reject new requests. Unreachable replicas are skipped."""
-    all_groups: list[ReplicaGroup] = [*groups, *_with_dedicated()]
+    all_groups: list[ReplicaGroup] = [*groups, *_models_with_dedicated_replicas()]
     for group in all_groups:
         with suppress(Exception):
-            _call(group, timeout_s, "stop_answering")
+            _call_group(group, timeout_s, "stop_answering")
 
 
-def end_other_services(timeout_s: float = 10.0) -> None:
+def delete_other_apps(timeout_s: float = 10.0) -> None:
     """Deletes the platform's non-predictor applications and waits for them to stop.
 
     A graceful shutdown lets them flush buffered audit entries, which stopping Ray would discard.
     """
     names = {
         name
-        for name, application in serve_applications().items()
-        if is_ours(name) and DEPLOYMENT not in application["deployments"]
+        for name, application in get_serve_applications().items()
+        if is_platform_app(name) and DEPLOYMENT_NAME not in application["deployments"]
     }
     for name in names:
         delete_application(name)
     deadline = time.monotonic() + timeout_s
-    while names & serve_applications().keys() and time.monotonic() < deadline:
+    while names & get_serve_applications().keys() and time.monotonic() < deadline:
         time.sleep(0.1)
 
 
@@ -417,29 +433,31 @@ def flush_predictions(groups: Iterable[int], timeout_s: float = 30.0) -> list[Lo
 
 def _call_all(groups: Iterable[int], timeout_s: float, method: str, *args: object) -> list[Any]:
     """Calls a method on all replicas in these groups, and on all dedicated replicas."""
-    results = [response for group in groups for response in _call(group, timeout_s, method, *args)]
-    for model in _with_dedicated():
+    results = [
+        response for group in groups for response in _call_group(group, timeout_s, method, *args)
+    ]
+    for model in _models_with_dedicated_replicas():
         # These may end at any moment; the shared replicas then answer for them.
         with suppress(Exception):
-            results += _call(model, timeout_s, method, *args)
+            results += _call_group(model, timeout_s, method, *args)
     return results
 
 
-def _call(group: ReplicaGroup, timeout_s: float, method: str, *args: object) -> list[Any]:
-    return list(_responses(group, method, *args).results(timeout_s=timeout_s))
+def _call_group(group: ReplicaGroup, timeout_s: float, method: str, *args: object) -> list[Any]:
+    return list(_broadcast(group, method, *args).results(timeout_s=timeout_s))
 
 
-def _responses(group: ReplicaGroup, method: str, *args: object) -> Any:
+def _broadcast(group: ReplicaGroup, method: str, *args: object) -> Any:
     """Broadcasts a call to a replica group and returns the pending responses."""
-    return serve.get_deployment_handle(DEPLOYMENT, app_name(group)).broadcast(method, *args)
+    return serve.get_deployment_handle(DEPLOYMENT_NAME, app_name(group)).broadcast(method, *args)
 
 
-def _with_dedicated() -> list[str]:
+def _models_with_dedicated_replicas() -> list[str]:
     """Returns the models that have running dedicated replicas."""
-    return [model for model, replicas in own_replicas().items() if replicas.running]
+    return [model for model, replicas in dedicated_app_statuses().items() if replicas.running]
 
 
-class RayEvents:
+class RayEventSink:
     """An EventSink that forwards events to the shared writer actor.
 
     Calls are not retried after a lost response, because the events may already be written.
@@ -487,28 +505,30 @@ class RayExporter:
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
         """Adds to a counter."""
-        self._metric("Counter", name, labels).inc(amount, dict(labels))
+        self._get_or_create_metric("Counter", name, labels).inc(amount, dict(labels))
 
     def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
         """Adds values to a histogram."""
-        buckets = serve_latency_buckets() if _is_serves(name) else list(LATENCY_BUCKETS_MS)
-        histogram = self._metric("Histogram", name, labels, boundaries=buckets)
+        buckets = serve_latency_buckets() if _is_serve_metric(name) else list(LATENCY_BUCKETS_MS)
+        histogram = self._get_or_create_metric("Histogram", name, labels, boundaries=buckets)
         tags = dict(labels)
         for value in values:
             histogram.observe(value, tags)
 
     def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
         """Sets a gauge."""
-        self._metric("Gauge", name, labels).set(value, dict(labels))
+        self._get_or_create_metric("Gauge", name, labels).set(value, dict(labels))
 
-    def _metric(self, kind: str, name: str, labels: Mapping[str, str], **options: Any) -> Any:
+    def _get_or_create_metric(
+        self, kind: str, name: str, labels: Mapping[str, str], **options: Any
+    ) -> Any:
         if name not in self._metrics:
-            metrics_module = serve_metrics if _is_serves(name) else ray_metrics
+            metrics_module = serve_metrics if _is_serve_metric(name) else ray_metrics
             self._metrics[name] = getattr(metrics_module, kind)(
                 name, tag_keys=tuple(labels), **options
             )
         return self._metrics[name]
 
 
-def _is_serves(metric: str) -> bool:
+def _is_serve_metric(metric: str) -> bool:
     return metric.startswith("serve_")

@@ -6,34 +6,34 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tondo.serving.inference.request import OUTPUTS
-from tondo.serving.inputs.arrow import ARROW
+from tondo.serving.inference.request import OUTPUT_NAMES
+from tondo.serving.inputs.arrow import ARROW_MEDIA_TYPE
 from tondo.serving.inputs.body import MAX_ROWS
-from tondo.serving.inputs.fields import INT64, Field
+from tondo.serving.inputs.fields import INT64_LIMIT, Field
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.inputs.tensors import DATATYPES, TEXT
+from tondo.serving.inputs.tensors import DATATYPES, STRING_DATATYPE
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.web.lines import NDJSON
-from tondo.serving.web.problem import TITLES
-from tondo.serving.web.routes import MAX_ARGUMENT_LENGTH, ROUTES, Route
+from tondo.serving.web.problem import STATUS_TITLES
+from tondo.serving.web.routes import MAX_ARGUMENT_LENGTH, ROUTES, HttpRoute
 from tondo.training.package.answer import Answer
 
 Schema = Mapping[str, Any]
 
-_SCALARS: Mapping[str, Schema] = {
+_SCALAR_SCHEMAS: Mapping[str, Schema] = {
     "str": {"type": ["string", "null"]},
     "bool": {"type": ["boolean", "null"]},
-    "int": {"type": ["integer", "null"], "minimum": -INT64, "maximum": INT64 - 1},
+    "int": {"type": ["integer", "null"], "minimum": -INT64_LIMIT, "maximum": INT64_LIMIT - 1},
     "float": {"type": ["number", "null"]},
     "time": {"type": ["string", "null"], "format": "date-time"},
 }
 _STRING: Schema = {"type": "string"}
 _STRING_MAP: Schema = {"type": "object", "additionalProperties": _STRING}
 _ANY_OBJECT: Schema = {"type": "object"}
-_TIME: Schema = {"type": "string", "format": "date-time"}
+_DATE_TIME: Schema = {"type": "string", "format": "date-time"}
 
 
-def exact_object(**properties: Schema) -> Schema:
+def exact_object_schema(**properties: Schema) -> Schema:
     """Returns the schema of an object with exactly these properties."""
     return _object_schema(properties, required=list(properties))
 
@@ -45,14 +45,14 @@ def type_schema(dtype: str) -> Schema:
     if dtype.startswith("map<"):
         value_type = dtype[4:-1].split(",", 1)[1].strip()
         return {"type": ["object", "null"], "additionalProperties": type_schema(value_type)}
-    return _SCALARS[dtype]
+    return _SCALAR_SCHEMAS[dtype]
 
 
-def native_body(shape: RequestShape | None = None) -> Schema:
+def native_request_schema(shape: RequestShape | None = None) -> Schema:
     """Returns the prediction or feature request schema; generic if ``shape`` is None."""
     if shape is None:
         row = _object_schema({"entities": _ANY_OBJECT, "request": _ANY_OBJECT})
-        time_property: dict[str, Schema] = {"at": _TIME}
+        time_property: dict[str, Schema] = {"at": _DATE_TIME}
     else:
         fields_by_section = {"entities": shape.keys, "request": shape.fields}
         required_sections = [name for name, fields in fields_by_section.items() if fields]
@@ -60,14 +60,14 @@ def native_body(shape: RequestShape | None = None) -> Schema:
             {name: _fields_schema(fields) for name, fields in fields_by_section.items()},
             required_sections,
         )
-        time_property = {"at": _TIME} if shape.replay else {}
+        time_property = {"at": _DATE_TIME} if shape.replay else {}
     rows = {"type": "array", "items": row, "minItems": 1, "maxItems": MAX_ROWS}
     single_row_schema = {**row, "properties": {**row["properties"], **time_property}}
     return {"anyOf": [single_row_schema, _object_schema({"rows": rows, **time_property}, ["rows"])]}
 
 
 def _fields_schema(fields: Sequence[Field]) -> Schema:
-    return exact_object(**{field.name: type_schema(field.dtype) for field in fields})
+    return exact_object_schema(**{field.name: type_schema(field.dtype) for field in fields})
 
 
 def _object_schema(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> Schema:
@@ -79,53 +79,56 @@ def _object_schema(properties: Mapping[str, Schema], required: Sequence[str] = (
     return {**schema, "required": list(required)} if required else schema
 
 
-_DEGRADATION = _object_schema(
+_DEGRADATION_SCHEMA = _object_schema(
     {
         "level": {"type": "integer", "minimum": 0, "maximum": 4},
         "features": _STRING_MAP,
-        "snapshot": _TIME,
+        "snapshot": _DATE_TIME,
         "fallback": _STRING,
         "reason": _STRING,
     },
     ["level", "features"],
 )
 _NUMBER: Schema = {"type": ["number", "null"]}
-_NUMBERS: Schema = {"type": "array", "items": _NUMBER}
+_NUMBER_ARRAY: Schema = {"type": "array", "items": _NUMBER}
 _NUMBER_MAP: Schema = {"type": "object", "additionalProperties": _NUMBER}
-_CLASSES: Schema = {"type": "array", "items": {"type": ["string", "null"]}}
-_SHAPE: Schema = {"type": "array", "items": {"type": "integer", "minimum": 1}, "minItems": 1}
-_PARAMETERS: Schema = {"type": "object"}
-_TENSOR = _object_schema(
+_CLASSES_SCHEMA: Schema = {"type": "array", "items": {"type": ["string", "null"]}}
+_SHAPE_SCHEMA: Schema = {"type": "array", "items": {"type": "integer", "minimum": 1}, "minItems": 1}
+_PARAMETERS_SCHEMA: Schema = {"type": "object"}
+_TENSOR_SCHEMA = _object_schema(
     {
         "name": _STRING,
-        "datatype": {"enum": [*DATATYPES, TEXT]},
-        "shape": _SHAPE,
+        "datatype": {"enum": [*DATATYPES, STRING_DATATYPE]},
+        "shape": _SHAPE_SCHEMA,
         "data": {"type": "array", "items": {}},
-        "parameters": _PARAMETERS,
+        "parameters": _PARAMETERS_SCHEMA,
     },
     ["name", "datatype", "shape"],
 )
 
-REQUESTS: Mapping[str, Schema] = {
-    "predict": native_body(),
-    "features": native_body(),
+REQUEST_SCHEMAS: Mapping[str, Schema] = {
+    "predict": native_request_schema(),
+    "features": native_request_schema(),
     "events": {"type": "object"},
     "infer": {
         "type": "object",
         "properties": {
             "id": _STRING,
-            "inputs": {"type": "array", "items": _TENSOR, "minItems": 1},
-            "outputs": {"type": "array", "items": exact_object(name={"enum": list(OUTPUTS)})},
-            "parameters": _PARAMETERS,
+            "inputs": {"type": "array", "items": _TENSOR_SCHEMA, "minItems": 1},
+            "outputs": {
+                "type": "array",
+                "items": exact_object_schema(name={"enum": list(OUTPUT_NAMES)}),
+            },
+            "parameters": _PARAMETERS_SCHEMA,
         },
         "required": ["inputs"],
     },
 }
 """The request bodies, by operation."""
 
-_MODEL = exact_object(family=_STRING, version={"type": "integer"}, arm=_STRING)
-_PARTS = {"parts": {"type": "object", "additionalProperties": _MODEL}}
-_PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
+_MODEL_SCHEMA = exact_object_schema(family=_STRING, version={"type": "integer"}, arm=_STRING)
+_PARTS_PROPERTY = {"parts": {"type": "object", "additionalProperties": _MODEL_SCHEMA}}
+_PROVENANCE_PROPERTY = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
 def prediction_schema(output_spec: Answer | None = None) -> Schema:
@@ -134,12 +137,14 @@ def prediction_schema(output_spec: Answer | None = None) -> Schema:
     return _object_schema(
         {
             "predictions": {"type": "array", "items": _predicted_value_schema(output_spec)},
-            "model": _MODEL,
-            "degradation": _DEGRADATION,
+            "model": _MODEL_SCHEMA,
+            "degradation": _DEGRADATION_SCHEMA,
             "request_id": _STRING,
-            **({"predicted_classes": _CLASSES} if has_classes else {}),
-            **_PROVENANCE,
-            **(_PARTS if output_spec is None else {}),  # a chain has no document of its own
+            **({"predicted_classes": _CLASSES_SCHEMA} if has_classes else {}),
+            **_PROVENANCE_PROPERTY,
+            **(
+                _PARTS_PROPERTY if output_spec is None else {}
+            ),  # a chain has no document of its own
         },
         ["predictions", "model", "degradation", "request_id"],
     )
@@ -147,20 +152,20 @@ def prediction_schema(output_spec: Answer | None = None) -> Schema:
 
 def _predicted_value_schema(output_spec: Answer | None) -> Schema:
     if output_spec is None:
-        return {"anyOf": [_NUMBER, _NUMBER_MAP, _NUMBERS]}
+        return {"anyOf": [_NUMBER, _NUMBER_MAP, _NUMBER_ARRAY]}
     if output_spec.is_single:
         return _NUMBER
     # A fallback may have other classes.
     return (
         {**_NUMBER_MAP, "properties": dict.fromkeys(output_spec.names, _NUMBER)}
         if output_spec.names
-        else _NUMBERS
+        else _NUMBER_ARRAY
     )
 
 
-RESPONSES: Mapping[str, Schema] = {
+RESPONSE_SCHEMAS: Mapping[str, Schema] = {
     "predict": prediction_schema(),
-    "features": exact_object(
+    "features": exact_object_schema(
         service=_STRING,
         rows={
             "type": "array",
@@ -169,11 +174,11 @@ RESPONSES: Mapping[str, Schema] = {
                 ["values", "states"],
             ),
         },
-        degradation=_DEGRADATION,
+        degradation=_DEGRADATION_SCHEMA,
         request_id=_STRING,
     ),
     "events": _ANY_OBJECT,
-    "models": exact_object(
+    "models": exact_object_schema(
         models={
             "type": "array",
             "items": _object_schema(
@@ -194,35 +199,35 @@ RESPONSES: Mapping[str, Schema] = {
             ),
         }
     ),
-    "health": exact_object(status={"const": "ok"}),
+    "health": exact_object_schema(status={"const": "ok"}),
     "openapi": _ANY_OBJECT,
-    "server": exact_object(
+    "server": exact_object_schema(
         name=_STRING, version=_STRING, extensions={"type": "array", "items": _STRING}
     ),
-    "live": exact_object(live={"const": True}),
-    "ready": exact_object(ready={"const": True}),
-    "metadata": exact_object(
+    "live": exact_object_schema(live={"const": True}),
+    "ready": exact_object_schema(ready={"const": True}),
+    "metadata": exact_object_schema(
         name=_STRING,
         versions={"type": "array", "items": _STRING},
         platform=_STRING,
         inputs={"type": "array", "items": _ANY_OBJECT},
         outputs={"type": "array", "items": _ANY_OBJECT},
     ),
-    "model_ready": exact_object(name=_STRING, ready={"const": True}),
+    "model_ready": exact_object_schema(name=_STRING, ready={"const": True}),
     "infer": _object_schema(
         {
             "model_name": _STRING,
             "model_version": _STRING,
             "id": _STRING,
-            "parameters": _PARAMETERS,
-            "outputs": {"type": "array", "items": _TENSOR},
+            "parameters": _PARAMETERS_SCHEMA,
+            "outputs": {"type": "array", "items": _TENSOR_SCHEMA},
         },
         ["model_name", "model_version", "outputs"],
     ),
 }
 """The response bodies for status 200, by operation."""
 
-PROBLEM = exact_object(
+PROBLEM_SCHEMA = exact_object_schema(
     type=_STRING,
     title=_STRING,
     status={"type": "integer"},
@@ -234,9 +239,13 @@ PROBLEM = exact_object(
 
 
 _JSON, _PROBLEM_JSON = "application/json", "application/problem+json"
-_EXTRA_MEDIA_TYPES = {"predict": (ARROW, NDJSON), "events": (NDJSON,), "infer": (ARROW,)}
+_EXTRA_MEDIA_TYPES = {
+    "predict": (ARROW_MEDIA_TYPE, NDJSON),
+    "events": (NDJSON,),
+    "infer": (ARROW_MEDIA_TYPE,),
+}
 """Extra request media types by operation. Except for events, responses use them too."""
-_EXPLAIN = {
+_EXPLAIN_PARAMETER = {
     "name": "explain",
     "in": "query",
     "description": "Set to 1 to include the provenance of each value",
@@ -244,13 +253,13 @@ _EXPLAIN = {
 }
 
 
-def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]:
+def build_openapi_document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]:
     """Builds the OpenAPI document, restricted to one model's routes if ``model`` is given."""
     paths: dict[str, dict[str, Any]] = {}
-    requests, responses = REQUESTS, RESPONSES
+    requests, responses = REQUEST_SCHEMAS, RESPONSE_SCHEMAS
     if model is not None:
-        requests = {**REQUESTS, "predict": native_body(model.plan)}
-        responses = {**RESPONSES, "predict": prediction_schema(model.answer)}
+        requests = {**REQUEST_SCHEMAS, "predict": native_request_schema(model.plan)}
+        responses = {**RESPONSE_SCHEMAS, "predict": prediction_schema(model.answer)}
     for route in ROUTES:
         path = route.path
         if model is not None:
@@ -266,16 +275,16 @@ def document(name: str = "", model: LoadedModel | None = None) -> dict[str, Any]
         "security": [{"key": []}],
         "components": {
             "securitySchemes": {"key": {"type": "http", "scheme": "bearer"}},
-            "schemas": {"Problem": PROBLEM},
+            "schemas": {"Problem": PROBLEM_SCHEMA},
             "responses": {
-                str(status): _problem_response(title) for status, title in TITLES.items()
+                str(status): _problem_response(title) for status, title in STATUS_TITLES.items()
             },
         },
     }
 
 
 def _build_operation(
-    route: Route, requests: Mapping[str, Schema], responses: Mapping[str, Schema], path: str
+    route: HttpRoute, requests: Mapping[str, Schema], responses: Mapping[str, Schema], path: str
 ) -> dict[str, Any]:
     path_parameters = re.findall(r"{(\w+)}", path)
     operation_id = "_".join([route.operation, *re.findall(r"{(\w+)}", route.path)])
@@ -289,7 +298,7 @@ def _build_operation(
         },
     }
     if route.operation in ("predict", "features"):
-        operation["parameters"].append(_EXPLAIN)
+        operation["parameters"].append(_EXPLAIN_PARAMETER)
     if route.operation in requests:
         content = {_JSON: {"schema": requests[route.operation]}, **_extra_content(route.operation)}
         operation["requestBody"] = {"required": True, "content": content}
@@ -315,18 +324,18 @@ def _extra_content(operation: str) -> dict[str, Any]:
     return {kind.decode(): {} for kind in _EXTRA_MEDIA_TYPES.get(operation, ())}
 
 
-def _error_responses(route: Route) -> dict[str, Any]:
+def _error_responses(route: HttpRoute) -> dict[str, Any]:
     """Returns the OpenAPI error responses for a route."""
     excluded_statuses = {405}
     if route.is_open:
         excluded_statuses |= {401, 403}
-    if route.operation not in REQUESTS:
+    if route.operation not in REQUEST_SCHEMAS:
         excluded_statuses |= {400, 413}
     if "{" not in route.path:
         excluded_statuses |= {404}
     if route.operation != "events":
         excluded_statuses |= {409}
-    statuses = [status for status in TITLES if status not in excluded_statuses]
+    statuses = [status for status in STATUS_TITLES if status not in excluded_statuses]
     return {str(status): {"$ref": f"#/components/responses/{status}"} for status in statuses}
 
 

@@ -20,12 +20,12 @@ from tondo.features.online import Served
 from tondo.features.online.served import ServedBatch
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.arms.split import CURRENT, SHADOW, model_of
-from tondo.serving.arms.trial import Trial
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, strip_arm_suffix
+from tondo.serving.arms.trial import ActiveSplit
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import DidNotLoad, NotFound, Unavailable, UnknownModel
 from tondo.serving.inputs.body import Request, read_request
-from tondo.serving.inputs.degradation import Degradation, degradation_of, has_no_features
+from tondo.serving.inputs.degradation import Degradation, compute_degradation, has_no_features
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
 from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
@@ -33,7 +33,7 @@ from tondo.serving.models.cache import ModelCache, load_within_deadline
 from tondo.serving.models.chain import CHAIN, Chain, ChainRun
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 from tondo.serving.models.fallback import (
-    FallbackAnswer,
+    FallbackPrediction,
     NoFeatures,
     Rows,
     fallback_constant,
@@ -42,18 +42,18 @@ from tondo.serving.models.fallback import (
 )
 from tondo.serving.models.fallback_counts import FallbackCounts
 from tondo.serving.models.model import (
-    Check,
     FeatureRowReader,
+    HealthProbe,
     LoadedModel,
+    RespondingVersion,
     ScoreResult,
-    Version,
     with_arm,
 )
-from tondo.serving.models.suspension import WatchedModels
+from tondo.serving.models.suspension import ModelCircuitBreaker
 from tondo.serving.prediction_logs.records import PredictionEntry
 
 T = TypeVar("T")
-HeldModels = Mapping[str, LoadedModel | Unavailable]
+RetainedModels = Mapping[str, LoadedModel | Unavailable]
 """The models loaded for one request, or their load errors, by cache key."""
 
 
@@ -100,7 +100,7 @@ class Loaded:
     models: Mapping[str, DesiredModel]
     services: Mapping[str, OnlineFeatures]
     refused: frozenset[str] = frozenset()
-    trials: Mapping[str, Trial] = field(default_factory=dict)
+    trials: Mapping[str, ActiveSplit] = field(default_factory=dict)
 
 
 NOTHING_LOADED = Loaded({}, {})
@@ -130,9 +130,9 @@ class Predictor:
         self._log = log
         self._metrics = metrics
         self._models = models
-        self._held: HeldModels = {}
+        self._retained_models: RetainedModels = {}
         self._loaded = NOTHING_LOADED
-        self._watched = WatchedModels(clock, NO_POLICIES)
+        self._circuit_breaker = ModelCircuitBreaker(clock, NO_POLICIES)
         self.policies: Policies = NO_POLICIES
         self.may_wait = False
         self.degraded = Counter[str]()
@@ -147,7 +147,7 @@ class Predictor:
         """Replaces the served models and services, starting with the next request."""
         old_models, new_models = self._loaded.models, loaded.models
         self._loaded, self.policies = loaded, policies
-        self._watched = self._watched.with_policies(
+        self._circuit_breaker = self._circuit_breaker.with_policies(
             policies,
             lambda name: (
                 name in old_models
@@ -191,8 +191,8 @@ class Predictor:
         self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
     ) -> dict[str, object]:
         """Runs a chain against a consistent snapshot of its models."""
-        chain = Chain.of(policy.chain or {})
-        snapshot = self._snapshot(self._loaded, self._held, may_wait=self.may_wait)
+        chain = Chain.from_data(policy.chain or {})
+        snapshot = self._snapshot(self._loaded, self._retained_models, may_wait=self.may_wait)
         # Look up all parts first, so that a retry after NotLoaded logs no prediction twice.
         try:
             shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
@@ -203,7 +203,7 @@ class Predictor:
             ) from None
         run, start_ns = ChainRun(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
-            indexes, part_request = run.rows_for(part)
+            indexes, part_request = run.build_part_request(part)
             if indexes:
                 part_request_id = f"{request_id}.{part.name}"
                 response = snapshot.predict(
@@ -211,7 +211,7 @@ class Predictor:
                 )
                 run.note(part, indexes, response)
         now, shape = self.clock.now(), run.shape(policy.model)
-        version = Version(policy.model, 0, CHAIN)
+        version = RespondingVersion(policy.model, 0, CHAIN)
         query_time = shape.time(request, now)
         score_result = ScoreResult(run.predictions(), run.served(query_time), run.degradation())
         rows = [{**row.entities, **row.request} for row in request.rows]
@@ -244,14 +244,14 @@ class Predictor:
 
     def _predict_with_trial(
         self,
-        trial: Trial,
+        trial: ActiveSplit,
         current_model: DesiredModel,
         body: object,
         request_id: str,
         explain: bool,
     ) -> dict[str, object]:
         """Predicts with one arm of a split. The current version validates the body."""
-        request, plan = read_request(body), self._ready_model(current_model).plan
+        request, plan = read_request(body), self._get_ready_model(current_model).plan
         rows = plan.rows(request)
         plan.time(request, 0)
 
@@ -275,16 +275,18 @@ class Predictor:
     ) -> dict[str, object]:
         """Predicts with one model version, reusing the ``parsed_request`` request if provided."""
         start_ns = perf_counter_ns()
-        model, arm = self._ready_model(desired_model), desired_model.arm
+        model, arm = self._get_ready_model(desired_model), desired_model.arm
         request = read_request(body)
         if parsed_request is not None and parsed_request[0] is not model.plan:
             request, parsed_request = restrict_request(request, model.plan), None
         rows: Rows = model.plan.rows(request) if parsed_request is None else parsed_request[1]
         now = self.clock.now()
         query_time = model.plan.time(request, now)
-        score_result = self._watched.call(name, model.check, model.score, rows, query_time)
+        score_result = self._circuit_breaker.call(name, model.check, model.score, rows, query_time)
         if score_result.degradation.level and arm != SHADOW:
-            self._check_degradation(name if arm == CURRENT else model_of(name), score_result)
+            self._check_degradation(
+                name if arm == CURRENT_ARM else strip_arm_suffix(name), score_result
+            )
         latency_us = self._record_latency(name, start_ns)
         version = with_arm(model.version, arm)
         self._log.record(
@@ -306,11 +308,11 @@ class Predictor:
             self._metrics.states(states)
 
     def _call_model(
-        self, name: str, check: Check | None, function: Callable[..., T], *arguments: object
+        self, name: str, check: HealthProbe | None, function: Callable[..., T], *arguments: object
     ) -> T:
         """Calls a model through its circuit breaker and records the latency."""
         start_ns = perf_counter_ns()
-        result = self._watched.call(name, check, function, *arguments)
+        result = self._circuit_breaker.call(name, check, function, *arguments)
         self._record_latency(name, start_ns)
         return result
 
@@ -318,7 +320,7 @@ class Predictor:
         """Returns a call's latency (µs), and starts watching the model if it was slow."""
         latency_us = (perf_counter_ns() - start_ns) // 1_000
         if latency_us > _SLOW_CALL_US:
-            self._watched.took(name, latency_us)
+            self._circuit_breaker.record_latency(name, latency_us)
         return latency_us
 
     def _check_degradation(self, name: str, score_result: ScoreResult) -> None:
@@ -336,7 +338,7 @@ class Predictor:
         self._metrics.count("tondo_fallbacks_total", reason=score_result.degradation.reason)
 
     def _fallback_response(
-        self, fallback: FallbackAnswer, request_id: str, explain: bool
+        self, fallback: FallbackPrediction, request_id: str, explain: bool
     ) -> dict[str, object]:
         version, score_result, model = fallback.version, fallback.scored, fallback.model
         if model is None:
@@ -353,19 +355,19 @@ class Predictor:
         self, name: str, body: object, request_id: str, *, explain: bool = False
     ) -> dict[str, object]:
         """Returns a service's online features for a request. Raises NotFound or BadInput."""
-        service = self._service(name)
+        service = self._get_service(name)
         request = read_request(body)
         rows = service.plan.rows(request)
         query_time = service.plan.time(request, self.clock.now())
         served_rows = [*service.reader.read(rows, [query_time] * len(rows))]
         feature_rows = [
-            _features_row(service.plan, row, query_time, explain) for row in served_rows
+            _build_feature_row(service.plan, row, query_time, explain) for row in served_rows
         ]
         self._count_states(served_rows)
         return {
             "service": name,
             "rows": feature_rows,
-            "degradation": degradation_of(service.plan.outputs, served_rows).data(),
+            "degradation": compute_degradation(service.plan.outputs, served_rows).data(),
             "request_id": request_id,
         }
 
@@ -379,7 +381,7 @@ class Predictor:
         return [
             _describe_model(name, desired_model, self._models.peek(desired_model.key))
             for name, desired_model in sorted(self._loaded.models.items())
-            if desired_model.arm == CURRENT
+            if desired_model.arm == CURRENT_ARM
         ]
 
     def has_fallback(self, name: str) -> bool:
@@ -398,7 +400,7 @@ class Predictor:
                 f"version {version} of model {name!r} is not served",
                 f"Use version {desired_model.version}.",
             )
-        return self._ready_model(desired_model)
+        return self._get_ready_model(desired_model)
 
     def _served_version(self, name: str) -> DesiredModel:
         """Returns a model's serving version. Raises UnknownModel or DidNotLoad."""
@@ -415,18 +417,20 @@ class Predictor:
             f"model {name!r} is not served", suggest_names(name, list(loaded_state.models))
         )
 
-    def _ready_model(self, desired_model: DesiredModel) -> LoadedModel:
+    def _get_ready_model(self, desired_model: DesiredModel) -> LoadedModel:
         """Returns a model that this thread can call. Raises NotLoaded or NeedsThread."""
         key = desired_model.key
-        model = self._held_model(key) if key in self._held else self._models.get(key)
+        model = (
+            self._get_retained_model(key) if key in self._retained_models else self._models.get(key)
+        )
         if model is None:
             raise NotLoaded(desired_model)
         if model.kinds and not self.may_wait and desired_model.arm != SHADOW:
             raise NeedsThread(desired_model)
         return model
 
-    def _held_model(self, key: str) -> LoadedModel:
-        model = self._held[key]
+    def _get_retained_model(self, key: str) -> LoadedModel:
+        model = self._retained_models[key]
         if isinstance(model, Unavailable):
             raise copy.copy(model)  # a traceback would keep the request's data in memory
         return model
@@ -448,7 +452,9 @@ class Predictor:
             except NotLoaded as error:
                 desired_model, needs_thread = error.desired, isinstance(error, NeedsThread)
             if needs_thread:
-                predictor = predictor._snapshot(predictor.loaded, predictor._held, may_wait=True)
+                predictor = predictor._snapshot(
+                    predictor.loaded, predictor._retained_models, may_wait=True
+                )
                 executor = _SUBPROCESS_WAIT_POOL
             else:
                 predictor = await predictor.having(desired_model)
@@ -472,24 +478,26 @@ class Predictor:
                 break
             desired = latest_model  # another version was deployed while this one was loaded
         return self._snapshot(
-            loaded_state, {**self._held, desired.key: model}, may_wait=self.may_wait
+            loaded_state, {**self._retained_models, desired.key: model}, may_wait=self.may_wait
         )
 
-    def _snapshot(self, loaded_state: Loaded, models: HeldModels, *, may_wait: bool) -> Predictor:
+    def _snapshot(
+        self, loaded_state: Loaded, models: RetainedModels, *, may_wait: bool
+    ) -> Predictor:
         """Returns a per-request copy of the predictor that is isolated from later model swaps.
 
         Models in ``models`` remain usable after eviction. The copy is shallow, so it shares the
         cache, log and counters, and preserves subclass overrides.
         """
         snapshot = copy.copy(self)
-        snapshot._loaded, snapshot._held, snapshot.may_wait = (
+        snapshot._loaded, snapshot._retained_models, snapshot.may_wait = (
             loaded_state,
             models,
             may_wait,
         )
         return snapshot
 
-    def _service(self, name: str) -> OnlineFeatures:
+    def _get_service(self, name: str) -> OnlineFeatures:
         try:
             return self._loaded.services[name]
         except KeyError:
@@ -498,7 +506,7 @@ class Predictor:
 
 
 def _build_response(
-    version: Version,
+    version: RespondingVersion,
     score_result: ScoreResult,
     request_id: str,
     plan: RequestShape | None = None,
@@ -518,7 +526,7 @@ def _build_response(
     return response
 
 
-def _features_row(
+def _build_feature_row(
     plan: RequestShape, row: Served, query_time: int, explain: bool
 ) -> dict[str, object]:
     response: dict[str, object] = {

@@ -11,17 +11,17 @@ from typing import NamedTuple
 from tondo.features.errors import QuotaExceeded
 from tondo.serving.errors import Forbidden, Unauthorized
 
-UNKNOWN = "unknown"
+UNKNOWN_ACTOR = "unknown"
 """The audit log actor for unauthenticated requests."""
-OTHERS = "others"
+OVERFLOW_PATH = "others"
 """The catch-all path for a caller with too many distinct rejected requests."""
-_MAX_PER_CALLER = 500
-_MAX_LENGTH = 1_000
-_RETRY_S = 30.0
+_MAX_REFUSALS_PER_CALLER = 500
+_MAX_FIELD_LENGTH = 1_000
+_RETRY_DELAY_S = 30.0
 _log = logging.getLogger("tondo.audit")
 
 
-class Refusal(NamedTuple):
+class RejectedRequest(NamedTuple):
     """A rejected request. ``is_denied`` distinguishes a denial from an ordinary failure."""
 
     actor: str
@@ -32,7 +32,7 @@ class Refusal(NamedTuple):
     is_denied: bool = True
 
 
-WriteRefusals = Callable[[Mapping[Refusal, int]], object]
+RefusalWriter = Callable[[Mapping[RejectedRequest, int]], object]
 """A callback that stores rejected requests and their counts."""
 
 
@@ -47,24 +47,24 @@ class RefusalBuffer:
     The buffer is limited per caller, so one caller cannot displace another's entries.
     """
 
-    def __init__(self, write: WriteRefusals, wait_s: float = 0.5) -> None:
+    def __init__(self, write: RefusalWriter, wait_s: float = 0.5) -> None:
         self._write, self._wait_s = write, wait_s
-        self._lock, self._writing = Lock(), Lock()
-        self._counts: dict[tuple[str, str], Counter[Refusal]] = {}
+        self._lock, self._write_lock = Lock(), Lock()
+        self._counts: dict[tuple[str, str], Counter[RejectedRequest]] = {}
         self._is_scheduled = False
 
-    def add(self, refusal: Refusal) -> None:
+    def add(self, refusal: RejectedRequest) -> None:
         """Records a rejected request."""
-        if max(len(refusal.path), len(refusal.reason)) > _MAX_LENGTH:
-            path, reason = refusal.path[:_MAX_LENGTH], refusal.reason[:_MAX_LENGTH]
+        if max(len(refusal.path), len(refusal.reason)) > _MAX_FIELD_LENGTH:
+            path, reason = refusal.path[:_MAX_FIELD_LENGTH], refusal.reason[:_MAX_FIELD_LENGTH]
             refusal = refusal._replace(path=path, reason=reason)
         with self._lock:
-            self._count(refusal, 1)
-            self._schedule(self._wait_s)
+            self._add_count(refusal, 1)
+            self._schedule_flush(self._wait_s)
 
     def flush(self) -> bool:
         """Writes the buffered refusals. Returns False on failure, and retries later."""
-        with self._writing:
+        with self._write_lock:
             with self._lock:
                 caller_counts, self._counts = self._counts.values(), {}
             batch = {
@@ -79,17 +79,17 @@ class RefusalBuffer:
                 )
                 with self._lock:
                     for refusal, count in batch.items():
-                        self._count(refusal, count)
+                        self._add_count(refusal, count)
                 return False
             return True
 
-    def _count(self, refusal: Refusal, count: int) -> None:
+    def _add_count(self, refusal: RejectedRequest, count: int) -> None:
         counts = self._counts.setdefault((refusal.actor, refusal.interface), Counter())
-        if refusal not in counts and len(counts) >= _MAX_PER_CALLER:
-            refusal = refusal._replace(path=OTHERS, what=refusal.interface, reason="")
+        if refusal not in counts and len(counts) >= _MAX_REFUSALS_PER_CALLER:
+            refusal = refusal._replace(path=OVERFLOW_PATH, what=refusal.interface, reason="")
         counts[refusal] += count
 
-    def _schedule(self, wait_s: float) -> None:
+    def _schedule_flush(self, wait_s: float) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
             timer = Timer(wait_s, self._flush_when_due)
@@ -101,4 +101,4 @@ class RefusalBuffer:
         with self._lock:
             self._is_scheduled = False
             if self._counts:
-                self._schedule(self._wait_s if is_written else _RETRY_S)
+                self._schedule_flush(self._wait_s if is_written else _RETRY_DELAY_S)

@@ -32,7 +32,7 @@ Body = bytes | dict[str, Any]
 """A JSON body, as bytes or already parsed."""
 Traffic = dict[str, tuple[int, int, dict[int, int]]]
 """Maps each model to its failure count, degraded response count and latency histogram."""
-_ROW_BYTES = 128
+_ESTIMATED_ROW_BYTES = 128
 """The approximate size of a row as JSON."""
 
 _log = logging.getLogger("tondo.serving")
@@ -130,7 +130,11 @@ class Replica:
         request_id: str,
         timeout_s: float | None,
     ) -> dict[str, object]:
-        length = len(body) if isinstance(body, bytes) else _ROW_BYTES * len(body.get("rows", ()))
+        length = (
+            len(body)
+            if isinstance(body, bytes)
+            else _ESTIMATED_ROW_BYTES * len(body.get("rows", ()))
+        )
         headers = headers_of(length, None if timeout_s is None else int(timeout_s * SECOND))
         call = Call(path, headers, operation=operation, id=str(request_id))
         response: dict[str, object] = await self.app.handler.handle(call)

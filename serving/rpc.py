@@ -18,13 +18,13 @@ from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.serving.admission import headers_of
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inference.request import InferRequest, parse_infer_request
-from tondo.serving.inference.scores import InferResult, infer, ready_model
+from tondo.serving.inference.scores import InferResult, get_ready_model, infer
 from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.call import Call, ServedOperation
-from tondo.serving.inputs.tensors import TEXT, RawBytes, raw_bytes
+from tondo.serving.inputs.tensors import STRING_DATATYPE, RawBytes, tensor_to_bytes
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.answers import model_metadata
-from tondo.serving.web.problem import reason_of, status_of
+from tondo.serving.web.problem import error_status, format_error_reason
 
 MAX_IN_FLIGHT = 512
 _MAX_REASON_LENGTH = 2_000
@@ -40,7 +40,7 @@ _GRPC_STATUS_CODES = {
     503: grpc.StatusCode.UNAVAILABLE,
     504: grpc.StatusCode.DEADLINE_EXCEEDED,
 }
-_OPTIONS = (
+_SERVER_OPTIONS = (
     ("grpc.so_reuseport", 1),
     ("grpc.max_receive_message_length", MAX_BODY),
     ("grpc.max_send_message_length", -1),
@@ -55,35 +55,35 @@ def _handle_ready(predictor: Predictor, call: Call) -> Any:
     return messages.ServerReadyResponse(ready=not predictor.loaded.refused)
 
 
-def _server_metadata(predictor: Predictor, call: Call) -> Any:
+def _handle_server_metadata(predictor: Predictor, call: Call) -> Any:
     return messages.ServerMetadataResponse(name="tondo", version="2")
 
 
-def _model_ready(predictor: Predictor, call: Call) -> Any:
+def _handle_model_ready(predictor: Predictor, call: Call) -> Any:
     try:
-        ready_model(predictor, call.body.name, call.body.version)
+        get_ready_model(predictor, call.body.name, call.body.version)
     except (NotFound, Unavailable):
         return messages.ModelReadyResponse(ready=False)
     return messages.ModelReadyResponse(ready=True)
 
 
-def _metadata(predictor: Predictor, call: Call) -> Any:
-    model = ready_model(predictor, call.body.name, call.body.version)
+def _handle_model_metadata(predictor: Predictor, call: Call) -> Any:
+    model = get_ready_model(predictor, call.body.name, call.body.version)
     return metadata_message(model_metadata(call.body.name, model))
 
 
-def _infer(predictor: Predictor, call: Call) -> Any:
+def _handle_infer(predictor: Predictor, call: Call) -> Any:
     name, version = call.body.model_name, call.body.model_version
-    return response_message(infer(predictor, name, version, lambda: read_message(call.body)))
+    return response_message(infer(predictor, name, version, lambda: parse_infer_message(call.body)))
 
 
 OPERATIONS = {
     "ServerLive": ServedOperation("grpc_live", _handle_live, is_open=True, is_cheap=True),
     "ServerReady": ServedOperation("grpc_ready", _handle_ready, is_open=True, is_cheap=True),
-    "ServerMetadata": ServedOperation("grpc_server", _server_metadata, is_cheap=True),
-    "ModelReady": ServedOperation("grpc_model_ready", _model_ready, is_cheap=True),
-    "ModelMetadata": ServedOperation("grpc_metadata", _metadata, is_cheap=True),
-    "ModelInfer": ServedOperation("grpc_infer", _infer),
+    "ServerMetadata": ServedOperation("grpc_server", _handle_server_metadata, is_cheap=True),
+    "ModelReady": ServedOperation("grpc_model_ready", _handle_model_ready, is_cheap=True),
+    "ModelMetadata": ServedOperation("grpc_metadata", _handle_model_metadata, is_cheap=True),
+    "ModelInfer": ServedOperation("grpc_infer", _handle_infer),
 }
 """The operations by gRPC method name. Other methods return UNIMPLEMENTED."""
 
@@ -98,7 +98,9 @@ class RpcServer:
 
     async def start(self) -> int:
         """Starts listening and returns the port. Raises Unavailable if the address is in use."""
-        self._server = grpc.aio.server(options=_OPTIONS, maximum_concurrent_rpcs=MAX_IN_FLIGHT)
+        self._server = grpc.aio.server(
+            options=_SERVER_OPTIONS, maximum_concurrent_rpcs=MAX_IN_FLIGHT
+        )
         # The generated class would log a traceback for every call that is not implemented.
         method_handlers = {
             name: grpc.unary_unary_rpc_method_handler(
@@ -130,10 +132,10 @@ class RpcServer:
         try:
             return await self._handler.handle(call)
         except Exception as error:
-            code = _GRPC_STATUS_CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
+            code = _GRPC_STATUS_CODES.get(error_status(error)[0], grpc.StatusCode.INTERNAL)
             request_id_header = ("x-request-id", call.id)
             await context.abort(
-                code, reason_of(error, call.id)[:_MAX_REASON_LENGTH], (request_id_header,)
+                code, format_error_reason(error, call.id)[:_MAX_REASON_LENGTH], (request_id_header,)
             )
 
 
@@ -158,12 +160,12 @@ _CONTENT_FIELDS = {
     "UINT64": "uint64_contents",
     "FP32": "fp32_contents",
     "FP64": "fp64_contents",
-    TEXT: "bytes_contents",
+    STRING_DATATYPE: "bytes_contents",
 }
 """The protobuf field for each datatype. FP16 is supported only as raw bytes."""
 
 
-def read_message(message: Any) -> InferRequest:
+def parse_infer_message(message: Any) -> InferRequest:
     """Parses a gRPC ``ModelInferRequest``. Raises BadInput if it is invalid."""
     raw_contents = message.raw_input_contents
     if raw_contents and len(raw_contents) != len(message.inputs):
@@ -210,8 +212,8 @@ def response_message(result: InferResult) -> Any:
         header = {"name": tensor.name, "datatype": tensor.datatype, "shape": tensor.values.shape}
         output = message.outputs.add(**header)
         if result.request.binary:
-            message.raw_output_contents.append(raw_bytes(tensor))
-        elif tensor.datatype == TEXT:
+            message.raw_output_contents.append(tensor_to_bytes(tensor))
+        elif tensor.datatype == STRING_DATATYPE:
             output.contents.bytes_contents.extend((text or "").encode() for text in tensor.values)
         else:
             output.contents.fp64_contents.extend(tensor.values.ravel().tolist())

@@ -36,9 +36,13 @@ SERVERS = {"cassandra", "kafka", "redis"}
 SERVER_FIXTURES = {"place_on_servers", "pooled", "postgres", "storage"}
 
 # Only the fuzz suite looks for new examples; all other runs have the same ones.
-_FEW = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow], "derandomize": True}
-settings.register_profile("quick", max_examples=10, **_FEW)
-settings.register_profile("all", max_examples=25, **_FEW)
+_MAX_SORTED_MATCHES = {
+    "deadline": None,
+    "suppress_health_check": [HealthCheck.too_slow],
+    "derandomize": True,
+}
+settings.register_profile("quick", max_examples=10, **_MAX_SORTED_MATCHES)
+settings.register_profile("all", max_examples=25, **_MAX_SORTED_MATCHES)
 settings.register_profile(
     "fresh",
     max_examples=int(os.environ.get("EXAMPLES", "50")),

@@ -18,7 +18,7 @@ import tondo.training
 from tondo.app.api.application import build_app
 from tondo.app.cli import app
 from tondo.app.installation.compose import platform_at
-from tondo.app.installation.settings import CONFIGS
+from tondo.app.installation.settings import CONFIG_DIR
 
 FOLDER = Path(__file__).resolve().parents[1] / "docs" / "reference"
 MARK = "<!-- The rest of this page is generated: make docs -->\n"
@@ -56,7 +56,7 @@ def _command(name: str, command: Any) -> Sequence[str]:
 
 def _settings() -> Iterator[str]:
     groups: dict[str, list[Sequence[str]]] = {}
-    for line in (CONFIGS / "base.yaml").read_text().splitlines():
+    for line in (CONFIG_DIR / "base.yaml").read_text().splitlines():
         if not line or line.startswith("#"):
             continue
         setting = _SETTING.fullmatch(line)
@@ -113,7 +113,7 @@ def _routes() -> Iterator[str]:
 
 
 def _metrics() -> Iterator[str]:
-    sections = yaml.safe_load((CONFIGS / "monitoring" / "metrics.yaml").read_text())
+    sections = yaml.safe_load((CONFIG_DIR / "monitoring" / "metrics.yaml").read_text())
     for title, metrics in sections.items():
         rows = [(f"`ray_{name}`", ", ".join(m["by"]), m["says"]) for name, m in metrics.items()]
         yield _table(title, ("metric", "main labels", "meaning"), rows)

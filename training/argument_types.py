@@ -37,7 +37,7 @@ def check_fields(definition: Any, **overrides: Any) -> None:
     ``overrides`` replace field annotations. None is converted to the default if that is "" or ().
     """
     kind: Any = type(definition)
-    annotations = _annotations(kind) | overrides
+    annotations = _resolve_annotations(kind) | overrides
     for field in fields(definition):
         value = getattr(definition, field.name)
         if value is None and field.default in ("", ()):
@@ -61,7 +61,7 @@ def check_argument(owner: str, name: str, value: Any, annotation: Any) -> None:
 
 
 @cache
-def _annotations(kind: type) -> dict[str, Any]:
+def _resolve_annotations(kind: type) -> dict[str, Any]:
     return get_type_hints(kind, localns=dict.fromkeys(_STEP_TYPES, Any))
 
 

@@ -14,9 +14,9 @@ from typing import Protocol
 
 from tondo.features.errors import BadInput, DamagedData, NotFound, Unavailable
 from tondo.features.values.naming import did_you_mean
-from tondo.training.package.digest import files_of, tree_digest
+from tondo.training.package.digest import list_files, tree_digest
 
-_DIGEST = re.compile(r"[0-9a-f]{64}")
+_DIGEST_PATTERN = re.compile(r"[0-9a-f]{64}")
 _TRASH_PREFIX = ".gone-"
 """The file name prefix of an artifact that is being deleted."""
 
@@ -101,7 +101,7 @@ class LocalArtifacts(ArtifactStore):
 
     def size(self, digest: str) -> int:
         path = self.place(digest)
-        files = files_of(path) if path.is_dir() else [path] if path.exists() else []
+        files = list_files(path) if path.is_dir() else [path] if path.exists() else []
         return sum(file.stat().st_size for file in files)
 
     def remove(self, digest: str, before: int) -> bool:
@@ -116,13 +116,15 @@ class LocalArtifacts(ArtifactStore):
         """Completes pending deletions, but restores any artifact that was recently re-added."""
         for trash_path in self._root.glob(f"{_TRASH_PREFIX}*"):
             if _stored_at(trash_path) >= cutoff:
-                _move(trash_path, self.place(trash_path.name.removeprefix(_TRASH_PREFIX)))
-            delete(trash_path)
+                _move_into_store(
+                    trash_path, self.place(trash_path.name.removeprefix(_TRASH_PREFIX))
+                )
+            delete_path(trash_path)
 
     def keep_only(self, digests: Collection[str]) -> None:
         for path in (*self.places(), *self._root.glob(".part-*")):
             if path.name not in digests:
-                delete(path)
+                delete_path(path)
 
     def digests(self) -> list[str]:
         return [path.name for path in self.places()]
@@ -133,7 +135,7 @@ class LocalArtifacts(ArtifactStore):
 
     def place(self, digest: str) -> Path:
         """Returns the storage path for a digest. Raises BadInput if the digest is invalid."""
-        if not _DIGEST.fullmatch(digest):
+        if not _DIGEST_PATTERN.fullmatch(digest):
             raise BadInput(
                 f"{digest!r} is not an artifact digest", "Pass a SHA-256 digest (64 hex digits)."
             )
@@ -160,9 +162,9 @@ class LocalArtifacts(ArtifactStore):
                     f"the content of artifact {digest[:12]}… does not match its digest",
                     "The source is damaged or changed during the copy. Store it again.",
                 )
-            _sync(staging_path)
+            _sync_tree(staging_path)
             os.utime(staging_path)
-            _move(staging_path, path)
+            _move_into_store(staging_path, path)
         _sync_folder(path.parent)
 
 
@@ -171,7 +173,7 @@ def _stored_at(path: Path) -> int:
     return path.stat().st_mtime_ns // 1_000
 
 
-def delete(place: Path) -> None:
+def delete_path(place: Path) -> None:
     """Removes a file or a folder, if it exists."""
     if place.is_dir():
         shutil.rmtree(place)
@@ -195,7 +197,7 @@ def copy_tree(source: Path, destination: Path) -> None:
         shutil.copytree(source, destination, copy_function=shutil.copyfile)
 
 
-def _move(staging_path: Path, artifact_path: Path) -> None:
+def _move_into_store(staging_path: Path, artifact_path: Path) -> None:
     try:
         staging_path.rename(artifact_path)
     except OSError:
@@ -204,8 +206,8 @@ def _move(staging_path: Path, artifact_path: Path) -> None:
             raise
 
 
-def _sync(path: Path) -> None:
-    for file in [path] if path.is_file() else files_of(path):
+def _sync_tree(path: Path) -> None:
+    for file in [path] if path.is_file() else list_files(path):
         with file.open("rb") as stream:
             os.fsync(stream.fileno())
     if path.is_dir():

@@ -8,11 +8,11 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats
 
-_STANDARD_ERRORS = 3
-_RELATIVE_BIAS = 0.5
+_Z_THRESHOLD = 3
+_MAX_RELATIVE_BIAS = 0.5
 """The smallest bias to report, as a fraction of the rarer outcome's rate."""
 _MIN_PROBABILITY = 1e-7
-_HINT = (
+_CALIBRATION_HINT = (
     "Use the scores only for ranking, or check for class weights, sampling, overfitting, or a "
     "change in the base rate since the training period."
 )
@@ -28,11 +28,11 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
         return
     if scores.ndim == 1:
         rate, mean = labels.mean(), scores.mean()
-        has_large_bias = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
+        has_large_bias = abs(mean - rate) > _MAX_RELATIVE_BIAS * min(rate, 1 - rate)
         if has_large_bias and _is_significantly_positive((scores - labels) * np.sign(mean - rate)):
             yield (
                 f"The predicted probabilities average {mean:.3g}, but the positive rate in the "
-                f"test set is {rate:.3g}. {_HINT}"
+                f"test set is {rate:.3g}. {_CALIBRATION_HINT}"
             )
             return
         scores, labels = np.column_stack([1 - scores, scores]), labels.round()
@@ -42,10 +42,10 @@ def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
     if _is_significantly_positive(losses - baseline_losses):
         yield (
             f"The predicted probabilities have a log loss of {losses.mean():.4f}, worse than a "
-            f"constant prediction ({baseline_losses.mean():.4f}). {_HINT}"
+            f"constant prediction ({baseline_losses.mean():.4f}). {_CALIBRATION_HINT}"
         )
 
 
 def _is_significantly_positive(values: Floats) -> bool:
     """Returns whether the mean is significantly above zero."""
-    return bool(values.mean() > _STANDARD_ERRORS * values.std() / np.sqrt(len(values)))
+    return bool(values.mean() > _Z_THRESHOLD * values.std() / np.sqrt(len(values)))

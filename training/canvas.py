@@ -8,22 +8,22 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.definitions.creations import record
+from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Expr, col, micros
+from tondo.features.language.expressions import Expr, col, to_epoch_micros
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
-from tondo.training.kinds import KINDS, OutputKind, kind_of
-from tondo.training.splits import ENDS, Split
+from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
+from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit
 from tondo.training.splits import RollingSplit as RollingSplit
 from tondo.training.splits import TimeSplit as TimeSplit
-from tondo.training.tuning.space import SETTINGS, read_space
+from tondo.training.tuning.space import JOB_SETTINGS, read_space
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
@@ -38,7 +38,7 @@ Assemble = Callable[["RunContext", "Dataset", "FittedModel"], "Package"]
 Evaluate = Callable[["RunContext", "Dataset", "Package"], "Evaluation"]
 
 FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text")
-SPOT = "tondo-spot"
+SPOT_LABEL = "tondo-spot"
 """The label of spot (preemptible) nodes; its value is ``true``."""
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
@@ -122,7 +122,7 @@ def _parse_time(name: str, value: Any) -> datetime | int:
     if isinstance(timestamp, datetime) and timestamp.tzinfo is None:
         message = f"{name}={value} has no time zone"
         raise DefinitionError(message, f"For UTC, use {timestamp.isoformat()}Z.")
-    return micros(timestamp) if isinstance(timestamp, datetime) else timestamp
+    return to_epoch_micros(timestamp) if isinstance(timestamp, datetime) else timestamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +206,11 @@ class Resources:
         """The Ray label selector that a node must match."""
         if self.spot is None:
             return {}
-        return {SPOT: "true"} if self.spot else {SPOT: "!true", "ray.io/market-type": "!spot"}
+        return (
+            {SPOT_LABEL: "true"}
+            if self.spot
+            else {SPOT_LABEL: "!true", "ray.io/market-type": "!spot"}
+        )
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -308,7 +312,7 @@ class CanvasModel:
                     f"{self.family} has no step {name!r}", did_you_mean(name, STEPS, "steps")
                 )
         self._check_output_type()
-        self._check_fitting()
+        self._check_refit_settings()
         if not self.metric:
             object.__setattr__(self, "metric", self.kind.metrics[0])
         if self.metric not in self.kind.metrics:
@@ -316,9 +320,9 @@ class CanvasModel:
                 f"{self.family}: metric {self.metric!r} is not supported for {self.objective}",
                 f"Choose one of {', '.join(self.kind.metrics)}.",
             )
-        record(self)
+        record_creation(self)
 
-    def _check_fitting(self) -> None:
+    def _check_refit_settings(self) -> None:
         """Validates the ``refit`` and ``half_life`` settings."""
         if not isinstance(self.refit, bool):
             raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
@@ -339,12 +343,12 @@ class CanvasModel:
 
     def _check_output_type(self) -> None:
         """Checks that the output type, objective, label and group are compatible."""
-        if self.answer and self.answer not in KINDS:
+        if self.answer and self.answer not in OUTPUT_KINDS:
             raise DefinitionError(
                 f"{self.family}: unknown answer type {self.answer!r}",
-                did_you_mean(self.answer, KINDS, "kinds of answers"),
+                did_you_mean(self.answer, OUTPUT_KINDS, "kinds of answers"),
             )
-        kind = kind_of(self.objective)
+        kind = kind_for_objective(self.objective)
         if kind != self.answer_kind and (kind, self.answer) != ("value", "values"):
             raise DefinitionError(
                 f"{self.family}: objective {self.objective} predicts {kind}, not {self.answer}",
@@ -377,7 +381,7 @@ class CanvasModel:
     def answer_kind(self) -> str:
         """The model's output type: ``answer`` if set, otherwise inferred from the objective."""
         objective = str(self.parameters.get("objective", ""))
-        return self.answer or (kind_of(objective) if objective else "probability")
+        return self.answer or (kind_for_objective(objective) if objective else "probability")
 
     @property
     def answers_several(self) -> bool:
@@ -397,7 +401,7 @@ class CanvasModel:
     @property
     def kind(self) -> OutputKind:
         """The default objective and the metrics for the model's output type."""
-        return KINDS[self.answer_kind]
+        return OUTPUT_KINDS[self.answer_kind]
 
     @property
     def objective(self) -> str:
@@ -414,13 +418,13 @@ class CanvasModel:
         parameters, split_ends = dict(self.parameters), dict[str, Any]()
         changes: dict[str, Any] = {}
         for name, value in settings.items():
-            if name in SETTINGS:
+            if name in JOB_SETTINGS:
                 changes[name] = _parse_int(name, value)
             elif name in _LIST_SETTINGS:
                 changes[name] = _parse_names(value)
             elif name in _FIT_SETTINGS:
                 changes[name] = value
-            elif name in ENDS:
+            elif name in SPLIT_END_SETTINGS:
                 split_ends[name] = _parse_time(name, value)
             elif isinstance(value, int):
                 parameters[name] = value if isinstance(value, bool) else _parse_int(name, value)
@@ -432,7 +436,7 @@ class CanvasModel:
 
     def settings(self) -> dict[str, Any]:
         """Returns all settings that affect the trained model, for its lineage."""
-        settings = {name: getattr(self, name) for name in SETTINGS}
+        settings = {name: getattr(self, name) for name in JOB_SETTINGS}
         settings |= {name: value for name in _FIT_SETTINGS if (value := getattr(self, name))}
         if self.without:
             settings["without"] = ",".join(self.without)

@@ -8,30 +8,30 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.evaluation import Evaluation, outcomes
 from tondo.training.learned_rows import SeenRows
-from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes, measure
+from tondo.training.metrics import HIGHER_IS_BETTER, Outcomes, compute_metrics
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.paired import Predictions, jackknife_groups, significance_margin
 from tondo.training.progress import Progress
-from tondo.training.promotion import Margin, Numbers, no_margin
+from tondo.training.promotion import MarginFunction, MetricValues, no_margin
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.spine import LABEL
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 
-Join = Callable[[ServicePlan, pa.Table], pa.Table]
+FeatureJoiner = Callable[[ServicePlan, pa.Table], pa.Table]
 """A function that joins a plan's features to spine rows, preserving row order."""
 MIN_UNSEEN_ROWS = 30
 """The minimum number of test rows unseen by the champion for a meaningful comparison."""
@@ -53,7 +53,7 @@ def frame_for_service(
             did_you_mean(service, [*frames, *plans], "services"),
         )
     for frame in frames.values():
-        if covers(frame.plan, plans[service]):
+        if plan_covers(frame.plan, plans[service]):
             return replace(frame, plan=plans[service])
     raise BadInput(
         f"no training frame has all columns of service {service!r}",
@@ -90,12 +90,12 @@ class Comparison:
         margin: Returns the margin of error for a metric difference.
     """
 
-    champion: Numbers | None = None
+    champion: MetricValues | None = None
     problem: str = ""
-    candidate: Numbers | None = None
+    candidate: MetricValues | None = None
     note: str = ""
-    flattered: Numbers | None = None
-    margin: Margin = no_margin
+    flattered: MetricValues | None = None
+    margin: MarginFunction = no_margin
     remarks: tuple[str, ...] = ()
 
 
@@ -108,7 +108,7 @@ class Champion:
 
     package: Package
     learned: SeenRows | None = None
-    join: Join | None = None
+    join: FeatureJoiner | None = None
 
 
 def compare_with_champion(
@@ -149,7 +149,9 @@ def compare_with_champion(
     except CodeFailed as error:
         return Comparison(problem=str(error).partition("\n")[0])
     if problem:
-        return Comparison(problem=problem, flattered=measure(champion_outcomes, champion_answer))
+        return Comparison(
+            problem=problem, flattered=compute_metrics(champion_outcomes, champion_answer)
+        )
     champion_predictions = Predictions(champion_outcomes.take(unseen_indexes), champion_answer)
 
     def compute_margin(metric: str) -> float:
@@ -159,7 +161,7 @@ def compare_with_champion(
         return significance_margin(metric, candidate, champion_predictions, groups, level)
 
     comparison = Comparison(
-        measure(champion_predictions.outcomes, champion_answer), margin=compute_margin
+        compute_metrics(champion_predictions.outcomes, champion_answer), margin=compute_margin
     )
     if answer.kind == "values":
         rows, champion_scores = candidate.outcomes, champion_predictions.outcomes.score
@@ -178,10 +180,12 @@ def compare_with_champion(
         f"the {len(unseen_indexes):,} of {row_count:,} test rows "
         "that the champion was not trained on"
     )
-    return replace(comparison, candidate=measure(candidate.outcomes, answer), note=note)
+    return replace(comparison, candidate=compute_metrics(candidate.outcomes, answer), note=note)
 
 
-def decline_remark(primary_metric: str, current_metrics: Numbers, recorded_metrics: Numbers) -> str:
+def decline_remark(
+    primary_metric: str, current_metrics: MetricValues, recorded_metrics: MetricValues
+) -> str:
     """Returns a warning if the champion scores so badly that the label may have changed, or "".
 
     ``current_metrics`` contains the champion's metrics on the candidate's test rows, and
@@ -193,10 +197,10 @@ def decline_remark(primary_metric: str, current_metrics: Numbers, recorded_metri
             detail = (
                 "worse than chance"
                 if old_value is None
-                else f"but was {score_text(old_value)} on its own test set"
+                else f"but was {format_score(old_value)} on its own test set"
             )
             return (
-                f"The champion's {metric} is {score_text(value)} on these test rows, {detail}. "
+                f"The champion's {metric} is {format_score(value)} on these test rows, {detail}. "
                 "The label or the data may have changed since it was trained. If the label "
                 "changed, this comparison is unreliable, and the new version's predictions will "
                 "mean something different to callers."
@@ -228,10 +232,10 @@ def unseen_rows(model: CanvasModel, test: Split, seen_rows: SeenRows | None) -> 
 def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:
     """Returns the champion's predictions for all test rows. Prediction errors propagate."""
     package, test, answer = champion.package, dataset.test, champion.package.manifest.answer
-    rows = _their_features(test.table, dataset.plan, package.plan, champion.join)
+    rows = _join_champion_features(test.table, dataset.plan, package.plan, champion.join)
     items = retrieval_items(dataset)
     if items is not None:
-        items = _their_features(items, dataset.plan, package.plan, champion.join)
+        items = _join_champion_features(items, dataset.plan, package.plan, champion.join)
     scores = evaluation_runtime(package, items).predict(package.prepare_table(rows))
     answer.check(scores)
     if answer != dataset.answer:  # the classes of other training rows
@@ -243,11 +247,14 @@ def _describe_output(answer: Answer) -> str:
     return " ".join([answer.kind, ", ".join(answer.names)]).strip()
 
 
-def _their_features(
-    rows: pa.Table, candidate_plan: ServicePlan, champion_plan: ServicePlan, join: Join | None
+def _join_champion_features(
+    rows: pa.Table,
+    candidate_plan: ServicePlan,
+    champion_plan: ServicePlan,
+    join: FeatureJoiner | None,
 ) -> pa.Table:
     """Returns the candidate's rows with the champion's features, in the same order."""
-    if covers(candidate_plan, champion_plan):
+    if plan_covers(candidate_plan, champion_plan):
         return rows
     if join is None:
         raise BadInput(

@@ -8,16 +8,21 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
-from tondo.training.metrics import Outcomes, levels
+from tondo.training.metrics import Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.paired import Predictions, advantage, jackknife_groups, significance_margin
+from tondo.training.paired import (
+    Predictions,
+    jackknife_groups,
+    metric_improvement,
+    significance_margin,
+)
 from tondo.training.training_rows import concat_splits, recency_weights
 
-_SIGNIFICANCE = 0.05
+_SIGNIFICANCE_LEVEL = 0.05
 """The significance level for the comparison with a constant."""
 _RELATIVE_TOLERANCE = 1e-6
 
@@ -34,7 +39,7 @@ class ConstantCheck:
         return self.problem or (self.doubt if gates.significance else "")
 
 
-class _RandomGuesses(Predictions):
+class _RandomBaseline(Predictions):
     """A stratified random baseline, which has the best macro F1 possible without features."""
 
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
@@ -76,17 +81,19 @@ def check_against_constant(
     def build_baseline(splits: Sequence[Split], scores: Floats) -> Predictions:
         constant_predictions = _combine_predictions(answer, splits, scores)
         return (
-            _RandomGuesses(constant_predictions.outcomes, answer)
+            _RandomBaseline(constant_predictions.outcomes, answer)
             if metric == "f1"
             else constant_predictions
         )
 
     def compute_lead(predictions: Predictions, other: Predictions) -> float:
-        return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
+        return metric_improvement(
+            metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0
+        )
 
     def is_significant(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
         return compute_lead(predictions, other) > significance_margin(
-            metric, predictions, other, groups, _SIGNIFICANCE
+            metric, predictions, other, groups, _SIGNIFICANCE_LEVEL
         )
 
     training_rows = concat_splits(dataset.train, dataset.validate) if model.refit else dataset.train
@@ -100,12 +107,12 @@ def check_against_constant(
     best_constant = min(baselines, key=lambda baseline: compute_lead(candidate, baseline))
     baseline_score = best_constant.metric(metric) or 0.0
     baseline_name = (
-        "random guessing" if isinstance(best_constant, _RandomGuesses) else "a constant prediction"
+        "random guessing" if isinstance(best_constant, _RandomBaseline) else "a constant prediction"
     )
     if compute_lead(candidate, best_constant) <= _RELATIVE_TOLERANCE * abs(baseline_score):
         return ConstantCheck(
-            f"{metric} {score_text(value)} is no better than {baseline_name} "
-            f"({score_text(baseline_score)})"
+            f"{metric} {format_score(value)} is no better than {baseline_name} "
+            f"({format_score(baseline_score)})"
         )
     if (
         len(test_scores) > 1
@@ -126,8 +133,8 @@ def check_against_constant(
     ):
         return ConstantCheck()
     return ConstantCheck(
-        doubt=f"{metric} {score_text(value)} is not significantly better than {baseline_name} "
-        f"({score_text(baseline_score)})"
+        doubt=f"{metric} {format_score(value)} is not significantly better than {baseline_name} "
+        f"({format_score(baseline_score)})"
     )
 
 
@@ -145,7 +152,7 @@ def constant_scores(
         counts = np.bincount(train_labels.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
-        value = _quantiles(train_labels, levels(answer), weights)
+        value = _quantiles(train_labels, quantile_levels(answer), weights)
     elif metric == "mae":
         value = _quantiles(train_labels, [0.5], weights)[0]
     else:

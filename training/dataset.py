@@ -22,15 +22,15 @@ from tondo.training.package import MatrixColumn, Package, compile_table, matrix_
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.columns import MAX_CATEGORIES, MAX_EMBEDDING_KEYS, token_columns
-from tondo.training.package.manifest import column_data
-from tondo.training.package.own_code.values import frame_of_values, unexpanded_columns
+from tondo.training.package.manifest import serialize_column
+from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
 from tondo.training.pretrained import pretrained_file
 from tondo.training.spine import LABEL
 from tondo.training.trainers.settings import resolve_network_settings
 
-GROUP = "__group"
+GROUP_COLUMN = "__group"
 """The name of the ranking group column in a split file."""
-WEIGHT = "__weight"
+WEIGHT_COLUMN = "__weight"
 MAX_CLASSES = 1_000
 PART_VALUES = 1 << 23
 """The maximum number of values per row group, so that trainers can stream a split's file."""
@@ -90,7 +90,7 @@ class Dataset:
 
         Numbers and bools are floats; every missing value is NaN.
         """
-        return frame_of_values(self.plan, self.inputs, self.splits()[part].table)
+        return build_model_frame(self.plan, self.inputs, self.splits()[part].table)
 
     def reading(
         self, columns: Sequence[MatrixColumn], build_matrix: Callable[[Split], Matrix]
@@ -100,10 +100,10 @@ class Dataset:
         train, validate, test = splits
         return replace(self, columns=tuple(columns), train=train, validate=validate, test=test)
 
-    def read_by(self, package: Package) -> Dataset:
+    def for_package(self, package: Package) -> Dataset:
         """Returns the dataset with its matrices rebuilt for a package's input columns."""
-        columns, current_columns = package.manifest.columns, map(column_data, self.columns)
-        if not package.has_own_code and [*map(column_data, columns)] == [*current_columns]:
+        columns, current_columns = package.manifest.columns, map(serialize_column, self.columns)
+        if not package.has_own_code and [*map(serialize_column, columns)] == [*current_columns]:
             return self
         return self.reading(columns, lambda split: package.prepare_table(split.table))
 
@@ -315,9 +315,9 @@ def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
         for index, column in enumerate(split.matrix.T)
     }
     if split.group is not None:
-        columns[GROUP] = pa.array(split.group)
+        columns[GROUP_COLUMN] = pa.array(split.group)
     if weight is not None:
-        columns[WEIGHT] = pa.array(weight)
+        columns[WEIGHT_COLUMN] = pa.array(weight)
     is_multi_target = split.label.ndim > 1
     columns[LABEL] = pa.array(split.label.tolist() if is_multi_target else split.label)
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -340,12 +340,14 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Training
 
 
 def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> TrainingRows:
-    names = [name for name in table.column_names if name not in (LABEL, GROUP, WEIGHT)]
+    names = [
+        name for name in table.column_names if name not in (LABEL, GROUP_COLUMN, WEIGHT_COLUMN)
+    ]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
     row_indexes = np.arange(len(matrix))[offset::shards]
-    if GROUP in table.column_names:
-        group = table.column(GROUP).to_numpy()
+    if GROUP_COLUMN in table.column_names:
+        group = table.column(GROUP_COLUMN).to_numpy()
         row_indexes = np.flatnonzero(group % shards == shard)
     is_multi_target = pa.types.is_list(label.type)
     labels = np.array(label.to_pylist()) if is_multi_target else label.to_numpy()
@@ -353,7 +355,9 @@ def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> Trai
         np.ascontiguousarray(matrix[row_indexes], dtype=np.float32),
         np.asarray(labels[row_indexes], dtype=np.float64),
         None if group is None else group[row_indexes],
-        table.column(WEIGHT).to_numpy()[row_indexes] if WEIGHT in table.column_names else None,
+        table.column(WEIGHT_COLUMN).to_numpy()[row_indexes]
+        if WEIGHT_COLUMN in table.column_names
+        else None,
     )
 
 

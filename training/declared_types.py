@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import output_types
@@ -31,7 +31,7 @@ def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
     """Warns about columns that would change the predictions if passed as their declared type."""
     file, columns = package.path / FILES["python"], package.manifest.columns
     metadata, schema = read_metadata(file), output_types(package.plan)
-    dtypes = [infer(column.expr, schema) for column in columns]
+    dtypes = [infer_dtype(column.expr, schema) for column in columns]
     indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
     # An estimator gets the types that it was fitted on.
     if not indexes or metadata["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
@@ -59,7 +59,7 @@ def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -
     """
     deadline = time.monotonic() + _TIMEOUT_S
     for index in indexes:
-        sample = _sample(rows, index)
+        sample = _sample_non_null_rows(rows, index)
         if not len(sample) or time.monotonic() > deadline:
             continue
         float_rows = sample.copy()
@@ -71,7 +71,7 @@ def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -
                 yield index
 
 
-def _sample(rows: Matrix, index: int) -> Matrix:
+def _sample_non_null_rows(rows: Matrix, index: int) -> Matrix:
     """Samples rows in which a column is not null, making sure to include rare values."""
     values = rows[:, index].astype(np.float64)
     valid_rows = np.flatnonzero(~np.isnan(values))

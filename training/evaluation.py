@@ -12,7 +12,7 @@ import pyarrow as pa
 from tondo.training import scores
 from tondo.training.dataset import Dataset, Split
 from tondo.training.gallery import Metric
-from tondo.training.metrics import Outcomes, measure, measure_parts
+from tondo.training.metrics import Outcomes, compute_metrics, compute_per_output_metrics
 from tondo.training.package import Runtime
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
@@ -81,7 +81,7 @@ def evaluate(
         ),
         *(
             Metric(metric, value, "test", split_rows)
-            for metric, split_rows, value in measure_parts(test_outcomes, answer)
+            for metric, split_rows, value in compute_per_output_metrics(test_outcomes, answer)
         ),
         *(
             metric
@@ -109,7 +109,7 @@ def outcomes(split: Split, score: Floats) -> Outcomes:
 def _compute_metrics(
     rows: Outcomes, answer: Answer, split: str, segment: str = ""
 ) -> Iterator[Metric]:
-    for name, value in measure(rows, answer).items():
+    for name, value in compute_metrics(rows, answer).items():
         yield Metric(name, value, split, segment)
 
 

@@ -20,7 +20,7 @@ class OutputKind:
     loss: str = ""
 
 
-KINDS: Mapping[str, OutputKind] = {
+OUTPUT_KINDS: Mapping[str, OutputKind] = {
     "probability": OutputKind("binary:logistic", ("auc", "logloss"), "logloss"),
     "classes": OutputKind("multi:softprob", ("logloss", "accuracy", "f1", "auc"), "logloss"),
     "value": OutputKind("reg:squarederror", ("rmse", "mae")),
@@ -29,7 +29,7 @@ KINDS: Mapping[str, OutputKind] = {
     "ranking": OutputKind("rank:ndcg", ("ndcg",)),
     "retrieval": OutputKind("retrieval", ("recall_10", "recall_100", "mrr"), "mrr"),
 }
-_BY_OBJECTIVE = {
+_KINDS_BY_OBJECTIVE = {
     "binary": "probability",
     "multi": "classes",
     "rank": "ranking",
@@ -40,7 +40,7 @@ _BY_OBJECTIVE = {
 }
 
 
-def kind_of(objective: str) -> str:
+def kind_for_objective(objective: str) -> str:
     """Returns the output type of an XGBoost or LightGBM objective; ``value`` by default."""
-    matches = (kind for prefix, kind in _BY_OBJECTIVE.items() if objective.startswith(prefix))
+    matches = (kind for prefix, kind in _KINDS_BY_OBJECTIVE.items() if objective.startswith(prefix))
     return next(matches, "value")

@@ -23,14 +23,14 @@ _ROUNDING_TOLERANCE, _CORRECTION_TOLERANCE = 1e-6, 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Label:
+class VersionLabel:
     """A version's label definition and training set ID; each is "" if not recorded."""
 
     definition: str
     training_set: str
 
 
-def label_change(old: Label, new: Label, training_sets: Path) -> str:
+def describe_label_change(old: VersionLabel, new: VersionLabel, training_sets: Path) -> str:
     """Describes how the label has changed, or returns "" if no change is detected.
 
     Label values are compared on the rows shared by both training sets. A new definition that
@@ -54,7 +54,7 @@ def label_change(old: Label, new: Label, training_sets: Path) -> str:
 
 
 def _shared_labels(
-    old: Label, new: Label, training_sets: Path, *, needs_time: bool
+    old: VersionLabel, new: VersionLabel, training_sets: Path, *, needs_time: bool
 ) -> tuple[pa.Array, pa.Array] | None:
     """Returns the old and new labels of rows in both training sets, or None if too few match."""
     if not old.training_set or not new.training_set:

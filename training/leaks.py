@@ -9,7 +9,7 @@ from tondo.training.package.arrays import Floats, Matrix
 LEAK_THRESHOLD = 0.95
 """The fraction of explained variance above which a single column is suspicious."""
 _ID_LEAK_THRESHOLD = 0.3
-_BINS = 32
+_MAX_BINS = 32
 _MIN_ROWS_PER_BIN = 20
 
 
@@ -43,7 +43,7 @@ def describe_leak(
 
 def explained_variance(values: Matrix | Floats, outcome: Floats) -> float:
     """Returns the fraction of the outcome's variance that the binned values explain."""
-    bin_count = max(2, min(_BINS, len(values) // _MIN_ROWS_PER_BIN))
+    bin_count = max(2, min(_MAX_BINS, len(values) // _MIN_ROWS_PER_BIN))
     valid_values = values[~np.isnan(values)]
     edges = (
         np.quantile(valid_values, np.arange(1, bin_count) / bin_count)

@@ -18,18 +18,18 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
-from tondo.training.elsewhere import version_training_cutoff
 from tondo.training.gallery import ModelVersion
+from tondo.training.import_leakage import version_training_cutoff
 from tondo.training.results import ModelInputs
 from tondo.training.spine import LABEL
 
 Mask = npt.NDArray[np.bool_]
-LEARNED_UNTIL: Final = "learned_until"
+TRAINING_CUTOFF_KEY: Final = "learned_until"
 """The key for the training cutoff (UTC µs), recorded if a custom ``prepare`` step moved it."""
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 
@@ -73,8 +73,10 @@ class SeenRows:
 def load_seen_rows(version: ModelVersion, training_sets: Path) -> SeenRows:
     """Determines a version's training rows from its lineage and stored training set."""
     if (cutoff := version_training_cutoff(version)) is not None:
-        return SeenRows(micros(cutoff) + 1, is_imported=True)
-    end_time = version.inputs.get(LEARNED_UNTIL, version.lineage.parameters.get("validate_until"))
+        return SeenRows(to_epoch_micros(cutoff) + 1, is_imported=True)
+    end_time = version.inputs.get(
+        TRAINING_CUTOFF_KEY, version.lineage.parameters.get("validate_until")
+    )
     if not version.lineage.training_set:
         return SeenRows(end_time)
     try:
@@ -90,7 +92,7 @@ def training_cutoff_override(model: CanvasModel, dataset: Dataset) -> ModelInput
     if declared_end is None or any(time_column not in table.column_names for table in tables):
         return {}
     end = max(int(_timestamps(table, time_column).max(initial=0)) for table in tables) + 1
-    return {LEARNED_UNTIL: end} if end > declared_end else {}
+    return {TRAINING_CUTOFF_KEY: end} if end > declared_end else {}
 
 
 def _in_training_set(

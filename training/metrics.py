@@ -44,22 +44,22 @@ class Outcomes:
         )
 
 
-Measure = Callable[[Outcomes, Answer], float | None]
+MetricFunction = Callable[[Outcomes, Answer], float | None]
 
 
-def _as_measure(formula: Callable[[Floats, Floats], float | None]) -> Measure:
+def _as_metric_function(formula: Callable[[Floats, Floats], float | None]) -> MetricFunction:
     return lambda rows, answer: formula(rows.label, rows.score)
 
 
-_REGRESSION_METRICS: dict[str, Measure] = {
-    "rmse": _as_measure(scores.root_mean_squared_error),
-    "mae": _as_measure(scores.mean_absolute_error),
+_REGRESSION_METRICS: dict[str, MetricFunction] = {
+    "rmse": _as_metric_function(scores.root_mean_squared_error),
+    "mae": _as_metric_function(scores.mean_absolute_error),
 }
-MEASURES: Mapping[str, Mapping[str, Measure]] = {
+METRIC_FUNCTIONS: Mapping[str, Mapping[str, MetricFunction]] = {
     "probability": {
-        "auc": _as_measure(scores.auc),
-        "logloss": _as_measure(scores.log_loss),
-        "brier": _as_measure(scores.brier),
+        "auc": _as_metric_function(scores.auc),
+        "logloss": _as_metric_function(scores.log_loss),
+        "brier": _as_metric_function(scores.brier),
         "calibration_error": lambda rows, answer: scores.calibration_error(
             scores.calibration(rows.label, rows.score)
         ),
@@ -67,13 +67,15 @@ MEASURES: Mapping[str, Mapping[str, Measure]] = {
     "value": _REGRESSION_METRICS,
     "values": _REGRESSION_METRICS,
     "classes": {
-        "logloss": _as_measure(scores.multiclass_log_loss),
-        "accuracy": _as_measure(scores.accuracy),
-        "f1": _as_measure(scores.macro_f1),
-        "auc": _as_measure(scores.macro_auc),
+        "logloss": _as_metric_function(scores.multiclass_log_loss),
+        "accuracy": _as_metric_function(scores.accuracy),
+        "f1": _as_metric_function(scores.macro_f1),
+        "auc": _as_metric_function(scores.macro_auc),
     },
     "quantiles": {
-        "pinball": lambda rows, answer: scores.pinball(rows.label, rows.parts, levels(answer)),
+        "pinball": lambda rows, answer: scores.pinball(
+            rows.label, rows.parts, quantile_levels(answer)
+        ),
     },
     "ranking": {
         "ndcg": lambda rows, answer: scores.ndcg(rows.label, rows.score, rows.group),
@@ -88,17 +90,19 @@ MEASURES: Mapping[str, Mapping[str, Measure]] = {
 """The metric functions by output type, then by name."""
 
 
-def measure(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
+def compute_metrics(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
     """Computes all metrics for these rows, by name. An undefined metric is None.
 
     If any prediction is not finite, all metrics are NaN, even those based only on ranks.
     """
     if answer.kind != "retrieval" and not np.isfinite(rows.score).all():
-        return dict.fromkeys(MEASURES[answer.kind], float("nan"))
-    return {name: formula(rows, answer) for name, formula in MEASURES[answer.kind].items()}
+        return dict.fromkeys(METRIC_FUNCTIONS[answer.kind], float("nan"))
+    return {name: formula(rows, answer) for name, formula in METRIC_FUNCTIONS[answer.kind].items()}
 
 
-def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, float | None]]:
+def compute_per_output_metrics(
+    rows: Outcomes, answer: Answer
+) -> Iterator[tuple[str, str, float | None]]:
     """Yields (metric name, segment, value) for each class, target or quantile."""
     for index, name in enumerate(answer.names):
         if answer.kind == "classes":
@@ -114,6 +118,6 @@ def measure_parts(rows: Outcomes, answer: Answer) -> Iterator[tuple[str, str, fl
                 yield metric, f"target={name}", _REGRESSION_METRICS[metric](output_rows, answer)
 
 
-def levels(answer: Answer) -> Floats:
+def quantile_levels(answer: Answer) -> Floats:
     """Returns the levels of a quantile output."""
     return np.array([float(name) for name in answer.names])

@@ -11,12 +11,12 @@ from tondo.training.package.output_matching import levels_warning, unnamed_outpu
 from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.own_code.runtime import OwnCodeRuntime
 from tondo.training.package.runtimes import FILES
-from tondo.training.package.runtimes.port import OrderedRuntime
+from tondo.training.package.runtimes.port import SortedQuantilesRuntime
 
 
-def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[str]:
+def quantile_crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[str]:
     """Warns if the predicted quantiles cross in any test rows."""
-    if not isinstance(runtime, OrderedRuntime):
+    if not isinstance(runtime, SortedQuantilesRuntime):
         return
     scores = runtime.unordered.predict(rows)
     if count := int((answer.sort_quantiles(scores) < scores).any(axis=1).sum()):
@@ -28,7 +28,7 @@ def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator
 
 def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
     """Reports the assumptions made about a custom class's output. Call it after predicting."""
-    runtime = runtime.unordered if isinstance(runtime, OrderedRuntime) else runtime
+    runtime = runtime.unordered if isinstance(runtime, SortedQuantilesRuntime) else runtime
     if not isinstance(runtime, OwnCodeRuntime):
         return
     if read_metadata(package.path / FILES["python"])["class"] == "estimator:Estimator":

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.features.errors import BadInput
-from tondo.training.package.digest import files_digest
+from tondo.training.package.digest import combined_digest
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,18 +23,18 @@ class PackedFiles:
         if path.is_absolute() and not path.exists():
             return False  # a temporary folder, which the step itself had filled
         try:
-            return _digest(locate(path, project)) != self.digest
+            return _compute_digest(resolve_project_path(path, project)) != self.digest
         except BadInput:  # running the step again reports it
             return True
 
 
-def pack(path: Path, project: Path) -> tuple[Mapping[str, Path], PackedFiles]:
+def pack_files(path: Path, project: Path) -> tuple[Mapping[str, Path], PackedFiles]:
     """Returns the files at a path by name, and a record of their digest. Raises BadInput."""
-    location = locate(path, project)
-    return files_in(location), PackedFiles(str(path), _digest(location))
+    location = resolve_project_path(path, project)
+    return files_by_name(location), PackedFiles(str(path), _compute_digest(location))
 
 
-def locate(path: Path, project: Path) -> Path:
+def resolve_project_path(path: Path, project: Path) -> Path:
     """Resolves a path relative to the project, falling back to the working directory.
 
     Raises BadInput if the path is not found, or exists in both with different content.
@@ -46,7 +46,7 @@ def locate(path: Path, project: Path) -> Path:
             f"the model's files were not found at {' or '.join(map(str, candidates))}",
             "Use a path in the project. Files that Git ignores are not uploaded to the platform.",
         )
-    if len(matches) > 1 and _digest(matches[0]) != _digest(matches[1]):
+    if len(matches) > 1 and _compute_digest(matches[0]) != _compute_digest(matches[1]):
         raise BadInput(
             f"the path to the model's files is ambiguous: {matches[0]} and {matches[1]} differ",
             f"Train from {project}, or use an absolute path.",
@@ -54,7 +54,7 @@ def locate(path: Path, project: Path) -> Path:
     return matches[0]
 
 
-def files_in(location: Path) -> dict[str, Path]:
+def files_by_name(location: Path) -> dict[str, Path]:
     """Maps relative names to paths, for a single file or for all files in a folder."""
     if location.is_file():
         return {location.name: location}
@@ -62,6 +62,6 @@ def files_in(location: Path) -> dict[str, Path]:
     return {file.relative_to(location).as_posix(): file for file in files}
 
 
-def _digest(location: Path) -> str:
+def _compute_digest(location: Path) -> str:
     root = location if location.is_dir() else location.parent
-    return files_digest(root, sorted(files_in(location).values()))
+    return combined_digest(root, sorted(files_by_name(location).values()))

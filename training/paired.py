@@ -13,9 +13,9 @@ from statistics import NormalDist
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
 
@@ -32,14 +32,16 @@ class Predictions:
     def metric(self, name: str, rows: Ints | None = None) -> float | None:
         """Computes a metric on all rows, or on the given row indexes."""
         outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
-        return MEASURES[self.answer.kind][name](outcomes, self.answer)
+        return METRIC_FUNCTIONS[self.answer.kind][name](outcomes, self.answer)
 
 
 def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     """Assigns each row to a jackknife group, by query, entity or time span."""
     columns = (model.spine.group,) if model.spine.group else model.split.columns
     if columns and set(columns) <= set(rows.column_names):
-        return np.asarray(bucket_of(rows.select(columns), 2**31 - 1) % _JACKKNIFE_GROUPS, np.int64)
+        return np.asarray(
+            assign_buckets(rows.select(columns), 2**31 - 1) % _JACKKNIFE_GROUPS, np.int64
+        )
     ranks = np.arange(rows.num_rows)
     if model.spine.time in rows.column_names:
         order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
@@ -47,7 +49,7 @@ def jackknife_groups(model: CanvasModel, rows: pa.Table) -> Ints:
     return np.asarray(ranks * _JACKKNIFE_GROUPS // rows.num_rows, np.int64)
 
 
-def advantage(metric: str, candidate: float, reference: float) -> float:
+def metric_improvement(metric: str, candidate: float, reference: float) -> float:
     """Returns how much better ``candidate`` is than ``reference``; negative if it is worse."""
     return candidate - reference if metric in HIGHER_IS_BETTER else reference - candidate
 

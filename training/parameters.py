@@ -11,10 +11,14 @@ import orjson
 
 from tondo.features.errors import BadInput, DamagedData, Unfinished
 from tondo.training.caching.cache import StepCache
-from tondo.training.caching.keys import digest_of
+from tondo.training.caching.keys import digest_with_environment
 from tondo.training.canvas import CanvasModel
-from tondo.training.package.child import ask_child, with_retries
-from tondo.training.trainers.settings import DEFAULTS, parameters_at, resolve_network_settings
+from tondo.training.package.child import run_in_subprocess, with_retries
+from tondo.training.trainers.settings import (
+    NETWORK_DEFAULTS,
+    parameters_at_round,
+    resolve_network_settings,
+)
 
 _TREE_FRAMEWORKS = ("xgboost", "lightgbm")
 """The frameworks that can validate their own parameters."""
@@ -29,7 +33,7 @@ def check_parameters(model: CanvasModel, cache: StepCache | None = None) -> None
     """
     if model.train is not None:
         return
-    if model.framework in DEFAULTS:
+    if model.framework in NETWORK_DEFAULTS:
         _check_towers(
             model, resolve_network_settings(model.family, model.framework, model.parameters)
         )
@@ -38,11 +42,11 @@ def check_parameters(model: CanvasModel, cache: StepCache | None = None) -> None
     if find_spec(model.framework) is None:  # applying a project must not require extras
         return
     final_parameters = {
-        **parameters_at(model.parameters, model.rounds),
+        **parameters_at_round(model.parameters, model.rounds),
         "objective": model.objective,
     }
     parameters = orjson.dumps(final_parameters, default=str).decode()
-    key = digest_of("parameters", model.framework, parameters)
+    key = digest_with_environment("parameters", model.framework, parameters)
     if cache is not None and key in cache:
         return
     if problem := _find_parameter_error(model.framework, parameters):
@@ -70,7 +74,7 @@ def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
 def _find_parameter_error(framework: str, parameters: str) -> DamagedData | None:
     entry_point = f"tondo.training.trainers.{framework}:try_parameters"
     try:
-        with_retries(lambda: ask_child(entry_point, parameters))
+        with_retries(lambda: run_in_subprocess(entry_point, parameters))
     except Unfinished as error:  # raised, so that it is not cached
         raise Unfinished(f"the parameters could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:

@@ -13,7 +13,7 @@ from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.tuning.space import Range, Space
 from tondo.training.tuning.trial import Trial
 
-_INK, _GRID = "#1f2933", "#d9dee5"
+_TEXT_COLOR, _GRID_COLOR = "#1f2933", "#d9dee5"
 _COLORS = ("#b4431f", "#52708f", "#8a8d3f", "#7a5c94")
 _PLOTS_PER_ROW = 3
 """The number of plots per row in a search figure."""
@@ -48,15 +48,15 @@ def _create_figure(title: str, height: float, **font: Any) -> Any:
 
     figure = Figure(figsize=(11, height), dpi=140, facecolor="white", layout="constrained")
     FigureCanvasAgg(figure)
-    figure.suptitle(title, fontsize=14, color=_INK, **font)
+    figure.suptitle(title, fontsize=14, color=_TEXT_COLOR, **font)
     return figure
 
 
 def _apply_style(axes: Any) -> None:
     """Applies the shared plot style: a pale grid and no frame."""
-    axes.grid(True, color=_GRID, linewidth=0.8)
+    axes.grid(True, color=_GRID_COLOR, linewidth=0.8)
     axes.set_axisbelow(True)
-    axes.tick_params(colors=_INK, length=0)
+    axes.tick_params(colors=_TEXT_COLOR, length=0)
     for side in axes.spines.values():
         side.set_visible(False)
 
@@ -66,10 +66,10 @@ def _label_axes(axes: Any, title: str, x_label: str, y_label: str, limit: float)
     axes.set_xlim(0, limit)
     axes.set_ylim(0, limit)
     axes.set_aspect("equal")
-    axes.set_title(title, fontsize=12, color=_INK, loc="left")
-    axes.set_xlabel(x_label, color=_INK)
-    axes.set_ylabel(y_label, color=_INK)
-    axes.legend(frameon=False, fontsize=9, loc="lower right", labelcolor=_INK)
+    axes.set_title(title, fontsize=12, color=_TEXT_COLOR, loc="left")
+    axes.set_xlabel(x_label, color=_TEXT_COLOR)
+    axes.set_ylabel(y_label, color=_TEXT_COLOR)
+    axes.legend(frameon=False, fontsize=9, loc="lower right", labelcolor=_TEXT_COLOR)
 
 
 def plot_search(path: Path, trials: Iterable[Trial], space: Space, metric: str) -> Path:
@@ -111,4 +111,4 @@ def _draw_trials(axes: Any, trials: list[Trial], values: list[Any], label: str) 
     is_number = all(isinstance(value, int | float) for value in values)
     x = values if is_number else [str(value) for value in values]
     axes.scatter(x, [trial.value for trial in trials], color=_COLORS[1], s=22)
-    axes.set_xlabel(label, color=_INK)
+    axes.set_xlabel(label, color=_TEXT_COLOR)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tondo.features.errors import BadInput
 from tondo.features.system.extras import install_hint
-from tondo.training.package.reasons import reason
+from tondo.training.package.reasons import summarize_error
 
 
 def pretrained_file(name: str, file: str) -> Path:
@@ -30,6 +30,6 @@ def pretrained_file(name: str, file: str) -> Path:
         return Path(hf_hub_download(repository, file, revision=revision or None))
     except Exception as error:  # the client raises errors from several libraries
         raise BadInput(
-            f"cannot load {file} from pretrained model {name!r}: {reason(error)}",
+            f"cannot load {file} from pretrained model {name!r}: {summarize_error(error)}",
             install_hint(error) or "Use the name of a model on Hugging Face, or a local folder.",
         ) from error

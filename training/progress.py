@@ -21,8 +21,8 @@ class Progress:
     rows: int = 0
 
 
-Report = Callable[[Progress], None]
+ProgressReporter = Callable[[Progress], None]
 
 
-def silent(progress: Progress) -> None:
+def ignore_progress(progress: Progress) -> None:
     """Discards a progress update. This is the default progress callback."""

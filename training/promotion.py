@@ -6,12 +6,12 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 from tondo.training.canvas import Gates
 from tondo.training.metrics import HIGHER_IS_BETTER
 
-Numbers = Mapping[str, float | None]
-Margin = Callable[[str], float]
+MetricValues = Mapping[str, float | None]
+MarginFunction = Callable[[str], float]
 """A function that returns the margin of error for a difference in the named metric."""
 _LOG_LOSS = "logloss"
 _LOG_LOSS_NOISE = 0.01
@@ -41,17 +41,17 @@ def no_margin(metric: str) -> float:
 
 
 def decide(
-    candidate: Numbers,
-    champion: Numbers | None,
+    candidate: MetricValues,
+    champion: MetricValues | None,
     gates: Gates,
     primary: str,
     not_compared: str = "",
     unfit: str = "",
     most_lost: float = math.inf,
     *,
-    compared: Numbers | None = None,
+    compared: MetricValues | None = None,
     rows: str = "the same rows",
-    margin: Margin = no_margin,
+    margin: MarginFunction = no_margin,
 ) -> Decision:
     """Checks the candidate's test metrics against the gates, stopping at the first failure.
 
@@ -85,13 +85,15 @@ def decide(
         return Hold(f"the champion could not be compared: {not_compared}")
     if champion is None or champion_value is None:
         return Promote(
-            f"{primary} {score_text(value)} passes every gate; there is no champion to compare with"
+            f"{primary} {format_score(value)} passes every gate; there is no champion to "
+            "compare with"
         )
     candidate = compared or candidate
     value = candidate.get(primary) or 0.0
     loss = champion_value - value if primary in HIGHER_IS_BETTER else value - champion_value
     regression_message = (
-        f"{primary} {score_text(value)} is worse than the champion's {score_text(champion_value)} "
+        f"{primary} {format_score(value)} is worse than the champion's "
+        f"{format_score(champion_value)} "
         f"on {rows}"
     )
     is_worse = _is_worse(
@@ -99,8 +101,12 @@ def decide(
     )
     noise_margin = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + noise_margin:
-        margin_note = f" plus a noise margin of {score_text(noise_margin)}" if noise_margin else ""
-        return Hold(f"{regression_message} by more than {score_text(gates.max_loss)}{margin_note}")
+        margin_note = (
+            f" plus a noise margin of {format_score(noise_margin)}" if noise_margin else ""
+        )
+        return Hold(
+            f"{regression_message} by more than {format_score(gates.max_loss)}{margin_note}"
+        )
     if primary != _LOG_LOSS and (
         reason := _check_log_loss_gate(candidate, champion, gates, rows, margin)
     ):
@@ -110,24 +116,30 @@ def decide(
             f"{regression_message} by more than the {most_lost:.0%} limit for this platform"
         )
     reason = (
-        f"{primary} {score_text(value)} against the champion's {score_text(champion_value)} "
+        f"{primary} {format_score(value)} against the champion's {format_score(champion_value)} "
         f"on {rows}"
     )
     return Promote(f"{reason}; the difference is not significant" if noise_margin else reason)
 
 
-def _failed_gates(candidate: Numbers, value: float, gates: Gates, metric: str) -> Iterator[str]:
+def _failed_gates(
+    candidate: MetricValues, value: float, gates: Gates, metric: str
+) -> Iterator[str]:
     """Yields a message for each absolute gate that the candidate fails."""
     if gates.min_primary is not None and _is_worse(value, gates.min_primary, metric):
-        yield f"{metric} {score_text(value)} fails the gate of {score_text(gates.min_primary)}"
+        yield f"{metric} {format_score(value)} fails the gate of {format_score(gates.min_primary)}"
     bound, error = gates.max_calibration_error, candidate.get("calibration_error")
     if bound is not None and (error is None or not error <= bound):
-        status = "could not be measured" if error is None else f"is {score_text(error)}"
-        yield f"calibration error {status}, but the gate allows at most {score_text(bound)}"
+        status = "could not be measured" if error is None else f"is {format_score(error)}"
+        yield f"calibration error {status}, but the gate allows at most {format_score(bound)}"
 
 
 def _check_log_loss_gate(
-    candidate: Numbers, champion: Numbers, gates: Gates, rows: str, get_margin: Margin
+    candidate: MetricValues,
+    champion: MetricValues,
+    gates: Gates,
+    rows: str,
+    get_margin: MarginFunction,
 ) -> str:
     """Checks the log loss gate, which is needed because AUC only measures score order."""
     loss, champion_loss, max_rise = (
@@ -143,7 +155,7 @@ def _check_log_loss_gate(
         return ""
     return (
         f"the predicted probabilities are worse than the champion's: {_LOG_LOSS} "
-        f"{score_text(loss)} versus {score_text(champion_loss)} on {rows}; the gate allows an "
+        f"{format_score(loss)} versus {format_score(champion_loss)} on {rows}; the gate allows an "
         f"increase of at most {max_rise:.0%}"
     )
 

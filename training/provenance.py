@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 
-from tondo.training.package.digest import files_digest, files_of
+from tondo.training.package.digest import combined_digest, list_files
 
-_LIBRARIES = (
+_TRACKED_LIBRARIES = (
     *("xgboost", "lightgbm", "torch", "onnxruntime", "onnxmltools"),
     *("scikit-learn", "skl2onnx", "scipy", "numpy", "pyarrow", "ray"),
 )
@@ -31,25 +31,27 @@ class CodeState:
 
 def code_state(directory: Path) -> CodeState:
     """Returns a model directory's current digest and Git status."""
-    sources = (path for path in files_of(directory) if "__pycache__" not in path.parts)
-    digest = files_digest(directory, sources)
-    commit = _git(directory, "rev-parse", "HEAD")
-    if not commit or not _git(directory, "ls-files"):  # it may be ignored by a repository around it
+    sources = (path for path in list_files(directory) if "__pycache__" not in path.parts)
+    digest = combined_digest(directory, sources)
+    commit = _run_git(directory, "rev-parse", "HEAD")
+    if not commit or not _run_git(
+        directory, "ls-files"
+    ):  # it may be ignored by a repository around it
         return CodeState(digest)
-    changes = _git(directory, "status", "--porcelain", "--", ".")
+    changes = _run_git(directory, "status", "--porcelain", "--", ".")
     return CodeState(digest, commit, dirty=changes is None or bool(changes))
 
 
-def environment() -> dict[str, str]:
+def library_versions() -> dict[str, str]:
     """Returns the versions of Python and the installed libraries that can affect a model."""
     versions = {"python": platform.python_version(), "machine": platform.machine()}
-    for library in _LIBRARIES:
+    for library in _TRACKED_LIBRARIES:
         with suppress(metadata.PackageNotFoundError):
             versions[library] = metadata.version(library)
     return versions
 
 
-def _git(directory: Path, *arguments: str) -> str | None:
+def _run_git(directory: Path, *arguments: str) -> str | None:
     """Runs a Git command and returns its output, or None if it fails."""
     command = ["git", "-C", str(directory), *arguments]
     try:

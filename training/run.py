@@ -16,13 +16,13 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.system.clock import Clock
 from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
-from tondo.training.caching.keys import digest_of, frame_digest
+from tondo.training.caching.keys import digest_with_environment, frame_digest
 from tondo.training.calibration import calibration_remarks
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import (
     Champion,
     Comparison,
-    Join,
+    FeatureJoiner,
     compare_with_champion,
     decline_remark,
     evaluate_baseline,
@@ -31,35 +31,35 @@ from tondo.training.comparison import (
 from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.declared_types import declared_type_remarks
-from tondo.training.elsewhere import (
-    IMPORTED,
-    UNTIL,
+from tondo.training.evaluation import Evaluation
+from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
+from tondo.training.evaluation_page.results import PageMeasurements
+from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
+from tondo.training.import_leakage import (
+    CUTOFF_KEY,
+    IMPORTED_KEY,
     describe_test_overlap,
     may_have_seen_test_rows,
     training_cutoff,
 )
-from tondo.training.evaluation import Evaluation
-from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
-from tondo.training.evaluation_page.results import PageMeasurements
-from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap_warning
 from tondo.training.learned_rows import SeenRows, training_cutoff_override
-from tondo.training.missing_answers import (
+from tondo.training.missing_predictions import (
     missing_value_failure_remarks,
     non_finite_prediction_remarks,
 )
-from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
+from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
 from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
-from tondo.training.package.memory import profile_of
+from tondo.training.package.memory import profile_package
 from tondo.training.plots import plot_evaluation
-from tondo.training.progress import Progress, Report, silent
+from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.promotion import Decision, Hold, Promote, decide
-from tondo.training.provenance import CodeState, environment
+from tondo.training.provenance import CodeState, library_versions
 from tondo.training.results import ModelInputs
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
-from tondo.training.stepping import Caching, RemoteStepRunner, StepDone, Stepper
+from tondo.training.stepping import CacheContext, CompletedStep, RemoteStepRunner, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import label_shift_remarks, weak_target_remarks
 from tondo.training.tensor_layout import layout_remarks
@@ -81,7 +81,7 @@ class RunPorts:
     artifacts: ArtifactStore
     trainer: Trainer
     clock: Clock
-    report: Report = silent
+    report: ProgressReporter = ignore_progress
     baseline_trainer: Trainer | None = None
     commit: Callable[[], None] = lambda: None
     elsewhere: RemoteStepRunner | None = None
@@ -106,8 +106,8 @@ class RunInputs:
     plans: Mapping[str, ServicePlan] = field(default_factory=dict)
     champion: Package | None = None
     parents: tuple[int, ...] = ()
-    caching: Caching | None = None
-    join: Join | None = None
+    caching: CacheContext | None = None
+    join: FeatureJoiner | None = None
     champion_learned: SeenRows | None = None
     """The rows that the champion was trained on, which the comparison excludes."""
     most_lost: float = math.inf
@@ -146,7 +146,7 @@ class RunResult:
     plot: Path | None
     no_plot: str
     """The error message if the plotting library is not installed."""
-    steps: tuple[StepDone, ...]
+    steps: tuple[CompletedStep, ...]
     remarks: tuple[str, ...]
 
 
@@ -164,7 +164,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     package: Package = stepper.outputs["assemble"].value
     validate = partial(validate_in_child, package.path, package.digest)
     validation = stepper.run_cached("validate", [package.digest], lambda: with_retries(validate))
-    with package.sharing(with_retries(package.open_runtime)):
+    with package.share_runtime(with_retries(package.open_runtime)):
         return _evaluate_and_register(stepper, frames, inputs, ports, validation.resident_bytes)
 
 
@@ -204,7 +204,7 @@ def _evaluate_and_register(
     )
     page_data_path = write_numbers(
         inputs.folder / "evaluation.json",
-        page_numbers(
+        build_page_data(
             model,
             package,
             measurements,
@@ -263,7 +263,7 @@ def _apply_gates(
     evaluation: Evaluation,
 ) -> tuple[Comparison, Decision, list[str]]:
     """Applies the gates, and returns the champion comparison, the decision and any warnings."""
-    package_dataset = dataset.read_by(package)
+    package_dataset = dataset.for_package(package)
     runtime = evaluation_runtime(package, retrieval_items(dataset))
     scores = runtime.predict(package_dataset.test.matrix)
     dataset.answer.check(scores)  # a custom evaluate step may have skipped this check
@@ -342,14 +342,14 @@ def _prediction_remarks(
     model: CanvasModel, dataset: Dataset, package: Package, runtime: Runtime
 ) -> Iterator[str]:
     """Yields warnings about predictions that may surprise the model's author."""
-    is_imported, rows = IMPORTED in model.parameters, dataset.test.matrix
+    is_imported, rows = IMPORTED_KEY in model.parameters, dataset.test.matrix
     is_external = is_imported or model.train is not None
     if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
         yield from non_finite_prediction_remarks(dataset, runtime, tries_gaps=package.has_own_code)
     if is_imported and package.has_own_code:
         yield from missing_value_failure_remarks(dataset, runtime)
     if is_external:
-        yield from crossing_remarks(runtime, dataset.answer, rows)
+        yield from quantile_crossing_remarks(runtime, dataset.answer, rows)
     if not is_imported:  # the import already reported how it matched the outputs
         yield from unnamed_result_remarks(package, runtime)
     if package.has_own_code:
@@ -361,8 +361,8 @@ def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
     cutoff = training_cutoff(model.parameters, datetime.max.replace(tzinfo=UTC))
     if not may_have_seen_test_rows(cutoff, dataset, model.spine.time):
         return ""
-    message = f"{model.parameters[IMPORTED]} may have been trained on the test rows"
-    if UNTIL in model.parameters:
+    message = f"{model.parameters[IMPORTED_KEY]} may have been trained on the test rows"
+    if CUTOFF_KEY in model.parameters:
         reason = describe_test_overlap(model.parameters, dataset, model.spine.time)
         return reason or f"{message}, which have no timestamps to compare with --learned-until"
     return f"{message}; if it was not, import it with --learned-until"
@@ -370,7 +370,7 @@ def _import_leakage_warning(model: CanvasModel, dataset: Dataset) -> str:
 
 def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
     """Warns about settings that a custom train step may ignore."""
-    is_pretrained = inputs.parents or IMPORTED in model.parameters
+    is_pretrained = inputs.parents or IMPORTED_KEY in model.parameters
     if model.train is None or is_pretrained:
         return []
     return [
@@ -415,7 +415,7 @@ def _build_draft(
                 view_plan.role: view_plan.view.fingerprint for view_plan in context.frame.plan.views
             },
             parents=inputs.parents,
-            environment=environment(),
+            environment=library_versions(),
         ),
         framework=package.manifest.framework,
         runtime=package.manifest.parity.served,
@@ -427,7 +427,7 @@ def _build_draft(
             **_unused_features(model, dataset),
             **training_cutoff_override(model, dataset),
         },
-        profile={**profile_of(package), "resident_bytes": float(resident_bytes)},
+        profile={**profile_package(package), "resident_bytes": float(resident_bytes)},
         owner=model.owner,
         description=model.description,
         expires_at=None if model.expires_after is None else now + model.expires_after,
@@ -465,7 +465,7 @@ def _plot_curves(
             return b"", f"{error}. {install_hint(error)}"
         return path.read_bytes() if curves else b"", ""
 
-    digest = digest_of([item.data() for item in evaluations])
+    digest = digest_with_environment([item.data() for item in evaluations])
     content, reason = stepper.run_cached("plot", [digest], draw)
     if content:
         path.write_bytes(content)

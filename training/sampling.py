@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import split_rows
 from tondo.training.package.arrays import Ints
@@ -60,4 +60,8 @@ def _sampling_unit_ids(model: CanvasModel, split: pa.Table) -> Ints:
     """Returns an ID for each row; rows that must stay together share an ID."""
     group = (model.spine.group,) if model.spine.group else ()
     columns = model.split.columns or group
-    return bucket_of(split.select(columns), _HASH_BUCKETS) if columns else np.arange(split.num_rows)
+    return (
+        assign_buckets(split.select(columns), _HASH_BUCKETS)
+        if columns
+        else np.arange(split.num_rows)
+    )

@@ -8,7 +8,7 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats, Ints
 
-BINS = 10
+BIN_COUNT = 10
 _EPSILON = 1e-15
 _CALIBRATION_TOLERANCE = 0.1
 _TIE_TOLERANCE = 1e-9
@@ -55,7 +55,7 @@ def brier(label: Floats, score: Floats) -> float:
 def calibration(label: Floats, score: Floats) -> tuple[CalibrationBin, ...]:
     """Groups predictions into deciles and returns a calibration bin for each."""
     order = np.argsort(score, kind="stable")
-    deciles = [indexes for indexes in np.array_split(order, BINS) if indexes.size]
+    deciles = [indexes for indexes in np.array_split(order, BIN_COUNT) if indexes.size]
     return tuple(
         CalibrationBin(float(score[p].mean()), float(label[p].mean()), len(p)) for p in deciles
     )

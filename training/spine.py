@@ -17,7 +17,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Expr
 from tondo.features.language.units import Units
-from tondo.features.offline.events import EventTable, LakeEvents, events_of
+from tondo.features.offline.events import EventTable, LakeEvents, open_event_table
 from tondo.features.offline.lake import Lake
 from tondo.features.values.dtypes import from_arrow
 from tondo.features.values.naming import did_you_mean
@@ -26,14 +26,14 @@ from tondo.training.package.columns import compute_column
 
 LABEL = "__label"
 """The name of a training frame's label column, which contains numbers, strings or lists."""
-_YES, _NO = ("yes", "y", "true", "t"), ("no", "n", "false", "f")
+_TRUE_STRINGS, _FALSE_STRINGS = ("yes", "y", "true", "t"), ("no", "n", "false", "f")
 _MAX_EXAMPLES = 5
 
 
 def spine_table(model: CanvasModel, lake: Lake) -> EventTable:
     """Returns the table of training rows. Raises BadInput if it has no time column."""
     origin = model.spine.table
-    table = LakeEvents(lake, origin) if isinstance(origin, str) else events_of(origin, lake)
+    table = LakeEvents(lake, origin) if isinstance(origin, str) else open_event_table(origin, lake)
     if model.spine.time == ARRIVAL_COLUMN and ARRIVAL_COLUMN not in table.names():
         raise BadInput(
             f"the spine of {model.family} has no time column for {model.spine.place}",
@@ -129,7 +129,7 @@ def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
     """
     if model.answer_kind in ("classes", "retrieval"):
         return values[""].cast(pa.string())
-    numbers = [label_numbers(model, value) for value in values.values()]
+    numbers = [labels_to_float(model, value) for value in values.values()]
     if model.answer_kind != "values":
         return numbers[0]
     rows = np.column_stack([number.to_numpy(zero_copy_only=False) for number in numbers])
@@ -138,7 +138,7 @@ def label_column(model: CanvasModel, values: Mapping[str, Any]) -> Any:
     return pc.if_else(is_complete, lists.cast(pa.list_(pa.float64())), None)
 
 
-def label_numbers(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any:
+def labels_to_float(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any:
     """Converts label values to float64; true and "yes" become 1, false and "no" become 0.
 
     Raises BadInput for other text and for values that are not numbers.
@@ -146,8 +146,8 @@ def label_numbers(model: CanvasModel, values: pa.Array | pa.ChunkedArray) -> Any
     numbers = values.cast(pa.int8()) if pa.types.is_boolean(values.type) else values
     if pa.types.is_string(values.type):
         strings = pc.utf8_lower(values)
-        numbers = pc.if_else(pc.is_in(strings, pa.array(_NO)), "0", values)
-        numbers = pc.if_else(pc.is_in(strings, pa.array(_YES)), "1", numbers)
+        numbers = pc.if_else(pc.is_in(strings, pa.array(_FALSE_STRINGS)), "0", values)
+        numbers = pc.if_else(pc.is_in(strings, pa.array(_TRUE_STRINGS)), "1", numbers)
     try:
         return pc.cast(numbers, pa.float64(), safe=False)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):

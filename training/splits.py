@@ -9,15 +9,15 @@ from typing import Any, ClassVar
 
 from tondo.features.durations import as_duration, is_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import micros
-from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
+from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.offline.splits import SPLIT_BUCKETS, EntitySplit, entity_splits
 from tondo.features.values.checks import lacks_unit, set_fields, validate_duration
 from tondo.training.argument_types import check_fields
 
 Moment = datetime | int
 Period = tuple[Moment, Moment]
 
-ENDS = ("train_until", "validate_until", "test_until")
+SPLIT_END_SETTINGS = ("train_until", "validate_until", "test_until")
 """The names of the settings that override a time split's end timestamps."""
 
 
@@ -42,7 +42,9 @@ class TimeSplit:
 
     def __post_init__(self) -> None:
         check_fields(self)
-        edges = [_micros(timestamp) for period in self.periods().values() for timestamp in period]
+        edges = [
+            _to_micros(timestamp) for period in self.periods().values() for timestamp in period
+        ]
         if any(end < start for start, end in itertools.pairwise(edges)):
             raise DefinitionError(
                 "the periods of a time split overlap or are out of order",
@@ -55,11 +57,13 @@ class TimeSplit:
 
     def bounds(self) -> dict[str, tuple[int, int]]:
         """Returns each period's [start, end) range in UTC µs, keyed by split name."""
-        return {name: (_micros(a), _micros(b)) for name, (a, b) in self.periods().items()}
+        return {name: (_to_micros(a), _to_micros(b)) for name, (a, b) in self.periods().items()}
 
     def ends(self) -> dict[str, int]:
         """Returns ``train_until``, ``validate_until`` and ``test_until`` in UTC µs."""
-        return dict(zip(ENDS, (end for _, end in self.bounds().values()), strict=True))
+        return dict(
+            zip(SPLIT_END_SETTINGS, (end for _, end in self.bounds().values()), strict=True)
+        )
 
     def ending(
         self,
@@ -116,7 +120,7 @@ class RollingSplit:
 
     def at(self, until: Moment) -> TimeSplit:
         """Returns the fixed time split that ends at ``until``."""
-        end = _micros(until)
+        end = _to_micros(until)
         test_start = end - self.test
         validate_start = test_start - self.validate
         return TimeSplit(
@@ -183,7 +187,7 @@ class RandomSplit:
                 'Pass a column name, such as by="customer_id".',
             )
         fractions = (self.validate, self.test)
-        if min(fractions) * PARTS < 1 or sum(fractions) * PARTS > PARTS - 1:
+        if min(fractions) * SPLIT_BUCKETS < 1 or sum(fractions) * SPLIT_BUCKETS > SPLIT_BUCKETS - 1:
             raise DefinitionError(
                 f"validate={self.validate} and test={self.test} are not valid fractions",
                 "Use positive fractions that sum to less than 1, such as validate=0.1, test=0.1.",
@@ -196,9 +200,12 @@ class RandomSplit:
 
     def bounds(self) -> dict[str, EntitySplit]:
         """Returns each split's hash range, keyed by split name."""
-        validate_size, test_size = round(self.validate * PARTS), round(self.test * PARTS)
+        validate_size, test_size = (
+            round(self.validate * SPLIT_BUCKETS),
+            round(self.test * SPLIT_BUCKETS),
+        )
         sizes = {
-            "train": PARTS - validate_size - test_size,
+            "train": SPLIT_BUCKETS - validate_size - test_size,
             "validate": validate_size,
             "test": test_size,
         }
@@ -221,16 +228,16 @@ class RandomSplit:
 Split = TimeSplit | RollingSplit | RandomSplit
 
 
-def _micros(timestamp: Moment) -> int:
-    return micros(timestamp) if isinstance(timestamp, datetime) else int(timestamp)
+def _to_micros(timestamp: Moment) -> int:
+    return to_epoch_micros(timestamp) if isinstance(timestamp, datetime) else int(timestamp)
 
 
 def _next_start(period: Period, next_period: Period, new_end: Moment | None) -> Moment:
     """Returns the next period's new start, preserving the gap that prevents label leakage."""
     if new_end is None:
         return next_period[0]
-    gap = _micros(next_period[0]) - _micros(period[1])
-    return _micros(new_end) + gap if gap else new_end
+    gap = _to_micros(next_period[0]) - _to_micros(period[1])
+    return _to_micros(new_end) + gap if gap else new_end
 
 
 def _or_default(timestamp: Moment | None, default: Moment) -> Moment:

@@ -8,10 +8,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.system.project_folders import import_folders
+from tondo.features.system.project_folders import find_import_roots
 from tondo.training import steps
-from tondo.training.caching.cache import Output, StepCache
-from tondo.training.caching.code import Code
+from tondo.training.caching.cache import StepCache, StepOutput
+from tondo.training.caching.code import TracedCode
 from tondo.training.caching.keys import Project, frame_digest, model_for_step, step_cache_key
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
@@ -35,7 +35,7 @@ _OUTPUT_TYPES = {
 
 
 @dataclass(frozen=True, slots=True)
-class Caching:
+class CacheContext:
     """The step cache, and the project whose code determines whether its entries are valid.
 
     If ``first`` is set, that step and all later steps run again; earlier steps must be cached.
@@ -54,7 +54,7 @@ Raises TrainingError if it fails or exceeds a limit.
 
 
 @dataclass(frozen=True, slots=True)
-class StepDone:
+class CompletedStep:
     """A completed step, with its duration in seconds and whether it was a cache hit."""
 
     name: str
@@ -67,20 +67,20 @@ class Stepper:
     """Runs the steps of one training run, collecting their outputs, timings and warnings."""
 
     context: RunContext
-    caching: Caching | None = None
+    caching: CacheContext | None = None
     elsewhere: RemoteStepRunner | None = None
-    outputs: dict[str, Output] = field(default_factory=dict)
-    done: list[StepDone] = field(default_factory=list)
+    outputs: dict[str, StepOutput] = field(default_factory=dict)
+    done: list[CompletedStep] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
 
-    def run(self, name: str) -> Output:
+    def run(self, name: str) -> StepOutput:
         """Runs a step on the outputs of earlier steps, or returns its cached output."""
         model, inputs = (
             self.context.model,
             [self.outputs[upstream] for upstream in _STEP_INPUTS[name]],
         )
         function = getattr(model, name) or getattr(steps, name)
-        code = Code()
+        code = TracedCode()
         if self.caching is not None:
             code = self.caching.project.code(model, name)
             model = model_for_step(name, model, code.names)
@@ -107,29 +107,31 @@ class Stepper:
     def run_cached(self, name: str, inputs: Sequence[str], compute: Callable[[], Any]) -> Any:
         """Runs ``compute``, caching its result by name, model and input digests."""
         context = replace(self.context, model=model_for_step(name, self.context.model, ()))
-        return self._load_or_compute(name, Code(), context, inputs, compute).value
+        return self._load_or_compute(name, TracedCode(), context, inputs, compute).value
 
     def _load_or_compute(
         self,
         name: str,
-        code: Code,
+        code: TracedCode,
         context: RunContext,
         digests: Sequence[str],
         compute: Callable[[], Any],
-    ) -> Output:
+    ) -> StepOutput:
         start_time = time.perf_counter()
-        key = self._key(name, code, context, digests)
+        key = self._cache_key(name, code, context, digests)
         output = cached_output = self._load_cached(name, key)
         self.context.report(Progress(f"{name} from the cache" if cached_output else name))
         if output is None:
             value = compute()
-            output = Output(value, self._store(name, key, value))
+            output = StepOutput(value, self._cache_output(name, key, value))
         self.done.append(
-            StepDone(name, cached_output is not None, time.perf_counter() - start_time)
+            CompletedStep(name, cached_output is not None, time.perf_counter() - start_time)
         )
         return output
 
-    def _key(self, name: str, code: Code, context: RunContext, digests: Sequence[str]) -> str:
+    def _cache_key(
+        self, name: str, code: TracedCode, context: RunContext, digests: Sequence[str]
+    ) -> str:
         """Returns the output's cache key, or "" if it cannot be cached."""
         if self.caching is None or not all(digests):
             return ""
@@ -139,7 +141,7 @@ class Stepper:
             self.remarks.append(f"{name} is not cached: {error.what}")
             return ""
 
-    def _load_cached(self, name: str, key: str) -> Output | None:
+    def _load_cached(self, name: str, key: str) -> StepOutput | None:
         if self.caching is None:
             return None
         rerun_from = self.caching.first
@@ -160,7 +162,7 @@ class Stepper:
             )
         return output
 
-    def _store(self, name: str, key: str, value: Any) -> str:
+    def _cache_output(self, name: str, key: str, value: Any) -> str:
         """Caches an output and returns its digest, or "" if it cannot be cached."""
         if self.caching is None or not key:
             return ""
@@ -178,7 +180,7 @@ def _has_changed_files(output: Any, project: Project) -> bool:
     The cache key cannot cover these files, because they are only known after the step has run.
     """
     files = output.files if isinstance(output, FittedModel) else None
-    return files is not None and files.have_changed(import_folders(project.file)[1])
+    return files is not None and files.have_changed(find_import_roots(project.file)[1])
 
 
 def _require_output(name: str, function: Callable[..., Any], output: Any) -> Any:

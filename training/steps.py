@@ -15,9 +15,9 @@ from tondo.features.definitions.plan import select_outputs
 from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
-from tondo.training.elsewhere import IMPORTED
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation import evaluate as measure
+from tondo.training.import_leakage import IMPORTED_KEY
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
 from tondo.training.package.arrays import Floats
 from tondo.training.package.baseline import text_bins, with_codes
@@ -26,19 +26,19 @@ from tondo.training.package.columns import (
     input_names,
     input_values,
     numeric_outputs,
-    text_outputs,
+    string_output_categories,
 )
 from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
-from tondo.training.progress import Progress, Report
+from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
 from tondo.training.spine import invalid_label_error
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.training_rows import concat_splits, recency_weights
 
-SAMPLES = 200
+SAMPLE_ROWS = 200
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -51,7 +51,7 @@ class RunContext:
     folder: Path
     trainer: Trainer
     clock: Clock
-    report: Report
+    report: ProgressReporter
 
 
 def prepare(context: RunContext) -> Dataset:
@@ -124,13 +124,13 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
 
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:
     """Packages the model with sample rows from the test split and the baseline for drift."""
-    if IMPORTED not in context.model.parameters:  # imports have already matched their columns
+    if IMPORTED_KEY not in context.model.parameters:  # imports have already matched their columns
         fitted = select_output_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
     if fitted.columns:
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
         dataset = dataset.reading(fitted.columns, lambda split: prepare(split.table))
     model, validation_split, test_rows = context.model, dataset.validate, dataset.test.table
-    indexes = np.unique(np.linspace(0, len(test_rows) - 1, SAMPLES).astype(np.int64))
+    indexes = np.unique(np.linspace(0, len(test_rows) - 1, SAMPLE_ROWS).astype(np.int64))
     if fitted.expected is not None and len(fitted.expected) < len(validation_split.label):
         validation_split = _drop_unseen_classes(validation_split)
     if model.without:
@@ -162,7 +162,7 @@ def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluat
     A refitted model has no validation metrics, because it was trained on those rows.
     """
     model = context.model
-    package_dataset = dataset.read_by(package)
+    package_dataset = dataset.for_package(package)
     evaluation = measure(
         model.service,
         package_dataset,
@@ -193,7 +193,7 @@ def _drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
     """Returns drift histograms for numeric features, list elements and string inputs."""
     rows = dataset.train.table
     names = input_names(numeric_outputs(dataset.plan, rows))
-    vocabularies = text_outputs(dataset.columns)
+    vocabularies = string_output_categories(dataset.columns)
     time_order: Any = slice(None)
     if time_column in rows.column_names:
         time_order = pc.sort_indices(rows.column(time_column)).to_numpy()

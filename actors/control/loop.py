@@ -16,10 +16,10 @@ from typing import Any, Protocol
 import ray
 from ray.util import metrics
 
-from tondo.actors.detached import detached, on_node
+from tondo.actors.detached import detached_actor, node_affinity
 from tondo.serving.logs import log_as_json
 
-NAME = "tondo:control"
+ACTOR_NAME = "tondo:control"
 
 _IDLE_PAUSE_FACTOR = 5
 """After an idle step, the loop pauses for this multiple of the step's CPU time."""
@@ -43,60 +43,60 @@ class Plane(Protocol):
         ...
 
 
-BuildPlane = Callable[[], Plane]
+ControlPlaneFactory = Callable[[], Plane]
 
 
 class ControlActor:
     """Handles commands, and runs a control step periodically and after each command."""
 
-    def __init__(self, build: BuildPlane, interval_s: float = 2.0) -> None:
+    def __init__(self, build: ControlPlaneFactory, interval_s: float = 2.0) -> None:
         log_as_json(_log)
         self._plane = _build_with_retries(build, interval_s)
         self._interval_s = interval_s
-        self._wake = threading.Event()
-        self._stop = threading.Event()
-        self._steps = self._failures = 0
+        self._wake_event = threading.Event()
+        self._stop_event = threading.Event()
+        self._step_count = self._failure_count = 0
         self._last_failure = ""
-        self._actions = metrics.Counter(
+        self._action_counter = metrics.Counter(
             "tondo_reconcile_actions_total",
             description="Control loop actions, by kind.",
             tag_keys=("action",),
         )
-        self._thread = threading.Thread(target=self._run, name=NAME, daemon=True)
+        self._thread = threading.Thread(target=self._run, name=ACTOR_NAME, daemon=True)
         self._thread.start()
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs a command, then triggers a step to reconcile any changes."""
         result = self._plane.ask(command, arguments)
-        self._wake.set()
+        self._wake_event.set()
         return result
 
     def wake(self) -> None:
         """Triggers a control step immediately."""
-        self._wake.set()
+        self._wake_event.set()
 
     def status(self) -> dict[str, Any]:
         """Returns the control loop's process ID, counters, last error and liveness."""
         return {
             "pid": os.getpid(),
-            "steps": self._steps,
-            "failures": self._failures,
+            "steps": self._step_count,
+            "failures": self._failure_count,
             "last_failure": self._last_failure,
             "stepping": self._thread.is_alive(),
         }
 
     def stop(self) -> None:
         """Stops the loop after the current step and closes the control plane."""
-        self._stop.set()
-        self._wake.set()
+        self._stop_event.set()
+        self._wake_event.set()
         self._thread.join(timeout=30)
         self._plane.close()
 
     def _run(self) -> None:
-        while not self._stop.is_set():
-            self._wake.clear()
+        while not self._stop_event.is_set():
+            self._wake_event.clear()
             # Checking thousands of deployments takes CPU time that other processes need.
-            self._wake.wait(max(self._interval_s, _IDLE_PAUSE_FACTOR * self._step()))
+            self._wake_event.wait(max(self._interval_s, _IDLE_PAUSE_FACTOR * self._step()))
 
     def _step(self) -> float:
         """Runs a step. Returns its CPU time (s) if there was nothing to do, else 0."""
@@ -104,20 +104,20 @@ class ControlActor:
         try:
             action_counts = self._plane.step()
             for action, count in action_counts.items():
-                self._actions.inc(count, {"action": action})
+                self._action_counter.inc(count, {"action": action})
             return 0.0 if action_counts else time.thread_time() - cpu_start
         except Exception as error:
-            self._failures += 1
-            self._actions.inc(1, {"action": "Failure"})
+            self._failure_count += 1
+            self._action_counter.inc(1, {"action": "Failure"})
             self._last_failure = "".join(traceback.format_exception_only(error)).strip()
             elapsed_s = round(time.monotonic() - start_time, 3)
             _log.error("step failed", exc_info=error, extra={"seconds": elapsed_s})
             return 0.0
         finally:
-            self._steps += 1
+            self._step_count += 1
 
 
-def _build_with_retries(build: BuildPlane, interval_s: float) -> Plane:
+def _build_with_retries(build: ControlPlaneFactory, interval_s: float) -> Plane:
     """Builds the control plane, retrying indefinitely if the actor was restarted.
 
     Ray abandons an actor whose constructor fails, and after a reboot the database may not be
@@ -134,18 +134,18 @@ def _build_with_retries(build: BuildPlane, interval_s: float) -> Plane:
 
 
 def start_control(
-    build: BuildPlane, *, interval_s: float, placed: Mapping[str, Any] | None = None
+    build: ControlPlaneFactory, *, interval_s: float, placed: Mapping[str, Any] | None = None
 ) -> Any:
     """Starts the control actor, or returns the running one. Ray always restarts it.
 
     ``placed`` holds Ray scheduling options. By default the actor is pinned to the current node,
     because it is the only writer of the files there.
     """
-    actor = detached(
+    actor = detached_actor(
         ControlActor,
-        NAME,
+        ACTOR_NAME,
         max_task_retries=0,
         max_concurrency=16,
-        **(placed or {"scheduling_strategy": on_node()}),
+        **(placed or {"scheduling_strategy": node_affinity()}),
     )
     return actor.remote(build, interval_s)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.actors.detached import detached, on_node
+from tondo.actors.detached import detached_actor, node_affinity
 
-NAME = "tondo:events"
+ACTOR_NAME = "tondo:events"
 _MAX_CONCURRENCY = 64
 
 
@@ -20,10 +20,10 @@ def start_event_writer(writer_class: type, home: str, node: str = "") -> Any:
     ``node`` is the ID of the preferred node (default: the current node). Ray always restarts the
     actor. Interrupted calls are not retried, because their events may already have been written.
     """
-    strategy = on_node(node, soft=True)
-    actor = detached(
+    strategy = node_affinity(node, soft=True)
+    actor = detached_actor(
         actor_class(),
-        NAME,
+        ACTOR_NAME,
         max_task_retries=0,
         max_concurrency=_MAX_CONCURRENCY,
         scheduling_strategy=strategy,

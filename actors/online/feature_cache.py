@@ -15,34 +15,34 @@ from zlib import crc32
 
 import ray
 
-from tondo.actors.detached import NAMESPACE, detached
+from tondo.actors.detached import NAMESPACE, detached_actor
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.online.tiers import Breaker
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
-from tondo.serving.capacity.node_pools import FOR_SERVING
+from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 _CONCURRENCY = 32
 _MAX_TIMEOUT_S = 0.4
 """The maximum timeout for a cache call, which blocks other requests."""
 
-BuildReads = Callable[[], OnlineReads]
+OnlineReadsFactory = Callable[[], OnlineReads]
 
 
 class FeatureCache:
     """A read-through feature cache that is initialized on first use."""
 
-    def __init__(self, build: BuildReads) -> None:
+    def __init__(self, build: OnlineReadsFactory) -> None:
         self._build = build
         self._reads: OnlineReads | None = None
         self._lock = threading.Lock()
-        self._requested = 0
+        self._lookup_count = 0
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         """Returns the cells for each (view, key) pair, in request order."""
-        self._requested += len(entities)
+        self._lookup_count += len(entities)
         return self._opened().read(entities, at)
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -51,7 +51,7 @@ class FeatureCache:
 
     def stats(self) -> dict[str, int]:
         """Returns the process ID and the number of entity lookups so far."""
-        return {"pid": os.getpid(), "asked": self._requested}
+        return {"pid": os.getpid(), "asked": self._lookup_count}
 
     def _opened(self) -> OnlineReads:
         with self._lock:
@@ -115,33 +115,35 @@ class CachePool(OnlineReads):
         self._threads = ThreadPoolExecutor(len(names), thread_name_prefix="cache")
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        versions: tuple[Version, ...] = self._answer(self._number(view.encode()), "versions", view)
+        versions: tuple[Version, ...] = self._call_with_fallback(
+            self._shard_index(view.encode()), "versions", view
+        )
         return versions
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         keys_by_shard: dict[int, list[EntityKey]] = {}
         for view, key in dict.fromkeys(entities):
-            keys_by_shard.setdefault(self._number(key), []).append((view, key))
+            keys_by_shard.setdefault(self._shard_index(key), []).append((view, key))
 
         def read_shard(index: int) -> Sequence[EntityCells | None]:
-            cells: Sequence[EntityCells | None] = self._answer(
+            cells: Sequence[EntityCells | None] = self._call_with_fallback(
                 index, "read", keys_by_shard[index], at
             )
             return cells
 
         # The threads need the request's deadline, which is in the context.
         calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
-        results = (self._threads.map if len(keys_by_shard) > 1 else map)(_run, calls)
+        results = (self._threads.map if len(keys_by_shard) > 1 else map)(_run_in_context, calls)
         cells: dict[EntityKey, EntityCells | None] = {}
         for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
             cells |= zip(keys, shard_cells, strict=True)
         return [cells[entity] for entity in entities]
 
-    def _number(self, key: bytes) -> int:
+    def _shard_index(self, key: bytes) -> int:
         """Returns the index of the shard that owns a key."""
         return crc32(key) * len(self._shards) >> 32
 
-    def _answer(self, index: int, method: str, *arguments: Any) -> Any:
+    def _call_with_fallback(self, index: int, method: str, *arguments: Any) -> Any:
         try:
             result = self._shards[index].ask(method, *arguments)
         except Unavailable:
@@ -151,7 +153,9 @@ class CachePool(OnlineReads):
         return result
 
 
-def _run(call: tuple[Context, Callable[[int], Sequence[EntityCells | None]], int]) -> Any:
+def _run_in_context(
+    call: tuple[Context, Callable[[int], Sequence[EntityCells | None]], int],
+) -> Any:
     context, read_shard, index = call
     return context.run(read_shard, index)
 
@@ -163,13 +167,13 @@ def _get_actor(name: str) -> Any:
     return ray.get_actor(name, namespace=NAMESPACE)
 
 
-def start_feature_cache(name: str, build: BuildReads) -> Any:
+def start_feature_cache(name: str, build: OnlineReadsFactory) -> Any:
     """Starts a cache actor, or returns the existing actor. Ray always restarts it."""
-    return detached(
+    return detached_actor(
         FeatureCache,
         name,
         max_task_retries=0,
         max_concurrency=_CONCURRENCY,
         scheduling_strategy="SPREAD",
-        label_selector=FOR_SERVING,
+        label_selector=SERVING_NODE_SELECTOR,
     ).remote(build)

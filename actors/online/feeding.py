@@ -15,7 +15,7 @@ from tondo.features.errors import BadInput, TondoError, Unavailable
 if TYPE_CHECKING:
     from tondo.features.stream.topics.feed import TopicFeed
 
-OpenFeed = Callable[[Source], "TopicFeed"]
+FeedFactory = Callable[[Source], "TopicFeed"]
 _RETRY_DELAY_S, _BAD_INPUT_DELAY_S = 1.0, 10.0
 _log = logging.getLogger("tondo.stream")
 
@@ -27,20 +27,20 @@ class Feeding:
     """
 
     def __init__(
-        self, name: str, open_feed: OpenFeed, source: Source, wake: Callable[[], object]
+        self, name: str, open_feed: FeedFactory, source: Source, wake: Callable[[], object]
     ) -> None:
-        self._name, self._open, self._source, self._wake = name, open_feed, source, wake
+        self._name, self._open_feed, self._source, self._wake = name, open_feed, source, wake
         self._feed: TopicFeed | None = None
         self._lock, self._fairness_lock = threading.Lock(), threading.Lock()
-        self._retry = threading.Event()
+        self._retry_event = threading.Event()
         self._is_closed = False
         self._report: dict[str, Any] = {}
-        self._failing: str | None = None
+        self._current_error: str | None = None
         threading.Thread(target=self._run, name=f"{name}:topic", daemon=True).start()
 
     def report(self) -> dict[str, Any]:
         """Returns the latest report. ``failing`` is the current error, or None if unknown."""
-        return {**self._report, "failing": self._failing}
+        return {**self._report, "failing": self._current_error}
 
     def settle(self) -> None:
         """Waits until all events produced before this call have been copied to the log.
@@ -59,7 +59,7 @@ class Feeding:
         """Resumes a stopped feed at ``start``. See ``TopicFeed.resume``."""
         with self._opened() as feed:
             actions = feed.resume(start, dry_run=dry_run)
-        self._retry.set()
+        self._retry_event.set()
         return actions
 
     def restart(self, source: Source) -> None:
@@ -67,7 +67,7 @@ class Feeding:
         with self._between_steps():
             self._source = source
             self._close_feed()
-        self._retry.set()
+        self._retry_event.set()
 
     def close(self) -> None:
         """Stops after the current step and releases the log to other writers."""
@@ -90,7 +90,7 @@ class Feeding:
         with self._between_steps():
             if self._is_closed:
                 raise Unavailable(f"{self._name} is stopping", "Try again.")
-            feed = self._feed = self._feed or self._open(self._source)
+            feed = self._feed = self._feed or self._open_feed(self._source)
             try:
                 yield feed
             except Exception:
@@ -107,29 +107,31 @@ class Feeding:
 
     def _run(self) -> None:
         while not self._is_closed:
-            self._retry.clear()
+            self._retry_event.clear()
             try:
                 with self._opened() as feed:
                     if feed.step():
                         self._wake()
                     # A new connection may take several steps to reach the failing message.
                     if feed.is_reading:
-                        self._failing = ""
+                        self._current_error = ""
             except Exception as error:
-                if isinstance(error, Unavailable) and self._failing == "":
-                    self._failing = None  # reconnect before alerting: the leader may have changed
-                    self._retry.wait(_RETRY_DELAY_S)
+                if isinstance(error, Unavailable) and self._current_error == "":
+                    self._current_error = (
+                        None  # reconnect before alerting: the leader may have changed
+                    )
+                    self._retry_event.wait(_RETRY_DELAY_S)
                     continue
-                text = one_line(error)
-                if text != self._failing and not self._is_closed:
+                text = format_error_line(error)
+                if text != self._current_error and not self._is_closed:
                     _log.error("%s: failed to copy the topic", self._name, exc_info=error)
-                self._failing = text
-                self._retry.wait(
+                self._current_error = text
+                self._retry_event.wait(
                     _BAD_INPUT_DELAY_S if isinstance(error, BadInput) else _RETRY_DELAY_S
                 )
 
 
-def one_line(error: Exception) -> str:
+def format_error_line(error: Exception) -> str:
     """Formats an error and its hint as one line, for a status or an alert."""
     if isinstance(error, TondoError):
         return " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())

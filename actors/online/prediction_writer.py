@@ -9,12 +9,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tondo.actors.detached import detached, on_node
+from tondo.actors.detached import detached_actor, node_affinity
 from tondo.serving.prediction_logs.spool import PredictionTable, SpoolCommitter
 
 _NICENESS = 10
-NAME = "tondo:predictions"
-OpenTable = Callable[[], PredictionTable]
+ACTOR_NAME = "tondo:predictions"
+PredictionTableFactory = Callable[[], PredictionTable]
 
 _log = logging.getLogger("tondo.predictions")
 
@@ -22,16 +22,18 @@ _log = logging.getLogger("tondo.predictions")
 class PredictionWriter:
     """Commits spooled predictions periodically and on demand. All state is on disk."""
 
-    def __init__(self, spool: str, open_table: OpenTable, interval_s: float = 10.0) -> None:
+    def __init__(
+        self, spool: str, open_table: PredictionTableFactory, interval_s: float = 10.0
+    ) -> None:
         # Predictions have priority; the records are safe on disk.
         os.nice(_NICENESS)
         self._committer = SpoolCommitter(Path(spool), open_table())
         self._commit_lock = threading.Lock()
         self._rows = 0
-        self._failures = 0
+        self._failure_count = 0
         self._interval_s = interval_s
-        self._stop = threading.Event()
-        threading.Thread(target=self._run, name=NAME, daemon=True).start()
+        self._stop_event = threading.Event()
+        threading.Thread(target=self._run, name=ACTOR_NAME, daemon=True).start()
 
     def commit(self) -> dict[str, int]:
         """Commits all spooled predictions and returns the row count for each lake table."""
@@ -42,24 +44,26 @@ class PredictionWriter:
 
     def stats(self) -> dict[str, int]:
         """Returns the number of committed rows and failed commits since startup."""
-        return {"rows": self._rows, "failures": self._failures}
+        return {"rows": self._rows, "failures": self._failure_count}
 
     def _run(self) -> None:
-        while not self._stop.wait(self._interval_s):
+        while not self._stop_event.wait(self._interval_s):
             try:
                 self.commit()
             except Exception as error:
                 # The records stay in the spool for the next commit.
-                self._failures += 1
+                self._failure_count += 1
                 _log.error("failed to commit predictions", exc_info=error)
 
 
 def start_prediction_writer(
-    spool: Path, open_table: OpenTable, *, name: str = NAME, node: str = ""
+    spool: Path, open_table: PredictionTableFactory, *, name: str = ACTOR_NAME, node: str = ""
 ) -> Any:
     """Starts the prediction writer, or returns the existing actor. Ray always restarts it.
 
     ``node`` is the ID of the node that stores the spool (default: the current node).
     """
-    actor = detached(PredictionWriter, name, max_concurrency=4, scheduling_strategy=on_node(node))
+    actor = detached_actor(
+        PredictionWriter, name, max_concurrency=4, scheduling_strategy=node_affinity(node)
+    )
     return actor.remote(str(spool), open_table)

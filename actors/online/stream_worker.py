@@ -21,30 +21,30 @@ from typing import TYPE_CHECKING, Any
 import ray
 from ray.util import metrics
 
-from tondo.actors.detached import detached, on_node
-from tondo.actors.online.feeding import OpenFeed, one_line
+from tondo.actors.detached import detached_actor, node_affinity
+from tondo.actors.online.feeding import FeedFactory, format_error_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.store import Version
+from tondo.features.stream.classifier import OUTCOMES
+from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
 from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
-from tondo.features.stream.pace import JOIN_DELAY, FlushThrottle
-from tondo.features.stream.screen import OUTCOMES
 from tondo.features.system.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
-    from tondo.serving.tracing.tracer import Traces
+    from tondo.serving.tracing.tracer import RequestTracer
 
 _MAX_PENDING_TRACES = 1_000
-OpenTraces = Callable[[], "Traces | None"]
-_TAGS = ("stream", "partition")
+TracerFactory = Callable[[], "RequestTracer | None"]
+_METRIC_TAG_KEYS = ("stream", "partition")
 _STATUS_FIELDS = ("offset", "duplicates", "rejected_after_copy")
-_RETRIES = 5
+_MAX_RETRIES = 5
 _WATERMARK_DELAY = _WATERMARK_INTERVAL = 10 * SECOND
 _JOIN_TIMEOUT_S = 30.0
 _log = logging.getLogger("tondo.stream")
-BuildProcessor = Callable[[], "StreamProcessor"]
+ProcessorFactory = Callable[[], "StreamProcessor"]
 
 
 class TracedEvents:
@@ -53,26 +53,26 @@ class TracedEvents:
     ``open_traces`` is called on first use. When the queue is full, the oldest entries are dropped.
     """
 
-    def __init__(self, worker: str, open_traces: OpenTraces) -> None:
+    def __init__(self, worker: str, open_traces: TracerFactory) -> None:
         self._worker = worker
         self._open_traces = open_traces
-        self._traces: Traces | None = None
-        self._pending: deque[tuple[int, str, int]] = deque(maxlen=_MAX_PENDING_TRACES)
+        self._traces: RequestTracer | None = None
+        self._pending_spans: deque[tuple[int, str, int]] = deque(maxlen=_MAX_PENDING_TRACES)
         self._lock = threading.Lock()
 
     def follow(self, end: int, traceparent: str, now: int) -> None:
         """Tracks the events before offset ``end``, appended at ``now`` (UTC µs)."""
         self._traces = self._traces or self._open_traces()
         if self._traces is not None:
-            self._pending.append((end, traceparent, now))
+            self._pending_spans.append((end, traceparent, now))
 
-    def see(self, offset: int) -> None:
+    def end_spans_before(self, offset: int) -> None:
         """Ends the spans of events before ``offset``, which are now in the online store."""
         with self._lock:
-            for _ in range(len(self._pending)):
-                entry = self._pending.popleft()
+            for _ in range(len(self._pending_spans)):
+                entry = self._pending_spans.popleft()
                 if entry[0] > offset:
-                    self._pending.append(entry)
+                    self._pending_spans.append(entry)
                 else:
                     self._end(*entry)
 
@@ -98,7 +98,7 @@ class StreamHealth:
         self._events = metrics.Counter(
             "tondo_stream_events_total",
             description="Events read from the log, by outcome.",
-            tag_keys=("outcome", *_TAGS),
+            tag_keys=("outcome", *_METRIC_TAG_KEYS),
         )
         self._events.set_default_tags(tags)
         descriptions = {
@@ -108,13 +108,13 @@ class StreamHealth:
             "quarantined_events": "Events quarantined because the worker could not process them.",
         }
         self._gauges = {
-            name: metrics.Gauge(f"tondo_stream_{name}", description=text, tag_keys=_TAGS)
+            name: metrics.Gauge(f"tondo_stream_{name}", description=text, tag_keys=_METRIC_TAG_KEYS)
             for name, text in descriptions.items()
         }
         for gauge in self._gauges.values():
             gauge.set_default_tags(tags)
         self._last_counts: dict[str, int] = {}
-        self._caught_up = now
+        self._caught_up_at = now
         self.latest: dict[str, Any] = {"failing": "", "is_starting": True}
         self.latest |= dict.fromkeys([*descriptions, *_STATUS_FIELDS], 0)
 
@@ -122,30 +122,30 @@ class StreamHealth:
         """Records the baseline for computing counter increments."""
         self._last_counts = {outcome: stats[outcome] for outcome in OUTCOMES}
 
-    def see(self, stats: Mapping[str, Any], now: int) -> None:
+    def record_flush(self, stats: Mapping[str, Any], now: int) -> None:
         """Updates the metrics after a flush at ``now`` (UTC µs)."""
         for outcome in OUTCOMES:
             delta = stats[outcome] - self._last_counts[outcome]
             if delta > 0:
                 self._events.inc(delta, {"outcome": outcome})
         self.begin(stats)
-        self._set("quarantined_events", stats["quarantined"])
+        self._set_gauge("quarantined_events", stats["quarantined"])
         if stats["oldest"] is not None:
-            self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
+            self._set_gauge("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
         self.latest |= {name: stats[name] for name in _STATUS_FIELDS}
 
     def record_backlog(self, event_count: int, now: int, *, is_cut_off: bool = False) -> None:
         """Records the number of unread events as of ``now`` (UTC µs)."""
         if not (event_count or is_cut_off):
-            self._caught_up = now
-        self._set("backlog_events", event_count)
+            self._caught_up_at = now
+        self._set_gauge("backlog_events", event_count)
 
-    def beat(self, error: str | None, now: int) -> None:
+    def record_heartbeat(self, error: str | None, now: int) -> None:
         """Records a heartbeat. ``error`` is the error: empty if none, None if unknown."""
-        self._set("behind_seconds", max(0.0, (now - self._caught_up) / SECOND))
+        self._set_gauge("behind_seconds", max(0.0, (now - self._caught_up_at) / SECOND))
         self.latest |= {"failing": error or "", "is_starting": error is None}
 
-    def _set(self, name: str, value: float) -> None:
+    def _set_gauge(self, name: str, value: float) -> None:
         self._gauges[name].set(value)
         self.latest[name] = value
 
@@ -161,34 +161,40 @@ class StreamWorker:
     def __init__(
         self,
         name: str,
-        build: BuildProcessor,
-        open_feed: OpenFeed,
+        build: ProcessorFactory,
+        open_feed: FeedFactory,
         flush_s: float = 1.0,
         land_s: float = 60.0,
         snapshot_s: float = 300.0,
         clock: Clock | None = None,
-        traces: OpenTraces = lambda: None,
+        traces: TracerFactory = lambda: None,
     ) -> None:
         gc.set_threshold(GC_THRESHOLD)
-        self._build = build
-        self._flush_s, self._land_s, self._snapshot_s = flush_s, land_s, snapshot_s
+        self._build_processor = build
+        self._flush_interval_s, self._commit_interval_s, self._snapshot_interval_s = (
+            flush_s,
+            land_s,
+            snapshot_s,
+        )
         self._clock = clock or SystemClock()
         self._processor: StreamProcessor | None = None
         self._lock = threading.RLock()
         self._snapshot_lock = threading.Lock()
         self._snapshot = 0
-        self._wake, self._stop = threading.Event(), threading.Event()
-        self._failures, self._last_failure = 0, ""
-        self._landed_at = time.monotonic()
+        self._wake_event, self._stop_event = threading.Event(), threading.Event()
+        self._failure_count, self._last_failure = 0, ""
+        self._last_commit_at = time.monotonic()
         self._throttle = FlushThrottle(flush_s / 4)
         self._health = StreamHealth(name, self._clock.now())
-        self._traced = TracedEvents(name, traces)
-        self._topic = CopierClient(name, open_feed)
-        self._is_cut_off = False
+        self._traced_events = TracedEvents(name, traces)
+        self._topic_copier = CopierClient(name, open_feed)
+        self._is_topic_disconnected = False
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
-        self._copier = threading.Thread(target=self._copy_at_intervals, name=name, daemon=True)
+        self._snapshot_thread = threading.Thread(
+            target=self._copy_at_intervals, name=name, daemon=True
+        )
         self._thread.start()
-        self._copier.start()
+        self._snapshot_thread.start()
 
     def catch_up(self, offset: int, through: int) -> dict[str, Any]:
         """Blocks until events before ``offset`` are online. ``through`` is in UTC µs."""
@@ -206,7 +212,7 @@ class StreamWorker:
         """Returns the topic's watermark (UTC µs): no earlier messages will be appended."""
         now = self._clock.now()
         self._ensure_open()
-        self._topic.call("settle")
+        self._topic_copier.call("settle")
         return now
 
     def replay(self) -> dict[str, Any]:
@@ -217,7 +223,7 @@ class StreamWorker:
     def resume(self, start: str, dry_run: bool = False) -> list[str]:
         """Resumes consuming a stopped topic at ``start`` and returns the actions taken."""
         self._ensure_open()
-        return list(self._topic.call("resume", start, dry_run))
+        return list(self._topic_copier.call("resume", start, dry_run))
 
     def refresh(self) -> None:
         """Commits events validated under the old definitions, then loads the new definitions."""
@@ -248,7 +254,7 @@ class StreamWorker:
             "pid": os.getpid(),
             "node": self.node(),
             "snapshot": self._snapshot,
-            "failures": self._failures,
+            "failures": self._failure_count,
             "last_failure": self._last_failure,
             "stepping": self._thread.is_alive(),
         }
@@ -259,8 +265,8 @@ class StreamWorker:
 
     def follow(self, end: int, traceparent: str) -> None:
         """Traces newly appended events, up to offset ``end``, until they are online."""
-        self._traced.follow(end, traceparent, self._clock.now())
-        self._traced.see(self._health.latest["offset"])
+        self._traced_events.follow(end, traceparent, self._clock.now())
+        self._traced_events.end_spans_before(self._health.latest["offset"])
 
     def node(self) -> str:
         """Returns the ID of the Ray node that runs this worker."""
@@ -274,7 +280,7 @@ class StreamWorker:
 
     def wake(self) -> None:
         """Triggers a processing step immediately."""
-        self._wake.set()
+        self._wake_event.set()
 
     def stop(self) -> None:
         """Releases the partition (see ``close``) and exits the actor permanently."""
@@ -286,10 +292,10 @@ class StreamWorker:
 
         Subsequent calls raise Unavailable.
         """
-        self._stop.set()
-        self._wake.set()
-        self._topic.close()
-        for thread in (self._thread, self._copier):
+        self._stop_event.set()
+        self._wake_event.set()
+        self._topic_copier.close()
+        for thread in (self._thread, self._snapshot_thread):
             thread.join(timeout=_JOIN_TIMEOUT_S)
         if self._processor is not None and self._processor.source.topic:
             self._attempt(self.land)  # a renamed source continues after what this one has copied
@@ -308,33 +314,33 @@ class StreamWorker:
 
     def _opened(self) -> StreamProcessor:
         if self._processor is None:
-            if self._stop.is_set():
+            if self._stop_event.is_set():
                 raise Unavailable(f"{self._thread.name} is moving to another node", "Try again.")
-            self._processor = self._build()
+            self._processor = self._build_processor()
             self._health.begin(self._processor.stats())
-            self._topic.follow(self._processor.source)
+            self._topic_copier.follow(self._processor.source)
         return self._processor
 
     def _run(self) -> None:
-        while not self._stop.is_set():
-            self._wake.clear()
+        while not self._stop_event.is_set():
+            self._wake_event.clear()
             error_message = self._attempt(self._ensure_open)
             topic_problem = self._watch_topic()
             error_message = error_message or self._attempt(self._read_on)
-            if time.monotonic() - self._landed_at >= self._land_s:
+            if time.monotonic() - self._last_commit_at >= self._commit_interval_s:
                 error_message = self._attempt(self.land) or error_message
-            self._health.beat(error_message or topic_problem, self._clock.now())
+            self._health.record_heartbeat(error_message or topic_problem, self._clock.now())
             # Sleep for half the flush interval, leaving the rest for reading and flushing.
-            self._wake.wait(self._flush_s / 2)
+            self._wake_event.wait(self._flush_interval_s / 2)
 
     def _watch_topic(self) -> str | None:
         """Publishes the topic's statistics and runs any pending dead letter replay.
 
         Returns an error message, an empty string if healthy, or None if the state is not yet known.
         """
-        report = self._topic.poll()
+        report = self._topic_copier.poll()
         topic_error, replay_from = report.pop("failing", ""), report.pop("replay_from", None)
-        self._is_cut_off = topic_error != ""
+        self._is_topic_disconnected = topic_error != ""
         if report:
             self._health.latest["topic"] = report
         if replay_from is not None and not topic_error:
@@ -343,12 +349,12 @@ class StreamWorker:
 
     def _replay(self, start_offset: int) -> dict[str, Any]:
         self.land()  # dead letters are replayed from the lake
-        result = dict(self._topic.call("replay", start_offset))
+        result = dict(self._topic_copier.call("replay", start_offset))
         self.land()
         return result
 
     def _copy_at_intervals(self) -> None:
-        while not self._stop.wait(self._snapshot_s):
+        while not self._stop_event.wait(self._snapshot_interval_s):
             self._attempt(self._copy)
 
     def _copy(self) -> None:
@@ -368,23 +374,23 @@ class StreamWorker:
             message = "".join(traceback.format_exception_only(error)).strip()
             if message != self._last_failure:
                 _log.error("%s: step failed", self._thread.name, exc_info=error)
-            self._failures, self._last_failure = self._failures + 1, message
-            return one_line(error)
+            self._failure_count, self._last_failure = self._failure_count + 1, message
+            return format_error_line(error)
         return ""
 
     def _read_on(self) -> None:
         """Processes the backlog with periodic flushes, releasing the lock between blocks."""
         is_behind = True
-        while is_behind and not self._stop.is_set():
+        while is_behind and not self._stop_event.is_set():
             with self._lock:
                 processor, now = self._opened(), self._clock.now()
                 is_behind = processor.step(before=self._before(processor, now)) > 0
                 if self._throttle.is_due(is_behind):
-                    is_current = not (is_behind or self._is_cut_off)
+                    is_current = not (is_behind or self._is_topic_disconnected)
                     processor.flush(self._heard_until(now) if is_current else None)
                     self._updated_stats(processor)
                 backlog = processor.backlog() if is_behind else 0
-                self._health.record_backlog(backlog, now, is_cut_off=self._is_cut_off)
+                self._health.record_backlog(backlog, now, is_cut_off=self._is_topic_disconnected)
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
@@ -403,7 +409,7 @@ class StreamWorker:
         processor = self._opened()
         while processor.step(before=self._before(processor, self._clock.now())) >= BLOCK:
             processor.flush()
-        self._landed_at = time.monotonic()
+        self._last_commit_at = time.monotonic()
         rows = processor.land()
         self._updated_stats(processor)
         return rows
@@ -411,18 +417,18 @@ class StreamWorker:
     def _updated_stats(self, processor: StreamProcessor) -> dict[str, Any]:
         """Updates the metrics and returns the processor's stats."""
         stats = processor.stats()
-        self._health.see(stats, self._clock.now())
-        self._traced.see(stats["offset"])
+        self._health.record_flush(stats, self._clock.now())
+        self._traced_events.end_spans_before(stats["offset"])
         return stats
 
 
 def start_stream_worker(
     name: str,
-    build: BuildProcessor,
-    open_feed: OpenFeed,
+    build: ProcessorFactory,
+    open_feed: FeedFactory,
     *,
     intervals: Mapping[str, float],
-    traces: OpenTraces,
+    traces: TracerFactory,
     node: str,
     tied: bool,
 ) -> Any:
@@ -431,10 +437,10 @@ def start_stream_worker(
     The worker runs on ``node`` and fails over to another node unless ``tied`` is set. ``intervals``
     contains StreamWorker's interval arguments, in seconds.
     """
-    return detached(
+    return detached_actor(
         StreamWorker,
         name,
-        max_task_retries=_RETRIES,
+        max_task_retries=_MAX_RETRIES,
         max_concurrency=8,
-        scheduling_strategy=on_node(node, soft=not tied),
+        scheduling_strategy=node_affinity(node, soft=not tied),
     ).remote(name, build, open_feed, **intervals, traces=traces)

@@ -10,8 +10,8 @@ from typing import Any
 import ray
 from ray.exceptions import GetTimeoutError, RayActorError, RayTaskError
 
-from tondo.actors.detached import on_node
-from tondo.actors.online.feeding import Feeding, OpenFeed
+from tondo.actors.detached import node_affinity
+from tondo.actors.online.feeding import FeedFactory, Feeding
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.stream.landing import GC_THRESHOLD
@@ -22,7 +22,7 @@ _TIMEOUT_S = 20.0
 class TopicCopier(Feeding):
     """Runs a topic feed in a separate process. Ray stops it if its worker dies."""
 
-    def __init__(self, name: str, open_feed: OpenFeed, source: Source, worker: Any) -> None:
+    def __init__(self, name: str, open_feed: FeedFactory, source: Source, worker: Any) -> None:
         gc.set_threshold(GC_THRESHOLD)
         super().__init__(name, open_feed, source, lambda: worker.wake.remote())
 
@@ -30,11 +30,11 @@ class TopicCopier(Feeding):
 class CopierClient:
     """A worker's handle to its TopicCopier. Restarts the copier if it dies."""
 
-    def __init__(self, name: str, open_feed: OpenFeed) -> None:
+    def __init__(self, name: str, open_feed: FeedFactory) -> None:
         self._name, self._open_feed = name, open_feed
         self._source: Source | None = None
         self._actor: Any = None
-        self._pending: Any = None
+        self._pending_report: Any = None
         self._report: dict[str, Any] = {}
         self._lock = threading.RLock()
 
@@ -58,8 +58,8 @@ class CopierClient:
             if self._actor is None:
                 return {}
             try:
-                self._report |= ray.get(self._pending, timeout=0)
-                self._pending = self._actor.report.remote()
+                self._report |= ray.get(self._pending_report, timeout=0)
+                self._pending_report = self._actor.report.remote()
             except GetTimeoutError:
                 pass
             except RayActorError:
@@ -91,9 +91,9 @@ class CopierClient:
         if self._actor is not None:
             ray.kill(self._actor)
         context = ray.get_runtime_context()
-        strategy = on_node(context.get_node_id(), soft=False)
+        strategy = node_affinity(context.get_node_id(), soft=False)
         copier_class: Any = ray.remote(TopicCopier)
         self._actor = copier_class.options(
             num_cpus=0, max_concurrency=16, scheduling_strategy=strategy, enable_task_events=False
         ).remote(self._name, self._open_feed, self._source, context.current_actor)
-        self._pending = self._actor.report.remote()
+        self._pending_report = self._actor.report.remote()

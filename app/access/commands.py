@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import require_operator_in_job
 from tondo.app.errors import usage
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 
 
 def login(
@@ -34,9 +34,11 @@ def login(
     with usage():
         url = address(url)
     if not is_secure_url(url):
-        note(f"Warning: {url} does not use HTTPS. Others on the network can read your traffic.")
-    user = sign_in(url, note, None if no_browser else _find_browser_opener(), port)
-    say(f"signed in to {url} as {user}")
+        print_note(
+            f"Warning: {url} does not use HTTPS. Others on the network can read your traffic."
+        )
+    user = sign_in(url, print_note, None if no_browser else _find_browser_opener(), port)
+    echo(f"signed in to {url} as {user}")
 
 
 def logout(
@@ -52,9 +54,9 @@ def logout(
     for platform_url in urls:
         with usage():
             sign_out(platform_url)
-        say(f"signed out of {platform_url}")
+        echo(f"signed out of {platform_url}")
     if not urls:
-        say("You are not signed in to any platform.")
+        echo("You are not signed in to any platform.")
 
 
 def _find_browser_opener() -> Callable[[str], object] | None:
@@ -67,5 +69,5 @@ def _find_browser_opener() -> Callable[[str], object] | None:
 
 
 def _open_in_browser(url: str) -> None:
-    note(f"Sign in with your browser. If it does not open automatically, visit:\n{url}")
+    print_note(f"Sign in with your browser. If it does not open automatically, visit:\n{url}")
     webbrowser.open(url)

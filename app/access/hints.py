@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 
-ASK_OPERATOR = "Ask an operator to fix this."
-_COMMANDS = {
+ASK_OPERATOR_HINT = "Ask an operator to fix this."
+_COMMANDS_BY_ROLE = {
     Role.OPERATOR: (
         "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
         "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune"
@@ -25,7 +25,9 @@ _COMMANDS = {
     ),
 }
 """The commands that require more than the viewer role, highest role first."""
-_PATTERNS = {role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COMMANDS.items()}
+_COMMAND_PATTERNS = {
+    role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COMMANDS_BY_ROLE.items()
+}
 _SENTENCE_END = re.compile(r"(?<=\.) (?=[A-Z`])")
 
 
@@ -33,7 +35,9 @@ def required_role_for_hint(text: str) -> Role:
     """Returns the lowest role that can run every command mentioned in ``text``."""
     if "TONDO_HOME" in text:
         return Role.OPERATOR
-    return next((role for role, pattern in _PATTERNS.items() if pattern.search(text)), Role.VIEWER)
+    return next(
+        (role for role, pattern in _COMMAND_PATTERNS.items() if pattern.search(text)), Role.VIEWER
+    )
 
 
 def can_run_commands(identity: Identity, text: str, project: str = "") -> bool:
@@ -43,7 +47,7 @@ def can_run_commands(identity: Identity, text: str, project: str = "") -> bool:
     """
     role = required_role_for_hint(text)
     if role is Role.OPERATOR:
-        return identity.may(role, EVERYWHERE)
+        return identity.may(role, ALL_PROJECTS)
     return role is Role.VIEWER or (
         identity.may(role, project) if project else identity.has_role_in_any_project(role)
     )
@@ -65,4 +69,4 @@ def adapt_hint_to_role(identity: Identity, hint: str, project: str = "") -> str:
     if not can_run_commands(identity, text, project):
         role_phrase = "an owner" if required_role_for_hint(text) is Role.OWNER else "a developer"
         text = f"Ask {role_phrase} of the project to do this. {text}"
-    return text if member_steps == sentences else f"{ASK_OPERATOR} {text}".strip()
+    return text if member_steps == sentences else f"{ASK_OPERATOR_HINT} {text}".strip()

@@ -36,7 +36,7 @@ _TOKEN_CACHE_SIZE = 4_096
 _LOGIN_HINT = "Sign in again: tondo login URL"
 
 
-def discover(issuer: str) -> Mapping[str, Any]:
+def fetch_discovery_document(issuer: str) -> Mapping[str, Any]:
     """Fetches the OpenID Connect discovery document. Raises Unavailable on failure."""
     document = _get_json(f"{issuer.rstrip('/')}/.well-known/openid-configuration")
     if document.get("issuer") != issuer:
@@ -47,7 +47,7 @@ def discover(issuer: str) -> Mapping[str, Any]:
     return document
 
 
-class ProviderKeys:
+class SigningKeyCache:
     """A cache of an identity provider's public keys.
 
     The keys are refreshed every ten minutes. An unknown key id triggers a refresh at most every ten
@@ -60,7 +60,7 @@ class ProviderKeys:
         self._refresh_lock = Lock()
         self._keys: Mapping[str | None, PyJWK] = {}
         self._refreshed_at: int | None = None
-        self._failure: Unavailable | None = None
+        self._refresh_error: Unavailable | None = None
 
     def get(self, name: str | None) -> PyJWK | None:
         """Returns the key with this id, or None. Raises Unavailable if the lookup fails."""
@@ -73,8 +73,8 @@ class ProviderKeys:
             finally:
                 self._refresh_lock.release()
         key = self._keys.get(name)
-        if key is None and self._failure is not None:
-            raise Unavailable(*self._failure.args)
+        if key is None and self._refresh_error is not None:
+            raise Unavailable(*self._refresh_error.args)
         return key
 
     def _needs_refresh(self, key_id: str | None) -> bool:
@@ -85,15 +85,15 @@ class ProviderKeys:
 
     def _refresh(self) -> None:
         try:
-            self._keys, self._failure = fetch_signing_keys(self._issuer), None
+            self._keys, self._refresh_error = fetch_signing_keys(self._issuer), None
         except Unavailable as error:
-            self._failure = error
+            self._refresh_error = error
         self._refreshed_at = self._clock.now()
 
 
 def fetch_signing_keys(issuer: str) -> Mapping[str | None, PyJWK]:
     """Fetches a provider's signing keys, indexed by key id. Raises Unavailable on failure."""
-    url = str(discover(issuer).get("jwks_uri"))
+    url = str(fetch_discovery_document(issuer).get("jwks_uri"))
     try:
         keys = [
             key
@@ -101,21 +101,21 @@ def fetch_signing_keys(issuer: str) -> Mapping[str | None, PyJWK]:
             if key.algorithm_name in SIGNING_ALGORITHMS and key.public_key_use in ("sig", None)
         ]
     except PyJWTError as error:
-        raise Unavailable(f"{url} has no usable signing keys: {error}", _HINT) from None
+        raise Unavailable(f"{url} has no usable signing keys: {error}", _ISSUER_HINT) from None
     # A provider with one key may omit the key id.
     return {key.key_id: key for key in keys} | ({None: keys[0]} if len(keys) == 1 else {})
 
 
 def _get_json(url: str) -> Mapping[str, Any]:
     if not is_secure_url(url):
-        raise Unavailable(f"identity provider URL {url} must use https", _HINT)
-    status, body = request_json(url, _HINT)
+        raise Unavailable(f"identity provider URL {url} must use https", _ISSUER_HINT)
+    status, body = request_json(url, _ISSUER_HINT)
     if status != 200:
-        raise Unavailable(f"{url} returned HTTP {status}", _HINT)
+        raise Unavailable(f"{url} returned HTTP {status}", _ISSUER_HINT)
     return body
 
 
-_HINT = "Check that sign_on.issuer is correct and that the identity provider is reachable."
+_ISSUER_HINT = "Check that sign_on.issuer is correct and that the identity provider is reachable."
 
 
 class TokenVerifier:
@@ -128,23 +128,23 @@ class TokenVerifier:
         self._issuer = issuer
         self._audiences = list(audiences)
         self._clock = clock
-        self._keys = ProviderKeys(issuer, clock)
-        self._decode_cached = lru_cache(_TOKEN_CACHE_SIZE)(self._refresh)
+        self._keys = SigningKeyCache(issuer, clock)
+        self._decode_cached = lru_cache(_TOKEN_CACHE_SIZE)(self._decode_token)
 
-    def claims(self, token: str) -> Mapping[str, Any]:
+    def verify(self, token: str) -> Mapping[str, Any]:
         """Verifies a token and returns its claims.
 
         Raises Unauthorized if it is invalid, and Unavailable if the keys cannot be fetched.
         """
-        key_id = _key_id(token)
+        key_id = _read_key_id(token)
         key = self._keys.get(key_id)
         if key is None:
             raise Unauthorized(f"the token was signed with unknown key {key_id!r}", _LOGIN_HINT)
         claims = self._decode_cached(token, key)
-        self._check_times(claims)
+        self._check_validity_period(claims)
         return claims
 
-    def _refresh(self, token: str, key: PyJWK) -> Mapping[str, Any]:
+    def _decode_token(self, token: str, key: PyJWK) -> Mapping[str, Any]:
         try:
             return jwt.decode(
                 token,
@@ -162,7 +162,7 @@ class TokenVerifier:
         except (PyJWTError, ValueError, RecursionError) as error:
             raise Unauthorized(f"the token is not valid: {error}", _LOGIN_HINT) from None
 
-    def _check_times(self, claims: Mapping[str, Any]) -> None:
+    def _check_validity_period(self, claims: Mapping[str, Any]) -> None:
         now = self._clock.now() / SECOND
         not_before, expires_at = claims.get("nbf", now), claims["exp"]
         if not (isinstance(not_before, int | float) and isinstance(expires_at, int | float)):
@@ -174,7 +174,7 @@ class TokenVerifier:
             raise Unauthorized("the token is not valid yet", "Check this machine's clock.")
 
 
-def _key_id(token: str) -> str | None:
+def _read_key_id(token: str) -> str | None:
     try:
         key_id = jwt.get_unverified_header(token).get("kid")
     except (PyJWTError, ValueError, RecursionError):

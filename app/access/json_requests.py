@@ -7,7 +7,7 @@ from functools import cache
 from ssl import SSLContext
 from typing import Any
 
-from tondo.app.access.private_urls import is_on_loopback
+from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.errors import Unavailable
 
 SECONDS = 5.0
@@ -28,7 +28,7 @@ def request_json(url: str, hint: str, form: Mapping[str, str] | None = None) -> 
             url,
             data=form,
             timeout=SECONDS,
-            trust_env=not is_on_loopback(url),  # a proxy cannot reach this machine's own addresses
+            trust_env=not is_loopback_url(url),  # a proxy cannot reach this machine's own addresses
             verify=default_ssl_context(),
         )
         body = response.json()

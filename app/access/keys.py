@@ -12,17 +12,17 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, ROLES, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, ROLES, Identity, Role
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
-from tondo.features.system.files import atomic_write, unique_temporary
+from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.web.access import KINDS
+from tondo.serving.web.access import SCOPE_KINDS
 from tondo.serving.web.project_keys import project_of_key, stored_patterns
 
-OPERATOR = "operator"
-_NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
-_PREFIX = "tondo_"
+OPERATOR_KEY_NAME = "operator"
+_KEY_NAME_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
+_SECRET_PREFIX = "tondo_"
 _CONTROL_API_PATTERN = "control"
 """The pattern stored for control API keys. It matches no path of any other service."""
 
@@ -52,9 +52,9 @@ class Key:
     @property
     def identity(self) -> Identity:
         """The key's identity in the control API. A key without a role has no permissions."""
-        is_operator_key = self.name == OPERATOR and not (self.only or self.role)
+        is_operator_key = self.name == OPERATOR_KEY_NAME and not (self.only or self.role)
         role = Role.OPERATOR if is_operator_key else ROLES.get(self.role)
-        roles = {} if role is None else dict.fromkeys(self.projects or (EVERYWHERE,), role)
+        roles = {} if role is None else dict.fromkeys(self.projects or (ALL_PROJECTS,), role)
         return Identity(f"{KEY_PREFIX}{self.name}", roles)
 
 
@@ -107,10 +107,12 @@ class KeyFile:
         invalid options and Conflict if the name is taken.
         """
         _validate_key_options(name, only, role, projects)
-        secret, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
+        secret, now = _SECRET_PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
         allowed_patterns = stored_patterns(name, only) or ((_CONTROL_API_PATTERN,) if role else ())
-        key = Key(name, _digest(secret), now, allowed_patterns, expires_at, role, tuple(projects))
+        key = Key(
+            name, _hash_secret(secret), now, allowed_patterns, expires_at, role, tuple(projects)
+        )
         with exclusive_file_lock(self.path.with_suffix(".lock")):
             keys = self.list()
             if any(existing_key.name == name for existing_key in keys):
@@ -134,7 +136,7 @@ class KeyFile:
 
     def find(self, secret: str) -> Key | None:
         """Returns the unexpired key with this secret, or None."""
-        digest = _digest(secret)
+        digest = _hash_secret(secret)
         return next((key for key in self.list() if key.sha256 == digest), None)
 
     def is_unrestricted(self, secret: str) -> bool:
@@ -143,7 +145,7 @@ class KeyFile:
         return key is not None and not (key.only or key.expires_at is not None)
 
     def _write(self, keys: tuple[Key, ...]) -> None:
-        write_private(self.path, json.dumps([asdict(key) for key in keys], indent=1))
+        write_private_file(self.path, json.dumps([asdict(key) for key in keys], indent=1))
 
 
 def ensure_operator_key(key_file: KeyFile, path: Path) -> bool:
@@ -154,8 +156,8 @@ def ensure_operator_key(key_file: KeyFile, path: Path) -> bool:
     if path.exists() and key_file.is_unrestricted(path.read_text().strip()):
         return False
     with suppress(NotFound):
-        key_file.revoke(OPERATOR)
-    write_private(path, key_file.create(OPERATOR))
+        key_file.revoke(OPERATOR_KEY_NAME)
+    write_private_file(path, key_file.create(OPERATOR_KEY_NAME))
     return True
 
 
@@ -168,11 +170,11 @@ def exclusive_file_lock(file: Path) -> Iterator[None]:
         yield
 
 
-def write_private(path: Path, text: str, *, overwrite: bool = True) -> None:
+def write_private_file(path: Path, text: str, *, overwrite: bool = True) -> None:
     """Writes a file atomically, readable only by its owner."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
     with atomic_write(
-        path, unique_temporary(path), sync=True, overwrite=overwrite
+        path, unique_temp_path(path), sync=True, overwrite=overwrite
     ) as temporary_path:
         temporary_path.touch(mode=0o600)
         temporary_path.write_text(text)
@@ -181,17 +183,17 @@ def write_private(path: Path, text: str, *, overwrite: bool = True) -> None:
 def _validate_key_options(
     name: str, allowed_patterns: Sequence[str], role: str, projects: Sequence[str]
 ) -> None:
-    if not _NAME.fullmatch(name):
+    if not _KEY_NAME_PATTERN.fullmatch(name):
         raise BadInput(
             f"{name!r} is not a valid key name",
             "Use only lowercase letters, digits, underscores, periods and hyphens.",
         )
     for pattern in allowed_patterns:
         kind, _, name_pattern = pattern.partition("/")
-        if kind not in KINDS or not name_pattern:
+        if kind not in SCOPE_KINDS or not name_pattern:
             raise BadInput(
                 f"invalid key pattern {pattern!r}",
-                f"Use one of {', '.join(f'{valid_kind}/NAME' for valid_kind in KINDS)}.",
+                f"Use one of {', '.join(f'{valid_kind}/NAME' for valid_kind in SCOPE_KINDS)}.",
             )
     if role and role not in ROLES:
         raise BadInput(f"unknown role {role!r}", did_you_mean(role, ROLES, "roles"))
@@ -210,5 +212,5 @@ def _validate_key_options(
         )
 
 
-def _digest(secret: str) -> str:
+def _hash_secret(secret: str) -> str:
     return hashlib.sha256(secret.encode()).hexdigest()

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
-LOOPBACK = frozenset({"127.0.0.1", "localhost", "::1"})
+LOOPBACK_HOSTS = frozenset({"127.0.0.1", "localhost", "::1"})
 
 
 def is_secure_url(url: str) -> bool:
     """Checks whether a URL uses HTTPS, or HTTP on a loopback address."""
     scheme, host = _scheme_and_host(url)
-    return bool(host) and (scheme == "https" or (scheme == "http" and host in LOOPBACK))
+    return bool(host) and (scheme == "https" or (scheme == "http" and host in LOOPBACK_HOSTS))
 
 
-def is_on_loopback(url: str) -> bool:
+def is_loopback_url(url: str) -> bool:
     """Checks whether a URL's host is a loopback address."""
-    return _scheme_and_host(url)[1] in LOOPBACK
+    return _scheme_and_host(url)[1] in LOOPBACK_HOSTS
 
 
 def _scheme_and_host(url: str) -> tuple[str, str]:

@@ -12,29 +12,31 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 
-_REFERENCE = re.compile(r"\benv:(\w+)", re.ASCII)
+_ENV_REFERENCE_PATTERN = re.compile(r"\benv:(\w+)", re.ASCII)
 
 
 def save_provider_secrets(
     config_path: Path, file: Path, environment: Mapping[str, str]
 ) -> frozenset[str]:
     """Saves the secret variables that the gateway config references, and returns their names."""
-    names = frozenset(_REFERENCE.findall(config_path.read_text()) if config_path.exists() else ())
+    names = frozenset(
+        _ENV_REFERENCE_PATTERN.findall(config_path.read_text()) if config_path.exists() else ()
+    )
     secrets = {name: environment[name] for name in names if name in environment}
     if secrets:
-        write_private(file, json.dumps({**_read(file), **secrets}))
+        write_private_file(file, json.dumps({**_read_secrets(file), **secrets}))
     return names
 
 
 def load_provider_secrets(file: Path) -> None:
     """Loads the saved secrets into this process's environment, without overriding variables."""
-    for name, value in _read(file).items():
+    for name, value in _read_secrets(file).items():
         os.environ.setdefault(name, value)
 
 
-def _read(file: Path) -> dict[str, str]:
+def _read_secrets(file: Path) -> dict[str, str]:
     with suppress(FileNotFoundError):
         secrets: dict[str, str] = json.loads(file.read_text())
         return secrets

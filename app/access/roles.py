@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import IntEnum
 
-EVERYWHERE = "*"
+ALL_PROJECTS = "*"
 """The wildcard for all projects, including future ones."""
 PROJECT_HEADER = "tondo-project"
 """The control API request header that carries the caller's current project."""
@@ -36,8 +36,8 @@ ROLES: Mapping[str, Role] = {role.word: role for role in Role}
 class Identity:
     """An authenticated user or API key and its roles.
 
-    ``roles`` maps a project name, or ``EVERYWHERE``, to a role. ``project`` is the caller's current
-    project, which is searched first when resolving names.
+    ``roles`` maps a project name, or ``ALL_PROJECTS``, to a role. ``project`` is the caller's
+    current project, which is searched first when resolving names.
     """
 
     name: str
@@ -46,11 +46,11 @@ class Identity:
 
     def may(self, role: Role, project: str) -> bool:
         """Checks whether the caller has at least ``role`` in ``project``."""
-        return max(self.roles.get(project, 0), self.roles.get(EVERYWHERE, 0)) >= role
+        return max(self.roles.get(project, 0), self.roles.get(ALL_PROJECTS, 0)) >= role
 
     def role_in(self, project: str) -> Role | None:
         """Returns the caller's highest role in a project, or None without access."""
-        roles = (self.roles[scope] for scope in (project, EVERYWHERE) if scope in self.roles)
+        roles = (self.roles[scope] for scope in (project, ALL_PROJECTS) if scope in self.roles)
         return max(roles, default=None)
 
     def has_role_in_any_project(self, role: Role) -> bool:

@@ -9,7 +9,7 @@ from pathlib import Path
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.errors import BadInput, DamagedData
 
 _PUBLIC_KEY_PATTERN = re.compile(r"ed25519:[0-9a-f]{64}")
@@ -22,7 +22,7 @@ class Signature:
     key: str
     value: str
 
-    def fits(self, content: bytes) -> bool:
+    def is_valid_for(self, content: bytes) -> bool:
         """Checks whether the signature is valid for ``content``."""
         try:
             public_key = Ed25519PublicKey.from_public_bytes(
@@ -62,7 +62,9 @@ def _format_public_key(private_key: Ed25519PrivateKey) -> str:
 def _load_or_create_private_key(path: Path) -> Ed25519PrivateKey:
     if not path.exists():
         # If another process creates the key first, both must use that one.
-        write_private(path, Ed25519PrivateKey.generate().private_bytes_raw().hex(), overwrite=False)
+        write_private_file(
+            path, Ed25519PrivateKey.generate().private_bytes_raw().hex(), overwrite=False
+        )
     try:
         return Ed25519PrivateKey.from_private_bytes(bytes.fromhex(path.read_text()))
     except ValueError:

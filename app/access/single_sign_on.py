@@ -15,13 +15,13 @@ from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _MAX_NAME_LENGTH = 256
-_UNLISTED_HINT = (
+_MISSING_GROUPS_HINT = (
     "Configure the provider to send only the groups that are assigned to this application "
     "(Entra sends at most 200), or add the user to the project by name."
 )
 
 
-class SignOnSettings(Protocol):
+class IdentityProviderConfig(Protocol):
     """Identity provider settings. See ``docs/reference/settings.md``."""
 
     issuer: str
@@ -48,11 +48,11 @@ class SignedInUser:
 class SingleSignOn:
     """Authenticates users by verifying an identity provider's ID tokens."""
 
-    def __init__(self, settings: SignOnSettings, clock: Clock) -> None:
+    def __init__(self, settings: IdentityProviderConfig, clock: Clock) -> None:
         extra_audiences = (audience.strip() for audience in settings.audiences.split(","))
         audiences = [settings.client_id, *filter(None, extra_audiences)]
         self._settings = settings
-        self._tokens = TokenVerifier(settings.issuer, audiences, clock)
+        self._token_verifier = TokenVerifier(settings.issuer, audiences, clock)
 
     def authenticate_user(self, token: str) -> SignedInUser:
         """Verifies a token and returns its user.
@@ -60,7 +60,7 @@ class SingleSignOn:
         Raises Unauthorized if the token is invalid, and Unavailable if the signing key is not
         cached and the provider is unreachable.
         """
-        claims = self._tokens.claims(token)
+        claims = self._token_verifier.verify(token)
         return SignedInUser(
             self._extract_user_name(claims),
             self._extract_groups(claims),
@@ -101,15 +101,15 @@ class SingleSignOn:
         return not claims.get(claim) and (is_distributed or has_overage_flag)
 
 
-def report_unlisted_groups(name: str, *, has_roles: bool) -> None:
+def report_missing_groups(name: str, *, has_roles: bool) -> None:
     """Handles a token that omits the user's groups.
 
     Logs a warning once if the user has directly assigned roles. Otherwise raises Unauthorized.
     """
     message = f"cannot grant group roles to {name}: the token omits the user's groups"
     if not has_roles:
-        raise Unauthorized(message, _UNLISTED_HINT)
-    _warn_once(f"{message}. {_UNLISTED_HINT}")
+        raise Unauthorized(message, _MISSING_GROUPS_HINT)
+    _warn_once(f"{message}. {_MISSING_GROUPS_HINT}")
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -117,7 +117,7 @@ def _warn_once(message: str) -> None:
     logging.getLogger("tondo.sign_on").warning(message)
 
 
-def sign_on_info(settings: SignOnSettings) -> SignOnInfo:
+def sign_on_info(settings: IdentityProviderConfig) -> SignOnInfo:
     """Returns the settings for ``tondo login``. Raises NotFound if no provider is configured."""
     if not settings.issuer:
         raise NotFound(

@@ -24,7 +24,7 @@ class AlertMethods(OperationClient):
 
     def alerts(self) -> Listing[ListedAlert]:
         """Returns the alerts from the last 30 days, newest first."""
-        return Listing(self._do(operations.alerts))
+        return Listing(self._run_operation(operations.alerts))
 
     def silence(self, resource: str, length: DurationLike, reason: str = "") -> SilencedResource:
         """Silences a resource's alerts temporarily.
@@ -35,8 +35,8 @@ class AlertMethods(OperationClient):
             reason: The reason, recorded in the audit log.
         """
         request = {"resource": resource, "for": format_duration_arg(length), "reason": reason}
-        return as_result(self._do(operations.silence, request=request))
+        return as_result(self._run_operation(operations.silence, request=request))
 
     def test_alerts(self) -> None:
         """Sends a test alert to all receivers."""
-        self._do(operations.test_alerts)
+        self._run_operation(operations.test_alerts)

@@ -12,8 +12,8 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
+    echo,
     format_short_time,
-    say,
     show_list,
 )
 
@@ -49,11 +49,11 @@ def silence(
     """Silence a resource's alerts temporarily; --for 0s removes the silence."""
     with usage():
         expires_at = current_client().silence(resource, length, reason)["until"]
-    say(f"{resource} is silenced until {expires_at}")
+    echo(f"{resource} is silenced until {expires_at}")
 
 
 @app.command()
 def test() -> None:
     """Send a test alert to all receivers."""
     current_client().test_alerts()
-    say("all receivers accepted the test alert and its resolution")
+    echo("all receivers accepted the test alert and its resolution")

@@ -6,18 +6,18 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.alerts.results import AlertTestResult, ListedAlert, SilencedResource
 from tondo.app.alerts.service.alerting import silence_alerts
 from tondo.app.alerts.service.delivery import send_test_alert
 from tondo.app.alerts.service.visibility import visible_alerts
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.platform_parts import PARTS
+from tondo.app.catalog.platform_parts import PLATFORM_COMPONENTS
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import resource_project
-from tondo.app.times import read_duration_or_zero
+from tondo.app.times import parse_duration_or_zero
 
 
 class Silence(BaseModel):
@@ -47,17 +47,17 @@ def alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
 def silence(platform: Platform, who: Identity, request: Silence) -> SilencedResource:
     """Temporarily silences the alerts for a resource or platform component."""
     address = request.resource
-    if address in PARTS:
-        require_role(who, Role.OPERATOR, EVERYWHERE)
+    if address in PLATFORM_COMPONENTS:
+        require_role(who, Role.OPERATOR, ALL_PROJECTS)
     else:
         kind, _, resource_name = address.partition("/")
-        name = scope_to_caller(platform, who).called(parse_kind(kind), resource_name)
+        name = scope_to_caller(platform, who).resolve_name(parse_kind(kind), resource_name)
         require_visible(who, platform, {"kind": kind, "name": name})
         with platform.catalog() as catalog:
             resource = catalog.get(parse_kind(kind), name).resource
         require_role(who, Role.OWNER, resource_project(resource, {}))
         address = resource.address
     expires_at = silence_alerts(
-        platform, address, read_duration_or_zero(request.length), request.reason
+        platform, address, parse_duration_or_zero(request.length), request.reason
     )
     return {"resource": address, "until": expires_at}

@@ -10,10 +10,10 @@ from tondo.app.access.single_sign_on import sign_on_info
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.console.sessions import SessionStore
 from tondo.app.api.results.platform import ConsoleTicket, OpenApiDocument
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.operations.declaring import Scope
 
-routes = Routes("Administration")
+routes = RouteGroup("Administration")
 
 
 @routes.add_public("/sign-on")

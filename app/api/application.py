@@ -15,20 +15,20 @@ from starlette.exceptions import HTTPException
 
 from tondo.app.api import administration, files, metrics, ray_jobs
 from tondo.app.api.agents.routes import routes as agent_routes
+from tondo.app.api.auth_middleware import AuthMiddleware
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.console.sessions import SessionStore
-from tondo.app.api.entrance import AuthMiddleware
-from tondo.app.api.openapi import declare_problems, with_result_schemas
-from tondo.app.api.problems import PREFIX, handle_request_error
+from tondo.app.api.openapi import declare_error_responses, with_result_schemas
+from tondo.app.api.problems import API_PREFIX, handle_request_error
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.registry import all_operations
-from tondo.app.api.routing import Routes
+from tondo.app.api.routing import RouteGroup
 from tondo.app.audit.routes import routes as audit_routes
 from tondo.app.catalog.store import Catalog
-from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 from tondo.app.discovery.routes import routes as discovery_routes
 from tondo.app.erasure.routes import routes as erasure_routes
 from tondo.app.errors import TondoError
@@ -37,14 +37,14 @@ from tondo.app.monitoring.routes import routes as monitoring_routes
 from tondo.app.streams.routes import routes as stream_routes
 
 _PUBLIC_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
-PUBLIC_PATHS = frozenset({f"{PREFIX}/v1/sign-on", *_PUBLIC_PAGES})
+PUBLIC_PATHS = frozenset({f"{API_PREFIX}/v1/sign-on", *_PUBLIC_PAGES})
 """Paths that do not require authentication."""
 
 
-def _operation_routes() -> list[Routes]:
-    groups: dict[str, Routes] = {}
+def _operation_routes() -> list[RouteGroup]:
+    groups: dict[str, RouteGroup] = {}
     for area, operation in all_operations():
-        groups.setdefault(area.tag, Routes(area.tag)).add_operation(operation)
+        groups.setdefault(area.tag, RouteGroup(area.tag)).add_operation(operation)
     return list(groups.values())
 
 
@@ -61,12 +61,12 @@ ROUTE_GROUPS = (
     agent_routes,
 )
 """All routes, in the order of the OpenAPI document."""
-_V1 = f"{PREFIX}/v1"
-_MOUNTS = (*((_V1, group) for group in ROUTE_GROUPS), (PREFIX, ray_jobs.routes))
+_V1_PREFIX = f"{API_PREFIX}/v1"
+_MOUNTS = (*((_V1_PREFIX, group) for group in ROUTE_GROUPS), (API_PREFIX, ray_jobs.routes))
 
 
 @dataclass(frozen=True, slots=True)
-class OpenPlatform(Platform):
+class CachedCatalogPlatform(Platform):
     """A platform that keeps its catalog open, so unchanged resources are decoded only once."""
 
     _open: list[Catalog] = field(default_factory=list, compare=False, repr=False)
@@ -88,22 +88,22 @@ class _ControlApi(FastAPI):
     """A FastAPI application that builds result schemas lazily, for faster startup."""
 
     def openapi(self) -> dict[str, Any]:
-        return self._document
+        return self._openapi_document
 
     @cached_property
-    def _document(self) -> dict[str, Any]:
+    def _openapi_document(self) -> dict[str, Any]:
         response_types = {
             (method, prefix + path): result
             for prefix, group in _MOUNTS
             for (method, path), result in group.results.items()
         }
         background_result_types = {
-            (operation.method, _V1 + operation.path): operation.signature.return_annotation
+            (operation.method, _V1_PREFIX + operation.path): operation.signature.return_annotation
             for _, operation in all_operations()
             if operation.is_long_running
         }
         document = with_result_schemas(super().openapi(), response_types, background_result_types)
-        declare_problems(document)
+        declare_error_responses(document)
         return document
 
 
@@ -115,7 +115,7 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
 
 def build_app(platform: Platform) -> FastAPI:
     """Builds the control API application for an installation."""
-    platform = OpenPlatform(platform.settings, platform.clock)
+    platform = CachedCatalogPlatform(platform.settings, platform.clock)
     app = _ControlApi(
         title="Tondo",
         version=version("tondo"),
@@ -133,7 +133,7 @@ def build_app(platform: Platform) -> FastAPI:
     for module in (pages, observation_pages, actions):
         app.include_router(module.routes, prefix=CONSOLE_PATH, include_in_schema=False)
     labels_by_metric = {
-        n: spec["by"] for group in known_metrics().values() for n, spec in group.items()
+        n: spec["by"] for group in load_metric_descriptions().values() for n, spec in group.items()
     }
     app.state.metrics = RecentMetrics(labels_by_metric)
     app.state.callers, app.state.sessions = Callers(platform), SessionStore(platform.clock)

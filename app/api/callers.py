@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, ROLES, Identity, Role
-from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
+from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, ROLES, Identity, Role
+from tondo.app.access.single_sign_on import SingleSignOn, report_missing_groups
 from tondo.app.catalog.served_models import project_specs
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.jobs.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
+from tondo.app.installation.jobs.submitters import (
+    AUTOMATION_PREFIXES,
+    TOKEN_PREFIX,
+    DelegatedIdentity,
+    verify_token,
+)
 from tondo.serving.errors import Unauthorized
 
-LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})
+LOCAL_IDENTITY = Identity("local", {ALL_PROJECTS: Role.OPERATOR})
 """The identity of every caller when access control is off, which is allowed only on loopback."""
 _GROUP_PREFIX = "group:"
 _RESERVED_NAMES = frozenset({"control", "root", "run", "unknown"})
@@ -42,15 +47,15 @@ class Callers:
         Unauthorized if it is missing or invalid.
         """
         if self.is_auth_disabled:
-            return LOCAL
+            return LOCAL_IDENTITY
         token = _bearer_token(authorization)
         if not token:
-            raise Unauthorized("the request has no API key", _HINT)
+            raise Unauthorized("the request has no API key", _API_KEY_HINT)
         if token.startswith(TOKEN_PREFIX):
             return self.authenticate_job(token)
         key = self._platform.keys().find(token)
         if key is None and self._sign_on is None:
-            raise Unauthorized("the request has no valid API key", _HINT)
+            raise Unauthorized("the request has no valid API key", _API_KEY_HINT)
         return None if key is None else key.identity
 
     def authenticate_sign_on(self, authorization: str) -> Identity:
@@ -68,8 +73,8 @@ class Callers:
         groups = tuple(user.groups)
         roles = self._resolve_roles(user.name, groups)
         if user.has_unlisted_groups:
-            report_unlisted_groups(user.name, has_roles=bool(roles))
-        return Delegate(user.name, roles, groups=groups)
+            report_missing_groups(user.name, has_roles=bool(roles))
+        return DelegatedIdentity(user.name, roles, groups=groups)
 
     def authenticate_job(self, token: str) -> Identity:
         """Authenticates a job token as the job's submitter, with their current roles.
@@ -85,11 +90,11 @@ class Callers:
                 message = f"this job acts as {name}, which was revoked or has expired"
                 raise Unauthorized(message, "Submit the job again with a valid key.")
             roles |= key.identity.roles
-        elif name.startswith(AUTOMATIONS):
+        elif name.startswith(AUTOMATION_PREFIXES):
             roles[submitter.project] = Role.DEVELOPER
         else:
             roles = self._resolve_roles(name, submitter.groups)
-        return Delegate(name, roles, groups=submitter.groups, job=submitter.job)
+        return DelegatedIdentity(name, roles, groups=submitter.groups, job=submitter.job)
 
     def _resolve_roles(self, name: str, groups: Collection[str]) -> dict[str, Role]:
         names = {name, *(f"{_GROUP_PREFIX}{group}" for group in groups)}
@@ -97,9 +102,9 @@ class Callers:
             projects = project_specs(catalog.resources("Project"))
         roles = resolve_project_roles(names, projects)
         if names & _split_names(self._settings.operators):
-            roles[EVERYWHERE] = Role.OPERATOR
+            roles[ALL_PROJECTS] = Role.OPERATOR
         elif (names | {_ALL_USERS}) & _split_names(self._settings.viewers):
-            roles[EVERYWHERE] = Role.VIEWER
+            roles[ALL_PROJECTS] = Role.VIEWER
         return roles
 
 
@@ -123,4 +128,4 @@ def _split_names(names: str) -> set[str]:
     return {name.strip() for name in names.split(",") if name.strip()}
 
 
-_HINT = "Send the header Authorization: Bearer <key>. Ask a project owner for an API key."
+_API_KEY_HINT = "Send the header Authorization: Bearer <key>. Ask a project owner for an API key."

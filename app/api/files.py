@@ -11,15 +11,15 @@ from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations import files_and_work
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.results import UploadedFile, UploadedSize, WorkState
 
-routes = Routes("Data")
-_POLL_S = 0.25
+routes = RouteGroup("Data")
+_POLL_INTERVAL_S = 0.25
 
 
 @routes.add("POST", "/files", Role.VIEWER, Scope.CHOSEN)
@@ -32,7 +32,9 @@ async def send(
     """Uploads the request body as a new file and returns the file's id."""
     body = await request.body()
     return {
-        "file": await run_in_threadpool(_work_store(platform.home).receive, who.name, name, body)
+        "file": await run_in_threadpool(
+            _operation_store(platform.home).receive, who.name, name, body
+        )
     }
 
 
@@ -44,7 +46,7 @@ async def send_more(
     body = await request.body()
     return {
         "bytes": await run_in_threadpool(
-            _work_store(platform.home).extend, who.name, file, at, body
+            _operation_store(platform.home).extend, who.name, file, at, body
         )
     }
 
@@ -59,7 +61,7 @@ def send_folder(
 
     Subfolders named `key=value` become columns.
     """
-    return {"file": _work_store(platform.home).start_folder_upload(who.name, root)}
+    return {"file": _operation_store(platform.home).start_folder_upload(who.name, root)}
 
 
 @routes.add("PATCH", "/folders/{file}", Role.VIEWER, Scope.CHOSEN)
@@ -72,14 +74,14 @@ async def send_to_folder(
     at: Annotated[int, Query(ge=0)] = 0,
 ) -> UploadedSize:
     """Appends the request body to a file in an uploaded folder at byte offset ``at``."""
-    body, extend_folder = await request.body(), _work_store(platform.home).extend_folder
+    body, extend_folder = await request.body(), _operation_store(platform.home).append_folder_chunk
     return {"bytes": await run_in_threadpool(extend_folder, who.name, file, path, at, body)}
 
 
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
 def receive(platform: PlatformDep, who: Caller, file: str) -> FileResponse:
     """Downloads an uploaded file, or the output of background work."""
-    return FileResponse(_work_store(platform.home).file(who.name, file))
+    return FileResponse(_operation_store(platform.home).file(who.name, file))
 
 
 @routes.add("GET", "/work/{work}", Role.VIEWER, Scope.CHOSEN)
@@ -95,8 +97,8 @@ async def result(
         state = await run_in_threadpool(files_and_work.show_work, platform, who, work)
         if state["ended"] or monotonic() >= deadline:
             return state
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_INTERVAL_S)
 
 
-def _work_store(home: Home) -> OperationStore:
+def _operation_store(home: Home) -> OperationStore:
     return OperationStore(home.work)

@@ -22,7 +22,7 @@ def list_resource_page(
     resources = list[StoredResource]()
     with platform.catalog() as catalog:
         while len(resources) <= limit:
-            batch = catalog.page(*kinds, limit=limit + 1, after=after, named=named)
+            batch = catalog.list_page(*kinds, limit=limit + 1, after=after, named=named)
             resources += [
                 entry for entry in batch if identity.may(Role.VIEWER, entry.resource.project)
             ]

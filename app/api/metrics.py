@@ -5,14 +5,14 @@ from __future__ import annotations
 from fastapi import Request
 
 from tondo.app.access.roles import Role
-from tondo.app.api.project_metrics import visible_lines
+from tondo.app.api.project_metrics import visible_metric_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.results.platform import RecentMetricSeries
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.operations.declaring import Scope
 from tondo.app.times import format_time
 
-routes = Routes("Observations")
+routes = RouteGroup("Observations")
 
 
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN)
@@ -32,7 +32,7 @@ def metrics(
             }
             for line in lines
         ]
-        for name, lines in visible_lines(
+        for name, lines in visible_metric_lines(
             recent_metrics, platform, who, recent_metrics.names
         ).items()
     }

@@ -8,16 +8,16 @@ from typing import Any
 
 from pydantic import TypeAdapter
 
-from tondo.serving.openapi import PROBLEM
+from tondo.serving.openapi import PROBLEM_SCHEMA
 
-Route = tuple[str, str]
+RouteKey = tuple[str, str]
 """An HTTP method and a full path."""
 
 
 def with_result_schemas(
     document: dict[str, Any],
-    response_types: Mapping[Route, Any],
-    background_result_types: Mapping[Route, Any],
+    response_types: Mapping[RouteKey, Any],
+    background_result_types: Mapping[RouteKey, Any],
 ) -> dict[str, Any]:
     """Returns a copy of an OpenAPI document with response schemas added.
 
@@ -41,11 +41,11 @@ def with_result_schemas(
     return document
 
 
-def declare_problems(document: dict[str, Any]) -> None:
+def declare_error_responses(document: dict[str, Any]) -> None:
     """Replaces FastAPI's unused 422 response with the problem details error schema."""
     components = document["components"]["schemas"]
     del components["HTTPValidationError"], components["ValidationError"]
-    components["Problem"] = PROBLEM
+    components["Problem"] = PROBLEM_SCHEMA
     content = {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
     for methods in document["paths"].values():
         for route in methods.values():

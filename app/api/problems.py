@@ -13,22 +13,28 @@ from pydantic import ValidationError
 from starlette.exceptions import HTTPException
 
 from tondo.app.access.hints import adapt_hint_to_role
-from tondo.app.access.roles import EVERYWHERE, Role, caller
+from tondo.app.access.roles import ALL_PROJECTS, Role, caller
+from tondo.app.api.auth_middleware import MAX_BODY_BYTES
 from tondo.app.api.console.rendering import CONSOLE_PATH, render_page
-from tondo.app.api.console.sessions import COOKIE
-from tondo.app.api.entrance import MAX_BODY_BYTES
+from tondo.app.api.console.sessions import SESSION_COOKIE
 from tondo.app.api.refusals import Refusals
 from tondo.app.errors import AppError, BadInput, NotFound, TondoError, Unavailable
-from tondo.app.installation.audit_log.entries import REFUSED, outcome_of, reason_for
+from tondo.app.installation.audit_log.entries import REFUSED, failure_outcome, failure_reason
 from tondo.app.installation.audit_log.record import is_recorded
 from tondo.app.operations.permissions import strip_suggestions
-from tondo.app.operations.project_lookup import SUBJECTS
+from tondo.app.operations.project_lookup import PROJECT_LOOKUPS
 from tondo.features.system.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
-from tondo.serving.refusals import Refusal
-from tondo.serving.web.problem import PROBLEM_JSON, headers_of, message_of, problem_of, status_of
+from tondo.serving.refusals import RejectedRequest
+from tondo.serving.web.problem import (
+    PROBLEM_JSON,
+    build_problem_details,
+    error_headers,
+    error_message_and_hint,
+    error_status,
+)
 
-PREFIX = "/api"
+API_PREFIX = "/api"
 _log = logging.getLogger("tondo.api")
 
 
@@ -43,21 +49,21 @@ def handle_request_error(request: Request, error: Exception) -> Response:
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
         identity = caller.get()
         if identity is None or not identity.may(
-            Role.OPERATOR, EVERYWHERE
+            Role.OPERATOR, ALL_PROJECTS
         ):  # only operators can read logs
             hint = f"Ask an operator to look up the request id {request_id} in the log."
-            public_error = TondoError(message_of(public_error)[0], hint)
+            public_error = TondoError(error_message_and_hint(public_error)[0], hint)
     if request.url.path.startswith(CONSOLE_PATH):
         return _error_page(public_error, request, request_id)
-    status, body = problem_of(public_error, request_id)
-    headers = {name.decode(): value.decode() for name, value in headers_of(public_error)}
+    status, body = build_problem_details(public_error, request_id)
+    headers = {name.decode(): value.decode() for name, value in error_headers(public_error)}
     headers["x-request-id"] = request_id
     return Response(body, status, headers, media_type=PROBLEM_JSON.decode())
 
 
 def _audit_failure(request: Request, error: Exception, public_error: Exception) -> None:
     """Records a denied request or a failed change, unless it is already in the audit log."""
-    is_denied = outcome_of(error) == REFUSED or _is_possible_denial(request, error)
+    is_denied = failure_outcome(error) == REFUSED or _is_possible_denial(request, error)
     if is_recorded(error) or not (is_denied or _is_write_request(request)):
         return
     refusal_buffer: Refusals = request.app.state.refusals
@@ -67,16 +73,16 @@ def _audit_failure(request: Request, error: Exception, public_error: Exception) 
         actor = identity.name
     else:
         session_authorization = request.app.state.sessions.authorization(
-            request.cookies.get(COOKIE, "")
+            request.cookies.get(SESSION_COOKIE, "")
         )
         authorization = request.headers.get("authorization") or session_authorization
         is_page_view = interface == "console" and request.method == "GET"
         if is_page_view and not authorization and isinstance(error, Unauthorized):
             return  # a redirect to the sign-in page is not a denial
         actor = refusal_buffer.unauthenticated_actor(authorization)
-    summary = f"{request.method}: {status_of(public_error)[1]}"
+    summary = f"{request.method}: {error_status(public_error)[1]}"
     refusal_buffer.add(
-        Refusal(actor, interface, path, summary, reason_for(public_error), is_denied)
+        RejectedRequest(actor, interface, path, summary, failure_reason(public_error), is_denied)
     )
 
 
@@ -85,7 +91,7 @@ def _is_possible_denial(request: Request, error: Exception) -> bool:
 
     Some routes do their own access checks and report other projects' resources as not found.
     """
-    subject_parameters = SUBJECTS.keys() & request.path_params.keys()
+    subject_parameters = PROJECT_LOOKUPS.keys() & request.path_params.keys()
     return isinstance(error, NotFound) and not subject_parameters and not _can_view_all_projects()
 
 
@@ -100,7 +106,7 @@ def _error_page(error: Exception, request: Request, request_id: str) -> Response
     if isinstance(error, Unauthorized) and request.method == "GET":
         next_path = quote(f"{request.url.path}?{request.url.query}".rstrip("?"))
         return RedirectResponse(f"{CONSOLE_PATH}/sign-in?next={next_path}", 303)
-    (status, title), (detail, hint) = status_of(error), message_of(error)
+    (status, title), (detail, hint) = error_status(error), error_message_and_hint(error)
     context = {"title": title, "detail": detail, "hint": hint}
     return render_page("problem", caller.get(), status, **context, request=request_id)
 
@@ -124,7 +130,7 @@ def _translate_error(request: Request, error: Exception) -> Exception:
             )
         if error.status_code == 404:
             message = f"route {request.method} {path} not found"
-            return NotFound(message, f"See {PREFIX}/v1/openapi.json.")
+            return NotFound(message, f"See {API_PREFIX}/v1/openapi.json.")
         return BadInput(f"cannot parse the request: {error.detail}", "Send a valid JSON body.")
     if isinstance(error, ValidationError):  # from a console form
         return BadInput(str(error.errors()[0]["msg"]), "Reload the page and submit the form again.")
@@ -149,10 +155,10 @@ def sanitize_error(error: Exception) -> Exception:
 
 def _can_view_all_projects() -> bool:
     identity = caller.get()
-    return identity is not None and identity.may(Role.VIEWER, EVERYWHERE)
+    return identity is not None and identity.may(Role.VIEWER, ALL_PROJECTS)
 
 
 def _validation_error(error: RequestValidationError) -> BadInput:
     detail = error.errors()[0]
     location = ".".join(str(part) for part in detail["loc"][1:]) or "the body"
-    return BadInput(f"{location}: {detail['msg']}", f"See {PREFIX}/v1/openapi.json.")
+    return BadInput(f"{location}: {detail['msg']}", f"See {API_PREFIX}/v1/openapi.json.")

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
 from tondo.app.catalog.ownership import projects_by_subject
-from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 from tondo.app.installation.compose import Platform
 
 
-def visible_lines(
+def visible_metric_lines(
     recent_metrics: RecentMetrics,
     platform: Platform,
     identity: Identity,
@@ -24,7 +24,7 @@ def visible_lines(
     they require a role in all projects.
     """
     now = platform.clock.now()
-    if identity.may(Role.VIEWER, EVERYWHERE):
+    if identity.may(Role.VIEWER, ALL_PROJECTS):
         return {name: recent_metrics.lines(name, now, by) for name in metrics}
     with platform.catalog() as catalog:
         projects = projects_by_subject(catalog.resources("Source"))
@@ -35,7 +35,7 @@ def visible_lines(
 
     labels_by_metric = {
         name: description["by"]
-        for group in known_metrics().values()
+        for group in load_metric_descriptions().values()
         for name, description in group.items()
     }
     return {

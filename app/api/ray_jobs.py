@@ -19,8 +19,8 @@ from fastapi import Path, Request, Response, WebSocket
 from fastapi.concurrency import run_in_threadpool
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
-from tondo.app.api.entrance import WS_POLICY_VIOLATION
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role, caller
+from tondo.app.api.auth_middleware import WS_POLICY_VIOLATION
 from tondo.app.api.job_ids import Job, JobIdResolver
 from tondo.app.api.results.ray_jobs import (
     DeletedRayJob,
@@ -30,7 +30,7 @@ from tondo.app.api.results.ray_jobs import (
     StoppedRayJob,
     SubmittedRayJob,
 )
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.errors import BadInput, TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import audit_attempt
@@ -38,25 +38,25 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import (
-    JOBS_VARIABLE,
-    Delegate,
+    JOBS_ADDRESS_VARIABLE,
+    DelegatedIdentity,
     is_set_by_platform,
-    submitter_for,
+    resolve_submitter,
     submitter_variables,
 )
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family
-from tondo.app.runs.service.sent_code import authorize_code_upload
+from tondo.app.runs.service.code_uploads import authorize_code_upload
 from tondo.app.runs.service.training_quota import job_admission
 
-routes = Routes("Ray jobs")
-_NAME = r"^\w[\w.-]*$"
-_SCRIPT = re.compile(r"(?<=\s)(-m [\w.]+|[\w./-]+\.(py|sh))(?=\s|$)")
-_KIND = "Job"
+routes = RouteGroup("Ray jobs")
+_NAME_PATTERN = r"^\w[\w.-]*$"
+_SCRIPT_PATTERN = re.compile(r"(?<=\s)(-m [\w.]+|[\w./-]+\.(py|sh))(?=\s|$)")
+_AUDIT_KIND = "Job"
 _CUSTOM_PYTHON_FIELDS = ("conda", "container", "image_uri", "py_executable")
-_UV_RUN = re.compile(r"\buv run\b")
-Name = Annotated[str, Path(pattern=_NAME)]
+_UV_RUN_PATTERN = re.compile(r"\buv run\b")
+PathSegment = Annotated[str, Path(pattern=_NAME_PATTERN)]
 JobName = Annotated[str, Path(pattern=r"^\w[\w.-]*(@[\w.-]+)?$")]
 
 
@@ -74,7 +74,7 @@ class NewJob(BaseModel):
     model_config = ConfigDict(extra="allow")
 
     entrypoint: str
-    submission_id: Annotated[str | None, Field(pattern=_NAME)] = None
+    submission_id: Annotated[str | None, Field(pattern=_NAME_PATTERN)] = None
     metadata: dict[str, str] | None = None
     runtime_env: RuntimeEnv | None = None
 
@@ -82,30 +82,36 @@ class NewJob(BaseModel):
 @routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN, result=RayVersion)
 def version(platform: PlatformDep, who: Caller) -> Response:
     """Returns the cluster's Ray version."""
-    return _forward(platform, "GET", "version")
+    return _forward_to_ray(platform, "GET", "version")
 
 
 @routes.add(
     "GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
 )
-def find_package(platform: PlatformDep, who: Caller, protocol: Name, package: Name) -> Response:
+def find_package(
+    platform: PlatformDep, who: Caller, protocol: PathSegment, package: PathSegment
+) -> Response:
     """Checks whether a job's package has already been uploaded."""
     authorize_code_upload(platform.settings, who, None)
-    return _forward(platform, "GET", f"packages/{protocol}/{package}")
+    return _forward_to_ray(platform, "GET", f"packages/{protocol}/{package}")
 
 
 @routes.add(
     "PUT", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN, response_class=Response
 )
 async def send_package(
-    platform: PlatformDep, who: Caller, request: Request, protocol: Name, package: Name
+    platform: PlatformDep,
+    who: Caller,
+    request: Request,
+    protocol: PathSegment,
+    package: PathSegment,
 ) -> Response:
     """Uploads a job's package as an archive."""
     authorize_code_upload(platform.settings, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
 
     def upload() -> Response:
-        with audit_attempt(platform, _KIND, package, "upload"):
+        with audit_attempt(platform, _AUDIT_KIND, package, "upload"):
             return _forward_change(platform, f"upload {package}", "PUT", path, body)
 
     return await run_in_threadpool(upload)
@@ -119,17 +125,17 @@ def submit(platform: PlatformDep, who: Caller, request: NewJob, http: Request) -
         for k, v in (request.metadata or {}).items()
         if k not in ray_jobs.RESERVED_METADATA_KEYS
     }
-    project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT, ""))
-    metadata |= {ray_jobs.PROJECT: project, "by": who.name}
-    if parent_job := who.job if isinstance(who, Delegate) else "":
-        metadata[ray_jobs.PARENT] = parent_job
+    project = _resolve_job_project(platform, who, metadata.get(ray_jobs.PROJECT_METADATA_KEY, ""))
+    metadata |= {ray_jobs.PROJECT_METADATA_KEY: project, "by": who.name}
+    if parent_job := who.job if isinstance(who, DelegatedIdentity) else "":
+        metadata[ray_jobs.PARENT_METADATA_KEY] = parent_job
     job_id = request.submission_id or f"raysubmit_{token_hex(8)}"
     attempt = audit_attempt(
-        platform, _KIND, job_id, "submit", _entrypoint_program(request.entrypoint)
+        platform, _AUDIT_KIND, job_id, "submit", _entrypoint_program(request.entrypoint)
     )
     with attempt, job_admission(platform, project, parent_job):  # the lock also reserves the id
         ray_id = _job_id_resolver(platform, who).allocate_ray_id(job_id, project)
-        submitter = submitter_for(platform, who, project)
+        submitter = resolve_submitter(platform, who, project)
         identity_variables = submitter_variables(
             submitter and replace(submitter, job=ray_id, host=http.url.netloc)
         )
@@ -148,12 +154,14 @@ def _with_identity(job: Mapping[str, Any], identity_variables: Mapping[str, str]
     """
     runtime_env = _without_identity(job.get("runtime_env"))
     variables = {**identity_variables, **runtime_env.get("env_vars", {})}
-    has_custom_python = any(map(runtime_env.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN.search(
+    has_custom_python = any(map(runtime_env.get, _CUSTOM_PYTHON_FIELDS)) or _UV_RUN_PATTERN.search(
         job["entrypoint"]
     )
-    if has_custom_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
+    if has_custom_python and is_set_by_platform(
+        JOBS_ADDRESS_VARIABLE, variables.get(JOBS_ADDRESS_VARIABLE)
+    ):
         # Ray could not import our module there, and its state API would fail with the job client.
-        del variables[JOBS_VARIABLE]
+        del variables[JOBS_ADDRESS_VARIABLE]
     return {**job, "runtime_env": {**runtime_env, "env_vars": variables}}
 
 
@@ -173,7 +181,7 @@ def _entrypoint_program(entrypoint: str) -> str:
 
     Arguments and environment variables are omitted, because they may contain secrets.
     """
-    script = _SCRIPT.search(entrypoint)
+    script = _SCRIPT_PATTERN.search(entrypoint)
     return script[0] if script else next((w for w in entrypoint.split() if "=" not in w), "")
 
 
@@ -181,7 +189,7 @@ def _entrypoint_program(entrypoint: str) -> str:
 def list_jobs(platform: PlatformDep, who: Caller) -> list[RayJobDetails]:
     """Lists the jobs in projects that the caller can access."""
     family_projects = projects_by_family(platform)
-    details: list[RayJobDetails] = orjson.loads(_forward(platform, "GET", "jobs/").body)
+    details: list[RayJobDetails] = orjson.loads(_forward_to_ray(platform, "GET", "jobs/").body)
     jobs = (
         Job(data["submission_id"] or "", data, _job_project(data, family_projects))
         for data in details
@@ -202,7 +210,7 @@ def show_job(platform: PlatformDep, who: Caller, job: JobName) -> RayJobDetails:
 def logs(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Returns a job's logs."""
     ray_id = _job_id_resolver(platform, who).find(job).ray_id
-    response = _forward(platform, "GET", f"jobs/{ray_id}/logs")
+    response = _forward_to_ray(platform, "GET", f"jobs/{ray_id}/logs")
     text = _restore_job_id(bytes(response.body).decode(), ray_id)
     return Response(text, response.status_code, media_type=response.media_type)
 
@@ -214,7 +222,7 @@ async def follow(socket: WebSocket, job: str) -> None:
     assert identity is not None, "the middleware has not authenticated the caller"
     try:
         ray_id = (await run_in_threadpool(_job_id_resolver(platform, identity).find, job)).ray_id
-        client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
+        client = await run_in_threadpool(ray_jobs.create_job_client, _cluster(platform))
     except TondoError:
         await socket.close(WS_POLICY_VIOLATION)
         return
@@ -228,7 +236,7 @@ async def follow(socket: WebSocket, job: str) -> None:
 def stop(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Stops a job."""
     ray_id = _authorize_change(platform, who, job)
-    with audit_attempt(platform, _KIND, job, "stop") as attempt:
+    with audit_attempt(platform, _AUDIT_KIND, job, "stop") as attempt:
         response = _forward_change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
         result: StoppedRayJob = orjson.loads(response.body)
         if result.get("stopped") is False:
@@ -240,7 +248,7 @@ def stop(platform: PlatformDep, who: Caller, job: JobName) -> Response:
 def delete(platform: PlatformDep, who: Caller, job: JobName) -> Response:
     """Deletes a finished job's record."""
     ray_id = _authorize_change(platform, who, job)
-    with audit_attempt(platform, _KIND, job, "delete"):
+    with audit_attempt(platform, _AUDIT_KIND, job, "delete"):
         return _forward_change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
 
 
@@ -251,7 +259,7 @@ def _authorize_change(platform: Platform, identity: Identity, name: str) -> str:
     """
     job = _job_id_resolver(platform, identity).find(name)
     require_role(
-        identity, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE
+        identity, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or ALL_PROJECTS
     )
     return job.ray_id
 
@@ -260,7 +268,7 @@ def _forward_change(
     platform: Platform, action: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
 ) -> Response:
     """Forwards a write request to Ray. Raises BadInput if Ray rejects it."""
-    response = _forward(platform, method, path, body)
+    response = _forward_to_ray(platform, method, path, body)
     if response.status_code != 200:
         reason = _restore_job_id(bytes(response.body).decode().strip().rpartition("\n")[2], ray_id)
         raise BadInput(f"Ray failed to {action}: {reason}", "List the jobs: ray job list")
@@ -279,10 +287,10 @@ def _resolve_job_project(platform: Platform, identity: Identity, requested_proje
     NotFound if it does not exist.
     """
     project = requested_project or scope_to_caller(platform, identity).project
-    if not project and not identity.may(Role.OPERATOR, EVERYWHERE):
-        hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
+    if not project and not identity.may(Role.OPERATOR, ALL_PROJECTS):
+        hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT_METADATA_KEY}": "NAME"}}'."""
         raise BadInput("the job does not specify a project", hint)
-    authorize_code_upload(platform.settings, identity, project or EVERYWHERE)
+    authorize_code_upload(platform.settings, identity, project or ALL_PROJECTS)
     if project:
         with platform.catalog() as catalog:
             catalog.get("Project", project)
@@ -291,7 +299,7 @@ def _resolve_job_project(platform: Platform, identity: Identity, requested_proje
 
 def _job_id_resolver(platform: Platform, identity: Identity) -> JobIdResolver:
     def fetch_job(ray_id: str) -> Job | None:
-        response = _forward(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
+        response = _forward_to_ray(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
         if response.status_code == 404:
             return None
         if response.status_code != 200:
@@ -306,7 +314,9 @@ def _job_id_resolver(platform: Platform, identity: Identity) -> JobIdResolver:
 def _job_project(job: RayJobDetails, family_projects: Mapping[str, str]) -> str:
     """Returns a job's project, or "" for platform and operator jobs."""
     metadata = job["metadata"] or {}
-    return metadata.get(ray_jobs.PROJECT) or family_projects.get(metadata.get("model", ""), "")
+    return metadata.get(ray_jobs.PROJECT_METADATA_KEY) or family_projects.get(
+        metadata.get("model", ""), ""
+    )
 
 
 def _job_details(identity: Identity, job: Job, name: str) -> RayJobDetails:
@@ -316,12 +326,15 @@ def _job_details(identity: Identity, job: Job, name: str) -> RayJobDetails:
     if details["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
         details["submission_id"] = name
     metadata = details["metadata"] or {}
-    if parent_job := metadata.get(ray_jobs.PARENT):
-        details["metadata"] = {**metadata, ray_jobs.PARENT: ray_jobs.user_job_id(parent_job)}
+    if parent_job := metadata.get(ray_jobs.PARENT_METADATA_KEY):
+        details["metadata"] = {
+            **metadata,
+            ray_jobs.PARENT_METADATA_KEY: ray_jobs.user_job_id(parent_job),
+        }
     return details
 
 
-def _forward(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
+def _forward_to_ray(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
     """Forwards a request to Ray's dashboard and returns the response."""
     status, content, media_type = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
     return Response(content, status, media_type=media_type)

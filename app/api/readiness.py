@@ -6,13 +6,13 @@ import time
 
 import httpx
 
-_ROUTES = "/-/routes"
+_ROUTES_PATH = "/-/routes"
 """The Ray Serve endpoint that lists a proxy's route prefixes."""
-_POLL_S = 0.1
+_POLL_INTERVAL_S = 0.1
 _REQUEST_TIMEOUT_S = 5.0
 
 
-def await_route(url: str, prefix: str, timeout_s: float) -> bool:
+def wait_for_route(url: str, prefix: str, timeout_s: float) -> bool:
     """Waits until the proxy at ``url`` has a route for ``prefix``; returns False on timeout.
 
     Until then, requests for that prefix reach the predictors, which return 404.
@@ -22,12 +22,12 @@ def await_route(url: str, prefix: str, timeout_s: float) -> bool:
         while not _has_route(client, prefix):
             if time.monotonic() >= deadline:
                 return False
-            time.sleep(_POLL_S)
+            time.sleep(_POLL_INTERVAL_S)
     return True
 
 
 def _has_route(client: httpx.Client, prefix: str) -> bool:
     try:
-        return prefix in client.get(_ROUTES).raise_for_status().json()
+        return prefix in client.get(_ROUTES_PATH).raise_for_status().json()
     except (httpx.HTTPError, ValueError):  # the proxy is reloading, or has no routes yet
         return False

@@ -13,14 +13,14 @@ from prometheus_client.parser import text_string_to_metric_families
 from tondo.features.durations import HOUR, MINUTE, SECOND
 
 RETENTION = 3 * HOUR
-STEP = MINUTE
-PREFIX = "ray_"
+RESOLUTION = MINUTE
+RAY_METRIC_PREFIX = "ray_"
 """The prefix that Ray adds to every metric name."""
 QUANTILES = {"median": 0.5, "p99": 0.99}
 """The quantiles computed for each histogram, by name."""
 Labels = tuple[str, ...]
 SeriesKey = tuple[str, frozenset[tuple[str, str]]]
-_MS, _TOTAL = "_ms", "_total"
+_HISTOGRAM_SUFFIX, _COUNTER_SUFFIX = "_ms", "_total"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,32 +44,34 @@ class RecentMetrics:
         self._lock = threading.Lock()
         self._last_samples: dict[SeriesKey, tuple[float, int]] = {}
         self._has_baseline = False
-        self._steps: dict[int, dict[str, dict[Labels, float]]] = {}
+        self._values_by_minute: dict[int, dict[str, dict[Labels, float]]] = {}
 
     def add(self, exported: Iterable[str], now: int) -> None:
         """Adds samples in the Prometheus text format, scraped at ``now`` (UTC µs)."""
-        text = "\n".join(line for line in exported if line.startswith(f"{PREFIX}tondo_"))
+        text = "\n".join(line for line in exported if line.startswith(f"{RAY_METRIC_PREFIX}tondo_"))
         samples = [
             each for family in text_string_to_metric_families(text) for each in family.samples
         ]
         with self._lock:
             is_first_scrape, self._has_baseline = not self._has_baseline, True
-            minute_values = self._steps.setdefault(now // STEP * STEP, {})
+            minute_values = self._values_by_minute.setdefault(now // RESOLUTION * RESOLUTION, {})
             for sample in samples:
-                name = sample.name.removeprefix(PREFIX).removesuffix("_bucket")
+                name = sample.name.removeprefix(RAY_METRIC_PREFIX).removesuffix("_bucket")
                 if name not in self._label_names:
                     continue
                 labels = tuple(sample.labels.get(label, "") for label in self._label_names[name])
                 values = minute_values.setdefault(name, defaultdict(float))
-                if not name.endswith((_MS, _TOTAL)):
+                if not name.endswith((_HISTOGRAM_SUFFIX, _COUNTER_SUFFIX)):
                     values[labels] = max(values[labels], sample.value)
                     continue
                 key = sample.name, frozenset(sample.labels.items())
                 increase = self._counter_increase(key, sample.value, now, is_first_scrape)
-                values[(*labels, sample.labels["le"]) if name.endswith(_MS) else labels] += increase
-            self._steps = {
+                values[
+                    (*labels, sample.labels["le"]) if name.endswith(_HISTOGRAM_SUFFIX) else labels
+                ] += increase
+            self._values_by_minute = {
                 timestamp: each
-                for timestamp, each in self._steps.items()
+                for timestamp, each in self._values_by_minute.items()
                 if timestamp > now - RETENTION
             }
             self._last_samples = {
@@ -86,14 +88,14 @@ class RecentMetrics:
         with self._lock:
             steps = [
                 (timestamp, dict(step[name]))
-                for timestamp, step in sorted(self._steps.items())
-                if name in step and timestamp < now // STEP * STEP
+                for timestamp, step in sorted(self._values_by_minute.items())
+                if name in step and timestamp < now // RESOLUTION * RESOLUTION
             ]
         series: defaultdict[Labels, list[tuple[int, float]]] = defaultdict(list)
         for timestamp, values in steps:
-            if name.endswith(_MS):
+            if name.endswith(_HISTOGRAM_SUFFIX):
                 values = _quantiles(values, by)
-            scale = STEP / SECOND if name.endswith(_TOTAL) else 1.0
+            scale = RESOLUTION / SECOND if name.endswith(_COUNTER_SUFFIX) else 1.0
             for labels, value in values.items():
                 series[labels].append((timestamp, value / scale))
         return [MetricLine(labels, tuple(points)) for labels, points in sorted(series.items())]

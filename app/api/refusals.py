@@ -6,8 +6,8 @@ from functools import partial
 
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform
-from tondo.serving.refusals import Refusal, RefusalBuffer
-from tondo.serving.web.access import FileKeys
+from tondo.serving.refusals import RefusalBuffer, RejectedRequest
+from tondo.serving.web.access import FileKeyValidator
 
 
 class Refusals:
@@ -18,9 +18,9 @@ class Refusals:
 
     def __init__(self, platform: Platform, flush_delay_s: float = 0.5) -> None:
         self._buffer = RefusalBuffer(partial(record_refusals, platform), flush_delay_s)
-        self._keys = FileKeys(platform.home.keys, platform.clock)
+        self._keys = FileKeyValidator(platform.home.keys, platform.clock)
 
-    def add(self, refusal: Refusal) -> None:
+    def add(self, refusal: RejectedRequest) -> None:
         """Buffers a rejected request."""
         self._buffer.add(refusal)
 

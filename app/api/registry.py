@@ -15,44 +15,44 @@ class ApiArea:
     tool_prefix: str
 
 
-_DATA = ApiArea("Data", "data")
-_LAKE = ApiArea("Data", "lake")
-_MODELS = ApiArea("Models", "models")
-_ADMINISTRATION = ApiArea("Administration", "people")
-_PLATFORM = ApiArea("Operations", "platform")
-_RESOURCES = ApiArea("Resources", "resources")
+_DATA_AREA = ApiArea("Data", "data")
+_LAKE_AREA = ApiArea("Data", "lake")
+_MODELS_AREA = ApiArea("Models", "models")
+_ADMINISTRATION_AREA = ApiArea("Administration", "people")
+_PLATFORM_AREA = ApiArea("Operations", "platform")
+_RESOURCES_AREA = ApiArea("Resources", "resources")
 
-_MODULES = {
-    "resources.operations": _RESOURCES,
-    "projects.operations": _RESOURCES,
+_AREA_BY_MODULE = {
+    "resources.operations": _RESOURCES_AREA,
+    "projects.operations": _RESOURCES_AREA,
     "discovery.operations": ApiArea("Features", "features"),
-    "data.operations": _DATA,
-    "streams.operations": _DATA,
+    "data.operations": _DATA_AREA,
+    "streams.operations": _DATA_AREA,
     "operations.files_and_work": ApiArea("Data", "files"),
-    "models.operations": _MODELS,
-    "diagnostics.operations": _PLATFORM,
-    "deployments.operations": _PLATFORM,
-    "experiments.operations": _PLATFORM,
-    "monitoring.operations": _PLATFORM,
-    "alerts.operations": _PLATFORM,
-    "runs.operations": _PLATFORM,
-    "automation.operations": _PLATFORM,
+    "models.operations": _MODELS_AREA,
+    "diagnostics.operations": _PLATFORM_AREA,
+    "deployments.operations": _PLATFORM_AREA,
+    "experiments.operations": _PLATFORM_AREA,
+    "monitoring.operations": _PLATFORM_AREA,
+    "alerts.operations": _PLATFORM_AREA,
+    "runs.operations": _PLATFORM_AREA,
+    "automation.operations": _PLATFORM_AREA,
     "llm.operations": ApiArea("GenAI Gateway", "llm"),
-    "audit.operations": _ADMINISTRATION,
-    "keys.operations": _ADMINISTRATION,
+    "audit.operations": _ADMINISTRATION_AREA,
+    "keys.operations": _ADMINISTRATION_AREA,
 }
 """The modules of ``tondo.app`` that declare operations, in the order of the OpenAPI document."""
 
-_OVERRIDES = {
-    "GET /health": _MODELS,
+_AREA_OVERRIDES = {
+    "GET /health": _MODELS_AREA,
     "GET /home": ApiArea("Operations", "overview"),
-    "GET /sets": _LAKE,
-    "GET /sets/{id}": _LAKE,
-    "GET /tables": _LAKE,
-    "GET /tables/{table}/history": _LAKE,
-    "POST /tables/maintenance": _LAKE,
-    "POST /tables/publication": _LAKE,
-    "POST /services/{service}/check": _DATA,
+    "GET /sets": _LAKE_AREA,
+    "GET /sets/{id}": _LAKE_AREA,
+    "GET /tables": _LAKE_AREA,
+    "GET /tables/{table}/history": _LAKE_AREA,
+    "POST /tables/maintenance": _LAKE_AREA,
+    "POST /tables/publication": _LAKE_AREA,
+    "POST /services/{service}/check": _DATA_AREA,
 }
 """Operations whose area differs from their module's, for backward compatibility."""
 
@@ -60,7 +60,7 @@ _OVERRIDES = {
 def all_operations() -> list[tuple[ApiArea, AnyOperation]]:
     """Returns every operation, paired with the ``ApiArea`` that it belongs to."""
     return [
-        (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
-        for module, area in _MODULES.items()
+        (_AREA_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
+        for module, area in _AREA_BY_MODULE.items()
         for operation in operations_in(f"tondo.app.{module}")
     ]

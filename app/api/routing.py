@@ -25,7 +25,7 @@ from tondo.app.operations.declaring import (
     Page,
     Scope,
     check_caller,
-    is_body,
+    is_body_model,
 )
 from tondo.app.operations.results import StartedWork
 from tondo.app.operations.worker import start_operation
@@ -45,7 +45,7 @@ class RouteAccess:
     def check(self, request: Request) -> None:
         """Raises Forbidden if the caller lacks the role, and NotFound for hidden resources."""
         platform, identity, path_params = (
-            _platform(request),
+            _request_platform(request),
             _current_identity(),
             request.path_params,
         )
@@ -56,7 +56,7 @@ class RouteAccess:
             raise
 
 
-class Routes(APIRouter):
+class RouteGroup(APIRouter):
     """A group of routes that share an OpenAPI tag.
 
     ``needs`` maps each (method, path) pair to its required role. ``results`` maps each pair to its
@@ -160,12 +160,12 @@ def _build_handler(operation: AnyOperation) -> Callable[..., Any]:
 def _route_parameter(parameter: Parameter, path: str) -> Parameter:
     """Marks a parameter as a query parameter unless it comes from the path or body."""
     annotation = parameter.annotation
-    if not is_body(annotation) and f"{{{parameter.name}}}" not in path:
+    if not is_body_model(annotation) and f"{{{parameter.name}}}" not in path:
         annotation = Annotated[annotation, Query()]
     return parameter.replace(kind=Parameter.KEYWORD_ONLY, annotation=annotation)
 
 
-def _platform(request: Request) -> Platform:
+def _request_platform(request: Request) -> Platform:
     platform: Platform = request.app.state.platform
     return platform
 
@@ -181,7 +181,7 @@ async def _get_caller() -> Identity:
 
 
 async def _get_platform(request: Request) -> Platform:
-    return replace(_platform(request), project=STORED)
+    return replace(_request_platform(request), project=STORED)
 
 
 PlatformDep = Annotated[Platform, Depends(_get_platform)]

@@ -32,9 +32,9 @@ class AuditMethods(OperationClient):
             since: A start time, or a duration such as ``7d`` for the last week.
         """
         return Listing(
-            self._do(operations.audit, of=of, actor=actor, since=format_since_arg(since))
+            self._run_operation(operations.audit, of=of, actor=actor, since=format_since_arg(since))
         )
 
     def verify_audit(self) -> Listing[AuditLogVerification]:
         """Checks every audit log for tampering. ``problem`` is empty for an intact log."""
-        return Listing(self._do(operations.verify_audit))
+        return Listing(self._run_operation(operations.verify_audit))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.audit.results import AuditLogEntry, AuditLogVerification
-from tondo.app.audit.service.log import changes as decisions
-from tondo.app.audit.service.log import verify
+from tondo.app.audit.service.log import list_changes as decisions
+from tondo.app.audit.service.log import verify_logs
 from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.compose import Platform
@@ -38,10 +38,12 @@ def verify_audit(platform: Platform) -> list[AuditLogVerification]:
 
 def _verify_all_logs(platform: Platform) -> list[AuditLogVerification]:
     """Verifies every audit log, including the gateway's."""
-    rows = verify(platform)
+    rows = verify_logs(platform)
     for path in sorted(LlmHome.of(platform).audit.glob("*.jsonl")):
         verdict = gateway_audit.verify_audit(path)
-        problem = "" if verdict.whole else f"the audit log was changed at line {verdict.broken_at}"
+        problem = (
+            "" if verdict.is_intact else f"the audit log was changed at line {verdict.broken_at}"
+        )
         rows.append(
             {
                 "log": f"llm/{path.name}",

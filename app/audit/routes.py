@@ -9,26 +9,26 @@ from typing import Annotated
 from fastapi import Query
 from fastapi.concurrency import run_in_threadpool
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.audit.results import ChangeFeedPage, WatchedChange
-from tondo.app.audit.service.log import START, changes_since
+from tondo.app.audit.service.log import START_TOKEN, changes_since
 from tondo.app.audit.service.visibility import redact_entry
-from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
+from tondo.app.installation.audit_log.entries import ACCESS_KIND, REFUSED
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import filter_visible
 from tondo.app.operations.project_lookup import subject_project_lookup
 
-routes = Routes("Administration")
-_POLL_S = 0.5
+routes = RouteGroup("Administration")
+_POLL_INTERVAL_S = 0.5
 
 
 @routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN)
 async def changes(
     platform: PlatformDep,
     who: Caller,
-    since: Annotated[str, Query(description="A resume token, `start` or `now`.")] = START,
+    since: Annotated[str, Query(description="A resume token, `start` or `now`.")] = START_TOKEN,
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
 ) -> ChangeFeedPage:
@@ -39,7 +39,7 @@ async def changes(
         if page["changes"] or monotonic() >= deadline:
             return page
         since = page["next"]
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(_POLL_INTERVAL_S)
 
 
 def _visible_changes(
@@ -50,9 +50,9 @@ def _visible_changes(
     Changes to deleted resources are visible only to callers with access to all projects.
     """
     page = changes_since(platform, since, limit)
-    if not identity.may(Role.OPERATOR, EVERYWHERE):
+    if not identity.may(Role.OPERATOR, ALL_PROJECTS):
         page["changes"] = [row for row in page["changes"] if not _is_refusal(row)]
-    if not page["changes"] or identity.may(Role.VIEWER, EVERYWHERE):
+    if not page["changes"] or identity.may(Role.VIEWER, ALL_PROJECTS):
         return page
     lookup_project = subject_project_lookup(platform)
     rows = filter_visible(page["changes"], identity, lambda row: lookup_project(row["subject"]))
@@ -64,4 +64,4 @@ def _is_refusal(row: WatchedChange) -> bool:
 
     Such entries may mention resources in any project.
     """
-    return row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/")
+    return row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS_KIND}/")

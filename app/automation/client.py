@@ -29,4 +29,6 @@ class AutomationMethods(OperationClient):
             dry_run: List the scheduled times without training.
         """
         request, title = {"span": span, "dryRun": dry_run}, f"backfill {schedule}"
-        return as_result(self._work(operations.backfill, title, schedule=schedule, request=request))
+        return as_result(
+            self._run_long_operation(operations.backfill, title, schedule=schedule, request=request)
+        )

@@ -12,7 +12,7 @@ from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.times import format_time, read_span
+from tondo.app.times import format_time, parse_time_range
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -33,7 +33,7 @@ def backfill(
 ) -> ScheduleBackfillResult:
     """Trains a model for each past occurrence of a schedule, in order."""
     with usage():
-        plan = plan_backfill(platform, schedule, read_span(request.span))
+        plan = plan_backfill(platform, schedule, parse_time_range(request.span))
     scheduled_times = [format_time(timestamp) for timestamp in plan.times]
     runs = [] if request.dry_run else [plan.train(timestamp, advance) for timestamp in plan.times]
     return {"family": plan.spec.family, "times": scheduled_times, "runs": runs}

@@ -13,10 +13,10 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
+    echo,
     format_count,
     format_short_time,
-    note,
-    say,
+    print_note,
     show_list,
 )
 from tondo.app.terminal.progress import progress
@@ -44,24 +44,30 @@ def backup(
 
     Files that are unchanged since the folder's last backup take no extra space.
     """
-    from tondo.app.backup.service.making import back_up, require_home
-    from tondo.app.backup.service.stored import back_up_to_storage, is_storage_url, to_local_path
-    from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
+    from tondo.app.backup.service.create import back_up, require_home
+    from tondo.app.backup.service.object_storage import (
+        back_up_to_storage,
+        is_storage_url,
+        to_local_path,
+    )
+    from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 
     require_home(platform())
     location = _absolute_location(folder)
-    attempt = audit_attempt(platform(), PLATFORM, "backup", "back up", location, required=False)
+    attempt = audit_attempt(
+        platform(), PLATFORM_KIND, "backup", "back up", location, required=False
+    )
     with attempt, progress("backup", in_logs=True) as on_progress:
         if is_storage_url(folder):
             result = back_up_to_storage(platform(), folder, keep, on_progress)
         else:
             result = back_up(platform(), to_local_path(folder), keep, on_progress)
     size = f"{result.bytes / 1e6:,.1f} MB ({result.new_bytes / 1e6:,.1f} MB new)"
-    say(f"{result.place}: {format_count(result.files, 'file')}, {size}")
+    echo(f"{result.place}: {format_count(result.files, 'file')}, {size}")
     for location in result.elsewhere:
-        note(f"not included in the backup: {location}")
+        print_note(f"not included in the backup: {location}")
     for problem in result.damaged:
-        note(f"data was already damaged before the backup: {problem}")
+        print_note(f"data was already damaged before the backup: {problem}")
     if result.damaged:
         raise typer.Exit(1)
 
@@ -76,11 +82,15 @@ def restore(
 
     The current home is renamed, not deleted.
     """
+    from tondo.app.backup.service.object_storage import (
+        download_backup,
+        is_storage_url,
+        to_local_path,
+    )
     from tondo.app.backup.service.restored_audit import preserve_audit_log
     from tondo.app.backup.service.restoring import audit_failed_restore, backup_locations
     from tondo.app.backup.service.restoring import restore as bring_back
-    from tondo.app.backup.service.stored import download_backup, is_storage_url, to_local_path
-    from tondo.app.installation.audit_log.record import PLATFORM, record_change
+    from tondo.app.installation.audit_log.record import PLATFORM_KIND, record_change
 
     with progress("restore", in_logs=True) as on_progress, ExitStack() as stack:
         stack.enter_context(audit_failed_restore(platform(), place))
@@ -91,10 +101,10 @@ def restore(
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             locations = backup_locations(platform())
         result = bring_back(platform(), folder, on_progress, preserve_audit_log)
-    record_change(platform(), PLATFORM, "backup", "restore", _absolute_location(place))
+    record_change(platform(), PLATFORM_KIND, "backup", "restore", _absolute_location(place))
     # The restored audit log does not list later backups, which erasures must still find.
     for location in sorted({*locations} - {*backup_locations(platform())}):
-        record_change(platform(), PLATFORM, "backup", "remember", location)
+        record_change(platform(), PLATFORM_KIND, "backup", "remember", location)
     columns: Columns[LostChange] = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
@@ -102,16 +112,18 @@ def restore(
         "AT": lambda row: format_short_time(row["at"]),
     }
     show_list(result.lost, columns, output, none="No changes found since the backup.")
-    note(f"restored the home to its state at {result.record.at}; next: tondo up")
+    print_note(f"restored the home to its state at {result.record.at}; next: tondo up")
     if result.former is not None:
-        note(f"moved the previous home to {result.former}; delete it when you no longer need it")
+        print_note(
+            f"moved the previous home to {result.former}; delete it when you no longer need it"
+        )
     for external_store in result.record.elsewhere:
-        note(f"not included in the backup: {external_store}")
+        print_note(f"not included in the backup: {external_store}")
 
 
 def _absolute_location(location: str) -> str:
     """Makes a backup location absolute, so that erasures can find it from any directory."""
-    from tondo.app.backup.service.stored import is_storage_url, to_local_path
+    from tondo.app.backup.service.object_storage import is_storage_url, to_local_path
 
     is_relative = not is_storage_url(location) and not to_local_path(location).is_absolute()
     return str(to_local_path(location).absolute()) if is_relative else location
@@ -122,12 +134,12 @@ def transfer(
 ) -> None:
     """Move tables, models and resources to the configured servers, or back to the home."""
     from tondo.app.backup.service.transfer import transfer as move
-    from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
+    from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
 
-    attempt = audit_failures(platform(), PLATFORM, "state", "transfer", f"to {where}")
+    attempt = audit_failures(platform(), PLATFORM_KIND, "state", "transfer", f"to {where}")
     with attempt, progress("transfer", in_logs=True) as on_progress:
         archive = move(platform(), on_progress, back=where is TransferTarget.home)
     if archive is None:
-        note("next: remove state.url and storage.url from the settings")
+        print_note("next: remove state.url and storage.url from the settings")
     else:
-        note(f"the old files are in {archive}; remove them when you no longer need them")
+        print_note(f"the old files are in {archive}; remove them when you no longer need them")

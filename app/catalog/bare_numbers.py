@@ -10,10 +10,10 @@ from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit, lacks_unit
-from tondo.features.values.yaml_text import Unquoted
+from tondo.features.values.yaml_text import UnquotedScalar
 
-_DURATION = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
-_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
+_DURATION_PATTERN = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
+_TIMESTAMP_PATTERN = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 
 
 def bare_number_warnings(
@@ -26,8 +26,8 @@ def bare_number_warnings(
     elif isinstance(spec, list) and isinstance(display_spec, list):
         for index, (value, text) in enumerate(zip(spec, display_spec, strict=False)):
             yield from bare_number_warnings(value, text, (*path, index))
-    elif _DURATION.fullmatch(str(display_spec)):
-        number = spec.meaning if isinstance(spec, Unquoted) else spec
+    elif _DURATION_PATTERN.fullmatch(str(display_spec)):
+        number = spec.meaning if isinstance(spec, UnquotedScalar) else spec
         if isinstance(number, int | float) and number and number is not True:
             yield path, _bare_number_warning(int(number), display_spec)
 
@@ -53,10 +53,12 @@ def check_bare_numbers(path: str, spec: Any, display_spec: Any) -> None:
             check_bare_numbers(f"{path}.{index}", value, text)
     elif isinstance(spec, int | float) and isinstance(display_spec, str) and not is_duration(spec):
         number = int(spec)
-        if _DURATION.fullmatch(display_spec) and (0 < number < MILLISECOND or lacks_unit(number)):
+        if _DURATION_PATTERN.fullmatch(display_spec) and (
+            0 < number < MILLISECOND or lacks_unit(number)
+        ):
             raise BadInput(
                 f"{path}: {number} has no unit and would be read as microseconds ({display_spec})",
                 duration_hint(number, as_text=True),
             )
-        if _TIME.fullmatch(display_spec):
+        if _TIMESTAMP_PATTERN.fullmatch(display_spec):
             check_microseconds(number)

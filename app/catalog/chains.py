@@ -69,5 +69,5 @@ def chain_uses_deployment(candidate: Resource, resource: Resource) -> bool:
     """Whether ``candidate`` is a chain that includes the model served by ``resource``."""
     if (candidate.kind, resource.kind) != ("Chain", "Deployment"):
         return False
-    model_name = DeploymentSpec.model_validate(resource.spec).served_as
+    model_name = DeploymentSpec.model_validate(resource.spec).served_name
     return model_name in [part["model"] for part in candidate.spec["parts"]]

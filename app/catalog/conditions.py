@@ -17,13 +17,13 @@ from typing import Any
 from tondo.app.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 
-Facts = Mapping[str, Any]
+ConditionVariables = Mapping[str, Any]
 """The variables available to a condition. Unknown names are errors, except in a defaultdict."""
-Choices = Mapping[str, Collection[str]]
+AllowedValues = Mapping[str, Collection[str]]
 """The allowed values of each variable that has a fixed set of values."""
 MAX_CONDITION_LENGTH = 500
 """Maximum condition length in characters. This also limits nesting depth and literal size."""
-_COMPARISONS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
+_COMPARISON_OPERATORS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Eq: operator.eq,
     ast.NotEq: operator.ne,
     ast.Lt: operator.lt,
@@ -31,7 +31,7 @@ _COMPARISONS: Mapping[type[ast.cmpop], Callable[[Any, Any], bool]] = {
     ast.Gt: operator.gt,
     ast.GtE: operator.ge,
 }
-_ARITHMETIC: Mapping[type[ast.operator], Callable[[float, float], float]] = {
+_ARITHMETIC_OPERATORS: Mapping[type[ast.operator], Callable[[float, float], float]] = {
     ast.Add: operator.add,
     ast.Sub: operator.sub,
     ast.Mult: operator.mul,
@@ -54,7 +54,7 @@ class ConditionResult:
 
 
 def evaluate(
-    condition: str, facts: Facts, choices: Choices = MappingProxyType({})
+    condition: str, facts: ConditionVariables, choices: AllowedValues = MappingProxyType({})
 ) -> ConditionResult:
     """Evaluates a condition. Raises BadInput if it is invalid."""
     evaluator = _Evaluator(facts, choices)
@@ -62,13 +62,13 @@ def evaluate(
         result = evaluator.evaluate_boolean(ast.parse(condition.strip(), mode="eval").body)
     except (SyntaxError, ValueError) as error:
         reason = getattr(error, "msg", error)
-        raise BadInput(f"{condition!r} is not a valid condition: {reason}", _EXAMPLE) from None
+        raise BadInput(f"{condition!r} is not a valid condition: {reason}", _EXAMPLE_HINT) from None
     except (MemoryError, RecursionError):
-        raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
+        raise BadInput("the condition is nested too deeply", _EXAMPLE_HINT) from None
     return ConditionResult(result is True, evaluator.values)
 
 
-def check(condition: str, examples: Facts, choices: Choices) -> None:
+def check_condition(condition: str, examples: ConditionVariables, choices: AllowedValues) -> None:
     """Validates a condition's length and evaluates it on sample values. Raises BadInput."""
     if len(condition) > MAX_CONDITION_LENGTH:
         raise BadInput(
@@ -80,15 +80,15 @@ def check(condition: str, examples: Facts, choices: Choices) -> None:
 _COMPARISON_HINT = (
     "Compare values with < <= > >= == !=, or test list membership: family in ['a.b', 'a.c']."
 )
-_EXAMPLE = "For example: metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
+_EXAMPLE_HINT = "For example: metrics.auc > 0.7 and metrics.auc > champion.metrics.auc."
 
 
 @dataclass(frozen=True, slots=True)
 class _Evaluator:
     """Evaluates a condition's syntax tree. None represents a missing value."""
 
-    facts: Facts
-    choices: Choices
+    facts: ConditionVariables
+    choices: AllowedValues
     values: dict[str, Any] = field(default_factory=dict)
 
     def evaluate_boolean(self, node: ast.expr) -> bool | None:
@@ -118,7 +118,7 @@ class _Evaluator:
             case ast.UnaryOp(op=ast.USub(), operand=part):
                 number = self._require_type(_NUMBER, part, self._evaluate(part))
                 return None if number is None else -number
-            case ast.BinOp(left=left, op=op, right=right) if type(op) in _ARITHMETIC:
+            case ast.BinOp(left=left, op=op, right=right) if type(op) in _ARITHMETIC_OPERATORS:
                 numbers = [
                     self._require_type(_NUMBER, part, self._evaluate(part))
                     for part in (left, right)
@@ -147,7 +147,7 @@ class _Evaluator:
                 return _get_member(self._lookup(whole), name, ast.unparse(node))
             case ast.Subscript(value=whole, slice=ast.Constant(value=str() as name)):
                 return _get_member(self._lookup(whole), name, ast.unparse(node))
-        raise BadInput(f"{ast.unparse(node)!r} has no attributes", _EXAMPLE)
+        raise BadInput(f"{ast.unparse(node)!r} has no attributes", _EXAMPLE_HINT)
 
     def _evaluate_comparison(self, left: ast.expr, op: ast.cmpop, right: ast.expr) -> bool | None:
         left_value = self._evaluate_scalar(left)
@@ -159,10 +159,10 @@ class _Evaluator:
                 [_compare(operator.eq, left_value, member) for member in members], True
             )
             return is_member if is_member is None else is_member == isinstance(op, ast.In)
-        if type(op) not in _COMPARISONS:
+        if type(op) not in _COMPARISON_OPERATORS:
             raise BadInput(f"unsupported comparison with {ast.unparse(right)!r}", _COMPARISON_HINT)
         return _compare(
-            _COMPARISONS[type(op)],
+            _COMPARISON_OPERATORS[type(op)],
             left_value,
             self._evaluate_right_operand(left, left_value, right),
         )
@@ -190,7 +190,7 @@ class _Evaluator:
         value = self._evaluate(node)
         if isinstance(value, Mapping):
             message = f"cannot compare {ast.unparse(node)!r}: it is a group of fields"
-            raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE}")
+            raise BadInput(message, f"Compare one of its fields instead. {_EXAMPLE_HINT}")
         return value
 
     def _require_type(self, expected_type: str, node: ast.expr, value: Any) -> Any:
@@ -198,14 +198,14 @@ class _Evaluator:
         if value is None or _type_name(value) == expected_type:
             return value
         raise BadInput(
-            f"{ast.unparse(node)!r} must be {expected_type}, got {_type_name(value)}", _EXAMPLE
+            f"{ast.unparse(node)!r} must be {expected_type}, got {_type_name(value)}", _EXAMPLE_HINT
         )
 
 
 def _apply_arithmetic(op: ast.operator, left: float, right: float) -> float | None:
     """Applies an arithmetic operator. Returns None on errors such as division by zero."""
     try:
-        return _ARITHMETIC[type(op)](left, right)
+        return _ARITHMETIC_OPERATORS[type(op)](left, right)
     except ArithmeticError:
         return None
 
@@ -225,7 +225,7 @@ def _get_member(parent: Any, name: str, path: str) -> Any:
     if parent is None:
         return None
     if not isinstance(parent, Mapping):
-        raise BadInput(f"{path!r}: {_type_name(parent)} has no attributes", _EXAMPLE)
+        raise BadInput(f"{path!r}: {_type_name(parent)} has no attributes", _EXAMPLE_HINT)
     if name not in parent and not isinstance(parent, defaultdict):
         raise BadInput(f"unknown name {path!r}", did_you_mean(name, parent, "names"))
     return parent[name]

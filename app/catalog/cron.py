@@ -29,15 +29,15 @@ def check_cron(cron: str) -> None:
             raise CronSimError(f"expected {_FIELD_COUNT} fields, got {len(cron.split())}")
         next(CronSim(cron, _EPOCH))
     except CronSimError as error:
-        raise BadInput(f"{cron!r} is not a valid cron expression: {error}", _EXAMPLE) from None
+        raise BadInput(f"{cron!r} is not a valid cron expression: {error}", _FORMAT_HINT) from None
     except StopIteration:
-        raise BadInput(f"{cron!r} specifies a date that does not exist", _EXAMPLE) from None
+        raise BadInput(f"{cron!r} specifies a date that does not exist", _FORMAT_HINT) from None
 
 
-_EXAMPLE = "Specify minute, hour, day, month and weekday, e.g. 0 3 * * MON for Mondays at 3:00."
+_FORMAT_HINT = "Specify minute, hour, day, month and weekday, e.g. 0 3 * * MON for Mondays at 3:00."
 
 
-def check_zone(zone: str) -> None:
+def check_time_zone(zone: str) -> None:
     """Raises BadInput for an unknown time zone."""
     try:
         ZoneInfo(zone)
@@ -47,7 +47,7 @@ def check_zone(zone: str) -> None:
         ) from None
 
 
-def times_after(cron: str, zone: str, after: int) -> Iterator[int]:
+def occurrences_after(cron: str, zone: str, after: int) -> Iterator[int]:
     """Yields the scheduled times after ``after``, in order (UTC µs)."""
     start = (_EPOCH + timedelta(microseconds=after)).astimezone(ZoneInfo(zone))
     for occurrence in CronSim(cron, start):
@@ -57,19 +57,21 @@ def times_after(cron: str, zone: str, after: int) -> Iterator[int]:
             yield timestamp
 
 
-def times_between(cron: str, zone: str, start: int, end: int) -> list[int]:
+def occurrences_between(cron: str, zone: str, start: int, end: int) -> list[int]:
     """Returns the scheduled times in [start, end), in UTC µs."""
-    return list(takewhile(lambda timestamp: timestamp < end, times_after(cron, zone, start - 1)))
+    return list(
+        takewhile(lambda timestamp: timestamp < end, occurrences_after(cron, zone, start - 1))
+    )
 
 
-def latest_time(cron: str, zone: str, earliest: int, now: int) -> int:
+def latest_occurrence(cron: str, zone: str, earliest: int, now: int) -> int:
     """Returns the most recent scheduled time at or before ``now`` (UTC µs).
 
     ``earliest`` is a known scheduled time that serves as the lower bound of the search.
     """
     lookback = DAY
     while lookback < now - earliest:
-        if times := times_between(cron, zone, now - lookback, now + 1):
+        if times := occurrences_between(cron, zone, now - lookback, now + 1):
             return times[-1]
         lookback *= 8
-    return [earliest, *times_between(cron, zone, earliest, now + 1)][-1]
+    return [earliest, *occurrences_between(cron, zone, earliest, now + 1)][-1]

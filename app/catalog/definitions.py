@@ -41,7 +41,7 @@ def _dependency_order(resource: Resource) -> tuple[bool, int]:
     return rank > 2 or (isinstance(source, Source) and bool(source.joins)), rank
 
 
-def definitions_in(resources: Iterable[Resource]) -> list[Definition]:
+def extract_definitions(resources: Iterable[Resource]) -> list[Definition]:
     """Extracts the feature definitions from ``resources``, in dependency order."""
     return [d for resource in sort_definitions(resources) if (d := resource.definition) is not None]
 
@@ -52,10 +52,10 @@ def build_library(resources: Iterable[Resource], replaced: Iterable[Resource] = 
     ``replaced`` supplies earlier versions of feature views. Raises DefinitionError if two
     definitions conflict.
     """
-    return Library.from_definitions(definitions_in(resources), views_in(replaced))
+    return Library.from_definitions(extract_definitions(resources), extract_views(replaced))
 
 
-def views_in(resources: Iterable[Resource]) -> list[FeatureView]:
+def extract_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """Extracts the feature views from ``resources``, preserving order."""
     definitions = (r.definition for r in resources if r.kind == "FeatureView")
     return [view for view in definitions if isinstance(view, FeatureView)]

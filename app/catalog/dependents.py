@@ -6,28 +6,28 @@ from collections.abc import Iterable
 
 from tondo.app.catalog.chains import chain_uses_deployment
 from tondo.app.catalog.definitions import service_view_names
-from tondo.app.catalog.experiment_status import is_experiment_on
+from tondo.app.catalog.experiment_status import experiment_uses_deployment
 from tondo.app.catalog.resources import Resource, is_default_monitor
-from tondo.app.catalog.selecting import is_pattern
-from tondo.app.catalog.served_models import falls_back_on
+from tondo.app.catalog.selecting import is_glob_pattern
+from tondo.app.catalog.served_models import uses_as_fallback
 from tondo.app.catalog.specs import DRIFT
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 
 
-def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
+def find_dependents(resource: Resource, others: Iterable[Resource]) -> list[str]:
     """Returns the sorted addresses of the resources that depend on ``resource``."""
     return sorted(
         other.address
         for other in others
-        if resource.address in dependencies_of(other)
-        or falls_back_on(other, resource)
-        or is_experiment_on(other, resource)
+        if resource.address in direct_dependencies(other)
+        or uses_as_fallback(other, resource)
+        or experiment_uses_deployment(other, resource)
         or chain_uses_deployment(other, resource)
     )
 
 
-def dependencies_of(resource: Resource) -> set[str]:
+def direct_dependencies(resource: Resource) -> set[str]:
     """Returns the addresses of a resource's direct dependencies."""
     if is_default_monitor(resource):
         return set()  # deleted together with its deployment
@@ -45,7 +45,7 @@ def dependencies_of(resource: Resource) -> set[str]:
             view_ref.partition(":")[0].partition("@")[0] for view_ref in view_refs
         )
     reference = referenced_resource(resource)
-    return set() if reference is None or is_pattern(reference[1]) else {"/".join(reference)}
+    return set() if reference is None or is_glob_pattern(reference[1]) else {"/".join(reference)}
 
 
 def referenced_resource(resource: Resource) -> tuple[str, str] | None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from tondo.app.catalog.resources import Condition, Status
+from tondo.app.catalog.resources import Status, StatusCondition
 
 PENDING, VALIDATING, STAGING, STEADY = "Pending", "Validating", "Staging", "Steady"
 SHADOW, CANARY, PROMOTING = "Shadow", "Canary", "Promoting"
@@ -19,7 +19,7 @@ _OUTAGE_PREFIX = "nothing answers: "
 
 
 @dataclass(frozen=True, slots=True)
-class Candidate:
+class VersionCandidate:
     """Identifies a model version by its number and its package (or package part) digest."""
 
     version: int
@@ -65,13 +65,13 @@ class ReplicaModelReport:
     transient: bool = False
     loaded: bool = True
 
-    def serves(self, candidate: Candidate) -> bool:
+    def is_serving(self, candidate: VersionCandidate) -> bool:
         """Whether the replica is ready to serve this version."""
         return self.ready and (self.version, self.digest) == (candidate.version, candidate.digest)
 
 
-Replica = Mapping[str, ReplicaModelReport]
-Counts = Mapping[str, Mapping[str, int]]
+ReplicaReports = Mapping[str, ReplicaModelReport]
+RequestCounts = Mapping[str, Mapping[str, int]]
 """Request counts by arm and outcome."""
 
 
@@ -95,9 +95,9 @@ class RolloutProgress:
 
     phase: str = PENDING
     generation: int = 0
-    target: Candidate | None = None
-    serving: Candidate | None = None
-    previous: Candidate | None = None
+    target: VersionCandidate | None = None
+    serving: VersionCandidate | None = None
+    previous: VersionCandidate | None = None
     verdict: ValidationVerdict | None = None
     since: int = 0
     message: str = ""
@@ -107,14 +107,14 @@ class RolloutProgress:
     stage: int = -1
     began: int = 0
     paused: bool = False
-    counts: Counts = field(default_factory=dict)
+    counts: RequestCounts = field(default_factory=dict)
     retries: int = 0
     outage: str = ""
 
     @property
     def is_serving(self) -> bool:
         """Whether any version is serving requests."""
-        return self.pushed is not None and not self.outage
+        return self.primary_version is not None and not self.outage
 
     @property
     def display_phase(self) -> str:
@@ -122,12 +122,12 @@ class RolloutProgress:
         return PAUSED if self.paused else self.phase
 
     @property
-    def beside(self) -> Candidate | None:
+    def secondary_version(self) -> VersionCandidate | None:
         """The shadow or canary version to serve alongside the primary version, if any."""
         return self.target if self.stage >= 0 else None
 
     @property
-    def pushed(self) -> Candidate | None:
+    def primary_version(self) -> VersionCandidate | None:
         """The primary version that replicas should serve, if any."""
         if self.target is not None and self._may_serve_target:
             return self.target
@@ -167,7 +167,7 @@ def status_from_progress(progress: RolloutProgress, now: int, previous_status: S
     """Converts rollout progress to a status with Ready and Serving conditions."""
     phase = progress.display_phase
     conditions = [
-        Condition(
+        StatusCondition(
             "Ready",
             progress.phase == STEADY,
             phase,
@@ -175,15 +175,17 @@ def status_from_progress(progress: RolloutProgress, now: int, previous_status: S
             progress.operator_message,
             progress.hint,
         ),
-        Condition("Serving", progress.is_serving, phase, _serving_message(progress)),
+        StatusCondition("Serving", progress.is_serving, phase, _serving_message(progress)),
     ]
     if progress.apart:
         conditions.append(
-            Condition(
+            StatusCondition(
                 "Apart", progress.apart == DEDICATED_REPLICAS_READY, "Replicas", progress.apart
             )
         )
-    updated_conditions = [condition.since(previous_status, now) for condition in conditions]
+    updated_conditions = [
+        condition.with_transition_time(previous_status, now) for condition in conditions
+    ]
     previous_serving_condition = previous_status.condition("Serving")
     if (
         progress.outage
@@ -201,7 +203,7 @@ def status_from_progress(progress: RolloutProgress, now: int, previous_status: S
 def _serving_message(progress: RolloutProgress) -> str:
     if progress.outage:
         return f"{_OUTAGE_PREFIX}{progress.outage}"
-    current_version = progress.serving or progress.pushed
+    current_version = progress.serving or progress.primary_version
     return f"version {current_version.version} answers" if current_version else "nothing answers"
 
 
@@ -259,8 +261,8 @@ def progress_from_status(status: Status) -> RolloutProgress:
     )
 
 
-def _parse_candidate(data: Mapping[str, Any] | None) -> Candidate | None:
-    return Candidate(data["version"], data["digest"]) if data else None
+def _parse_candidate(data: Mapping[str, Any] | None) -> VersionCandidate | None:
+    return VersionCandidate(data["version"], data["digest"]) if data else None
 
 
 DEDICATED_REPLICAS_READY = "its own replicas answer"

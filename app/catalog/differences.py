@@ -51,7 +51,7 @@ def diff_resources(old: Resource | None, new: Resource | None) -> tuple[Differen
     return tuple(difference for difference in differences if difference.old != difference.new)
 
 
-def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]:
+def changed_nested_definitions(old: Resource | None, new: Resource | None) -> tuple[str, ...]:
     """Returns the addresses of nested definitions that changed between ``old`` and ``new``.
 
     A view, for example, contains its entity and its source.
@@ -64,7 +64,7 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
     )
 
 
-def changed_fields(
+def diff_planned_changes(
     changes: Iterable[ResourceChange], before: Iterable[Resource], after: Iterable[Resource]
 ) -> list[ResourceDiff]:
     """Annotates each planned change with the fields and nested definitions that differ."""
@@ -86,7 +86,7 @@ def changed_fields(
                     "kind": change["kind"],
                     "name": change["name"],
                     "fields": [each.data() for each in diff_resources(*resource_pair)],
-                    "parts": list(changed_parts(*resource_pair)),
+                    "parts": list(changed_nested_definitions(*resource_pair)),
                 }
             )
     return diffs
@@ -148,7 +148,7 @@ def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
     return {f"{type(part).__name__}/{part.name}": to_data(part) for part in definitions}
 
 
-def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
+def format_differences(fields: Iterable[FieldDifference]) -> list[str]:
     """Formats field differences for the terminal, splitting long values over three lines."""
     return [
         line

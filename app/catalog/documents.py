@@ -5,7 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, cast
 
-from tondo.app.catalog.resources import API_VERSION, Condition, Resource, Status, StoredResource
+from tondo.app.catalog.resources import (
+    API_VERSION,
+    Resource,
+    Status,
+    StatusCondition,
+    StoredResource,
+)
 from tondo.app.catalog.results import (
     ResourceCondition,
     ResourceDocument,
@@ -47,7 +53,7 @@ def _status_document(status: Status) -> ResourceStatus:
     return cast(ResourceStatus, {**common_fields, **status.detail})  # each kind has its own details
 
 
-def _condition_document(condition: Condition) -> ResourceCondition:
+def _condition_document(condition: StatusCondition) -> ResourceCondition:
     return {
         "type": condition.type,
         "status": condition.status,
@@ -81,9 +87,9 @@ def serialize_status(status: Status) -> dict[str, Any]:
 
 def deserialize_status(data: Mapping[str, Any]) -> Status:
     """Deserializes a status from the output of ``serialize_status``."""
-    conditions = tuple(Condition(**condition) for condition in data["conditions"])
+    conditions = tuple(StatusCondition(**condition) for condition in data["conditions"])
     return Status(data["observed_generation"], data["phase"], conditions, data["detail"])
 
 
 _RESOURCE_FIELDS = tuple(Resource.__dataclass_fields__)
-_CONDITION_FIELDS = tuple(Condition.__dataclass_fields__)
+_CONDITION_FIELDS = tuple(StatusCondition.__dataclass_fields__)

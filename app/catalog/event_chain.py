@@ -9,16 +9,16 @@ from typing import Any
 
 import orjson
 
-from tondo.app.catalog.schema import RESOURCE_BYTES
+from tondo.app.catalog.schema import RESOURCE_BYTES_SQL
 from tondo.app.errors import DamagedData
 from tondo.training.gallery.audit import AuditEntry, next_entry, verify_chain
-from tondo.training.gallery.database import Connection
+from tondo.training.gallery.database import SqlConnection
 
-FORMAT = 2
+FORMAT_VERSION = 2
 """The catalog format version. Version 2 introduced hash-chained events."""
-CONTENT = "content"
+CONTENT_DIGEST_KEY = "content"
 """The event data key that holds the digest of the written resource."""
-SEAL = "seal"
+SEAL_ACTION = "seal"
 """The event action that marks the migration of a legacy audit log to the hash chain."""
 _SELECT_EVENTS = (
     "SELECT position, at, kind, name, action, actor, generation, data, previous, hash FROM events"
@@ -38,7 +38,7 @@ class ChainVerification:
 
 
 def append(
-    db: Connection,
+    db: SqlConnection,
     kind: str,
     name: str,
     *,
@@ -63,12 +63,12 @@ def append(
     db.execute(query, (*values, entry.previous, entry.hash))
 
 
-def upgrade(db: Connection, now: int) -> None:
+def upgrade(db: SqlConnection, now: int) -> None:
     """Adds legacy events to the hash chain, within the caller's transaction.
 
     A final seal event records the current digest of every resource.
     """
-    if db.format_version() >= FORMAT:
+    if db.format_version() >= FORMAT_VERSION:
         return
     if not _is_chained(db):
         db.execute("ALTER TABLE events ADD COLUMN previous TEXT")
@@ -87,11 +87,13 @@ def upgrade(db: Connection, now: int) -> None:
             query = "UPDATE events SET previous = $1, hash = $2 WHERE position = $3"
             db.execute(query, (chained_entry.previous, chained_entry.hash, entry.position))
         data = {"resources": _digests(db)}
-        append(db, "Catalog", "events", at=now, action=SEAL, actor="", generation=0, data=data)
-    db.set_format_version(FORMAT)
+        append(
+            db, "Catalog", "events", at=now, action=SEAL_ACTION, actor="", generation=0, data=data
+        )
+    db.set_format_version(FORMAT_VERSION)
 
 
-def verify(db: Connection) -> ChainVerification:
+def verify(db: SqlConnection) -> ChainVerification:
     """Verifies the hash chain and checks each resource against its last recorded digest.
 
     Raises DamagedData at the first event that was changed, removed or added.
@@ -108,42 +110,44 @@ def verify(db: Connection) -> ChainVerification:
     for address in sorted(expected_digests.keys() | actual_digests.keys()):
         if expected_digests.get(address) != actual_digests.get(address):
             raise DamagedData(f"{address} does not match the audit log", _RESTORE_HINT)
-    seal_row = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
+    seal_row = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL_ACTION,)).fetchone()
     return ChainVerification(count, seal_row[0] or 0)
 
 
 _RESTORE_HINT = "Compare the catalog with a backup."
 
 
-def digest(resource: bytes) -> str:
+def resource_digest(resource: bytes) -> str:
     """Returns the SHA-256 digest of a serialized resource."""
     return hashlib.sha256(resource).hexdigest()
 
 
-def _recorded_digests(db: Connection) -> dict[str, str]:
+def _recorded_digests(db: SqlConnection) -> dict[str, str]:
     """Replays the events and returns each resource's expected digest, keyed by address."""
     digests: dict[str, str] = {}
     query = "SELECT kind || '/' || name, action, data FROM events"
     changes_query = (
-        f"{query} WHERE action IN ('create', 'update', 'delete', '{SEAL}') ORDER BY position"
+        f"{query} WHERE action IN ('create', 'update', 'delete', '{SEAL_ACTION}') ORDER BY position"
     )
     for address, action, blob in db.execute(changes_query):
         data = orjson.loads(blob)
-        if action == SEAL:
+        if action == SEAL_ACTION:
             digests = data["resources"]
         elif action == "delete":
             digests.pop(address, None)
         else:
-            digests[address] = data.get(CONTENT, "")
+            digests[address] = data.get(CONTENT_DIGEST_KEY, "")
     return digests
 
 
-def _digests(db: Connection) -> dict[str, str]:
-    rows = db.execute(f"SELECT kind || '/' || name, {RESOURCE_BYTES[db.dialect]} FROM resources")
-    return {address: digest(resource) for address, resource in rows}
+def _digests(db: SqlConnection) -> dict[str, str]:
+    rows = db.execute(
+        f"SELECT kind || '/' || name, {RESOURCE_BYTES_SQL[db.dialect]} FROM resources"
+    )
+    return {address: resource_digest(resource) for address, resource in rows}
 
 
-def _is_chained(db: Connection) -> bool:
+def _is_chained(db: SqlConnection) -> bool:
     columns = db.execute("SELECT * FROM events LIMIT 0").description
     return "hash" in [column[0] for column in columns]
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from tondo.app.catalog.deployment_status import Candidate
-from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource
+from tondo.app.catalog.deployment_status import VersionCandidate
+from tondo.app.catalog.resources import Resource, Status, StatusCondition, StoredResource
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.features.definitions.fingerprint import fingerprint_of
 
@@ -27,7 +27,7 @@ class ExperimentState:
 
     phase: str = WAITING
     generation: int = 0
-    versions: tuple[Candidate, ...] = ()
+    versions: tuple[VersionCandidate, ...] = ()
     place: float = 0.0
     began: int = 0
     ended: int = 0
@@ -36,7 +36,7 @@ class ExperimentState:
     adapted: tuple[tuple[int, tuple[float, ...]], ...] = ()
     assigned: str = ""
 
-    def shares(self, spec: ExperimentSpec) -> list[tuple[int, tuple[float, ...]]]:
+    def split_history(self, spec: ExperimentSpec) -> list[tuple[int, tuple[float, ...]]]:
         """Returns the traffic split history as (start time, fraction per arm) pairs."""
         return [(self.began, tuple(arm.share for arm in spec.arms)), *self.adapted]
 
@@ -73,7 +73,7 @@ def stored_experiment_state(status: Status) -> ExperimentState:
     if not status.phase:
         return ExperimentState()
     running_condition, detail = status.condition(RUNNING), dict(status.detail)
-    versions = tuple(Candidate(**version) for version in detail.pop("versions"))
+    versions = tuple(VersionCandidate(**version) for version in detail.pop("versions"))
     split_history = tuple(
         (start_time, tuple(fractions)) for start_time, fractions in detail.pop("adapted", ())
     )
@@ -91,7 +91,9 @@ def stored_experiment_state(status: Status) -> ExperimentState:
 def to_experiment_status(state: ExperimentState, previous_status: Status, now: int) -> Status:
     """Converts an experiment's state to a status with a Running condition."""
     phase = state.phase
-    running_condition = Condition(RUNNING, phase == RUNNING, phase, state.message, hint=state.hint)
+    running_condition = StatusCondition(
+        RUNNING, phase == RUNNING, phase, state.message, hint=state.hint
+    )
     detail: Mapping[str, Any] = {
         "versions": [asdict(each) for each in state.versions],
         "place": state.place,
@@ -100,11 +102,16 @@ def to_experiment_status(state: ExperimentState, previous_status: Status, now: i
         "assigned": state.assigned,
         **({"adapted": state.adapted} if state.adapted else {}),
     }
-    return Status(state.generation, phase, (running_condition.since(previous_status, now),), detail)
+    return Status(
+        state.generation,
+        phase,
+        (running_condition.with_transition_time(previous_status, now),),
+        detail,
+    )
 
 
-def is_experiment_on(candidate: Resource, resource: Resource) -> bool:
+def experiment_uses_deployment(candidate: Resource, resource: Resource) -> bool:
     """Whether ``candidate`` is an experiment on the model served by the given deployment."""
     if (candidate.kind, resource.kind) != ("Experiment", "Deployment"):
         return False
-    return bool(DeploymentSpec.model_validate(resource.spec).served_as == candidate.spec["model"])
+    return bool(DeploymentSpec.model_validate(resource.spec).served_name == candidate.spec["model"])

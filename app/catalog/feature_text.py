@@ -5,7 +5,7 @@ from __future__ import annotations
 from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import (
-    SYMBOLS,
+    OPERATOR_SYMBOLS,
     Call,
     Col,
     DurationLit,
@@ -42,6 +42,6 @@ def _format_expression(expr: Expr) -> str:
         return repr(expr.value)
     assert isinstance(expr, Call)
     parts = [_format_expression(argument) for argument in expr.args]
-    if expr.op in SYMBOLS and len(parts) == 2:
-        return f"({parts[0]} {SYMBOLS[expr.op]} {parts[1]})"
+    if expr.op in OPERATOR_SYMBOLS and len(parts) == 2:
+        return f"({parts[0]} {OPERATOR_SYMBOLS[expr.op]} {parts[1]})"
     return f"{expr.op}({', '.join([*parts, *(repr(p) for p in expr.params)])})"

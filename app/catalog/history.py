@@ -11,7 +11,7 @@ from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceEvent,
 )
-from tondo.app.catalog.store import Catalog, Event
+from tondo.app.catalog.store import Catalog, CatalogEvent
 from tondo.app.errors import NotFound
 from tondo.app.times import format_time
 
@@ -20,7 +20,7 @@ CHANGE_ACTIONS = (CREATE, UPDATE, DELETE)
 """Actions that change the desired state. All other events record what the platform did."""
 
 
-def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
+def resource_history(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     """Returns a resource's events, oldest first.
 
     Update events list their changes under ``fields``, unless the old resource was not retained.
@@ -47,7 +47,7 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     return history[::-1]
 
 
-def earlier_generation(
+def find_earlier_generation(
     catalog: Catalog, kind: str, name: str, generation: int | None
 ) -> tuple[int, Resource]:
     """Returns an earlier generation of a resource as a (generation number, resource) pair.
@@ -58,7 +58,7 @@ def earlier_generation(
     stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
     if stored_resource is None and not events:
         catalog.get(kind, name)
-    generations = _generations(events, stored_resource)
+    generations = _resources_by_generation(events, stored_resource)
     number = (
         (max(generations) - (stored_resource is not None)) if generation is None else generation
     )
@@ -89,8 +89,8 @@ def earlier_generation(
     return number, restored_resource
 
 
-def _generations(
-    events: Sequence[Event], stored_resource: StoredResource | None
+def _resources_by_generation(
+    events: Sequence[CatalogEvent], stored_resource: StoredResource | None
 ) -> dict[int, Resource | None]:
     """Maps each generation number to the resource as it was in that generation.
 

@@ -36,9 +36,9 @@ def parse_kind(text: str) -> str:
             f"{lowercase_kind}es",
         ):
             return kind
-    raise unknown_kind(text)
+    raise unknown_kind_error(text)
 
 
-def unknown_kind(kind: str, prefix: str = "") -> BadInput:
+def unknown_kind_error(kind: str, prefix: str = "") -> BadInput:
     """Builds the error for an unknown resource kind, with spelling suggestions."""
     return BadInput(f"{prefix}unknown kind {kind!r}", did_you_mean(kind, KINDS, "kinds"))

@@ -26,6 +26,6 @@ def check_family(gallery: Gallery, family: str) -> None:
     gallery.get(family, 1)
 
 
-def main_metrics(version: ModelVersion) -> dict[str, float | None]:
+def overall_test_metrics(version: ModelVersion) -> dict[str, float | None]:
     """Returns a version's overall test set metrics, keyed by metric name."""
     return {m.name: m.value for m in version.metrics if m.split == "test" and not m.segment}

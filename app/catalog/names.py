@@ -25,19 +25,19 @@ from tondo.app.catalog.namespaces import (
     extract_prefix,
     full_name,
     kinds_of,
-    namespace_of,
+    namespace_for_kind,
     project_prefix,
-    without_prefix,
+    strip_project_prefix,
 )
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
-from tondo.features.language.derivation import read_features, rename_refs
+from tondo.features.language.derivation import feature_references, rename_refs
 from tondo.features.values.naming import did_you_mean, short_name
 
 __all__ = [
@@ -47,15 +47,15 @@ __all__ = [
     "TABLE",
     "VIEW",
     "Names",
+    "assign_stored_names",
     "full_name",
     "kinds_of",
-    "lent_views",
-    "with_own_names",
+    "project_qualified_views",
 ]
 
 STORED = "*"
 """A placeholder project that turns off name resolution: names are used as stored."""
-_REFERENCES: Mapping[str, Mapping[str, str]] = {
+_REFERENCE_FIELDS: Mapping[str, Mapping[str, str]] = {
     "Deployment": {"family": "ModelFamily"},
     "Experiment": {"model": MODEL},
     "ModelFamily": {"service": "FeatureService"},
@@ -78,25 +78,27 @@ class Names:
         caller: Identity | None = None,
         former_resources: Iterable[Resource] = (),
     ) -> None:
-        self._resources, self._former = tuple(resources), former_resources
+        self._resources, self._former_resources = tuple(resources), former_resources
         self.visibility = Visibility(caller, self._resources)
-        self._stored: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
-        for resource in filter(self.visibility.includes, self._resources):
+        self._stored_names: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+        for resource in filter(self.visibility.is_visible, self._resources):
             project = resource.project
             for namespace, name in defined_names(resource):
-                self._stored[namespace, name][project] = name
-                self._stored[namespace, without_prefix(project, name)].setdefault(project, name)
+                self._stored_names[namespace, name][project] = name
+                self._stored_names[namespace, strip_project_prefix(project, name)].setdefault(
+                    project, name
+                )
 
     @cached_property
     def _allocator(self) -> NameAllocator:
-        return NameAllocator(self._resources, self._former, self.visibility)
+        return NameAllocator(self._resources, self._former_resources, self.visibility)
 
-    def own(self, project: str, namespace: str, name: str) -> str:
+    def get_or_allocate(self, project: str, namespace: str, name: str) -> str:
         """Returns the stored name for a project's ``name``, allocating it if it is new."""
         stored_name = self.find_stored_name(project, namespace, name)
         return stored_name or self._allocator.allocate(project, namespace, name)
 
-    def chain_name(self, project: str, name: str) -> str:
+    def resolve_chain_name(self, project: str, name: str) -> str:
         """Returns a chain's stored model name, which is also used for its prediction log."""
         stored_name = self.find_stored_name(project, MODEL, name)
         chains = (each for each in self._resources if each.kind == "Chain")
@@ -108,11 +110,11 @@ class Names:
 
     def find_stored_name(self, project: str, namespace: str, name: str) -> str | None:
         """Returns the stored name for a project's ``name``, or None if it does not exist."""
-        return self._stored.get((namespace, name), {}).get(project)
+        return self._stored_names.get((namespace, name), {}).get(project)
 
     def is_visible(self, namespace: str, name: str) -> bool:
         """Whether a stored name exists and the caller can see it."""
-        return name in self._stored.get((namespace, name), {}).values()
+        return name in self._stored_names.get((namespace, name), {}).values()
 
     def features(self, refs: str, project: str = "") -> str:
         """Resolves a feature selection to stored names.
@@ -120,22 +122,24 @@ class Names:
         ``refs`` is a feature service name or a list such as ``view:feature,view@fingerprint:*``.
         """
         if ":" not in refs:
-            return self.meant("FeatureService", refs, project)
+            return self.resolve_reference("FeatureService", refs, project)
         parts = (part.strip().partition(":") for part in refs.split(","))
         return ",".join(
-            f"{self.meant(VIEW, view, project)}:{feature}" for view, _, feature in parts
+            f"{self.resolve_reference(VIEW, view, project)}:{feature}" for view, _, feature in parts
         )
 
     def thing(self, ref: str, project: str = "") -> str:
         """Resolves a reference to a feature service, view, ``view:feature`` or source."""
         name, colon, feature = ref.partition(":")
         if colon:
-            return f"{self.meant(VIEW, name, project)}:{feature}"
+            return f"{self.resolve_reference(VIEW, name, project)}:{feature}"
         local_name, namespaces = name.partition("/")[2] or name, ("FeatureService", VIEW, "Source")
-        namespace = next((each for each in namespaces if (each, local_name) in self._stored), "")
-        return self.meant(namespace, name, project) if namespace else ref
+        namespace = next(
+            (each for each in namespaces if (each, local_name) in self._stored_names), ""
+        )
+        return self.resolve_reference(namespace, name, project) if namespace else ref
 
-    def meant(self, target_namespace: str, ref: str, project: str = "") -> str:
+    def resolve_reference(self, target_namespace: str, ref: str, project: str = "") -> str:
         """Resolves ``name`` or ``project/name`` to its stored name, relative to ``project``.
 
         Views may be pinned as ``view@fingerprint``. An unknown unqualified name is returned
@@ -146,16 +150,16 @@ class Names:
             return ref
         if target_namespace == VIEW and "@" in ref:
             view, _, fingerprint = ref.partition("@")
-            return f"{self.meant(target_namespace, view, project)}@{fingerprint}"
+            return f"{self.resolve_reference(target_namespace, view, project)}@{fingerprint}"
         owner, slash, name = ref.partition("/")
-        names_by_project = self._stored.get((target_namespace, name if slash else ref), {})
+        names_by_project = self._stored_names.get((target_namespace, name if slash else ref), {})
         if slash and owner not in names_by_project:
             if not self.visibility.has_role(Role.VIEWER, owner):
                 hint = "Check the name and make sure that you have access to the project."
                 raise NotFound(f'"{ref}" not found', hint)
             names = [
                 local_name
-                for (namespace, local_name), projects in self._stored.items()
+                for (namespace, local_name), projects in self._stored_names.items()
                 if namespace == target_namespace and owner in projects
             ]
             raise NotFound(
@@ -174,7 +178,7 @@ class Names:
         return next(iter(names_by_project.values()), ref)
 
 
-def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
+def project_qualified_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """Returns the feature views under their cross-project names, ``project/view``."""
     return [
         replace(view, name=f"{project_prefix(resource.project)}/{short_name(view.name)}")
@@ -183,7 +187,7 @@ def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
     ]
 
 
-def with_own_names(
+def assign_stored_names(
     resources: Sequence[Resource],
     current_resources: Iterable[Resource],
     caller: Identity | None = None,
@@ -242,7 +246,7 @@ def with_own_names(
 
 def _referenced_names(resource: Resource) -> Iterator[str]:
     """Yields the names referenced by a resource's spec."""
-    yield from (resource.spec.get(field, "") for field in _REFERENCES.get(resource.kind, ()))
+    yield from (resource.spec.get(field, "") for field in _REFERENCE_FIELDS.get(resource.kind, ()))
     yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
     yield from _view_roles(resource)
 
@@ -286,7 +290,7 @@ class _ResourceRenamer:
         resource = self.resource
         if resource.kind in GLOBAL_KINDS:
             return resource
-        name = self._stored_name(namespace_of(resource.kind), resource.name)
+        name = self._stored_name(namespace_for_kind(resource.kind), resource.name)
         definition = resource.definition
         if definition is None:
             return replace(resource, name=name, spec=self._rename_spec(name))
@@ -299,9 +303,9 @@ class _ResourceRenamer:
         return replace(resource, name=name, spec=spec)
 
     def _stored_name(self, namespace: str, name: str) -> str:
-        return self.names.own(self.project, namespace, name)
+        return self.names.get_or_allocate(self.project, namespace, name)
 
-    def _shared_name(self, namespace: str, name: str) -> str:
+    def _resolve_shared_name(self, namespace: str, name: str) -> str:
         """Resolves a table, stream or layer name, which may belong to another visible project."""
         if stored_name := self.names.find_stored_name(self.project, namespace, name):
             return stored_name
@@ -317,7 +321,7 @@ class _ResourceRenamer:
         """
         if (self.project, namespace, ref) in self.together:
             return self._stored_name(namespace, ref)
-        stored_name = self.names.meant(namespace, ref, self.project)
+        stored_name = self.names.resolve_reference(namespace, ref, self.project)
         if self.names.visibility.is_complete or self.names.is_visible(namespace, stored_name):
             return stored_name
         if (self.project, ref) in self.accepted:
@@ -334,18 +338,20 @@ class _ResourceRenamer:
 
     def _rename_spec(self, stored_name: str) -> Mapping[str, Any]:
         resource, spec = self.resource, dict(self.resource.spec)
-        for field, namespace in _REFERENCES.get(resource.kind, {}).items():
+        for field, namespace in _REFERENCE_FIELDS.get(resource.kind, {}).items():
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
                 namespace = "ModelFamily"
-            if spec.get(field) and not is_pattern(spec[field]):
+            if spec.get(field) and not is_glob_pattern(spec[field]):
                 spec[field] = self._resolve(namespace, spec[field])
         if resource.kind == "Chain":
-            spec["model"] = self.names.chain_name(self.project, spec["model"] or resource.name)
+            spec["model"] = self.names.resolve_chain_name(
+                self.project, spec["model"] or resource.name
+            )
             spec["parts"] = [
                 {**part, "model": self._resolve(MODEL, part["model"])} for part in spec["parts"]
             ]
         if resource.kind == "Deployment":
-            spec["model"] = self._public_name(spec["model"], spec["family"])
+            spec["model"] = self._served_model_name(spec["model"], spec["family"])
             if fallback := spec["fallback"]["model"]:
                 spec["fallback"] = {**spec["fallback"], "model": self._resolve(MODEL, fallback)}
         if resource.kind == "Experiment":
@@ -357,7 +363,7 @@ class _ResourceRenamer:
             ]
         return spec
 
-    def _public_name(self, model: str, family: str) -> str:
+    def _served_model_name(self, model: str, family: str) -> str:
         """Returns a deployment's ``model`` field, or "" if it can default to the family name."""
         stored_name = self._stored_name(MODEL, model or family)
         return stored_name if model or stored_name != family else ""
@@ -366,7 +372,7 @@ class _ResourceRenamer:
         """Returns an experiment's ``layer`` and ``metrics`` fields with names resolved."""
         fields: dict[str, Any] = {}
         layer = spec.get("layer") or stored_name
-        if (stored_layer := self._shared_name(LAYER, layer)) != layer:
+        if (stored_layer := self._resolve_shared_name(LAYER, layer)) != layer:
             fields["layer"] = stored_layer
         if "metrics" in spec:
             fields["metrics"] = [self._rename_metric(metric) for metric in spec["metrics"]]
@@ -401,7 +407,7 @@ class _ResourceRenamer:
             feature_refs = (
                 feature_ref
                 for expr in definition.features.values()
-                for feature_ref in read_features(expr)
+                for feature_ref in feature_references(expr)
             )
             names = {
                 feature_ref: self._resolve_feature(feature_ref)
@@ -446,7 +452,7 @@ class _ResourceRenamer:
         if source.joins:
             source = replace(source, joins=[self._rename_nested(join) for join in source.joins])
         name = self._definition_name("Source", source.name)
-        rename = self._shared_name if name == source.name else self._stored_name
+        rename = self._resolve_shared_name if name == source.name else self._stored_name
         stream = source.stream and rename(STREAM, source.stream)
         table = source.table if source.at else rename(TABLE, source.table)
         if (name, table, stream) == (source.name, source.table, source.stream):

@@ -34,7 +34,7 @@ def kinds_of(namespace: str) -> Sequence[str]:
     return _KINDS_BY_NAMESPACE.get(namespace, (namespace,))
 
 
-def namespace_of(kind: str) -> str:
+def namespace_for_kind(kind: str) -> str:
     """Returns a resource kind's namespace. FeatureView and RequestView share a namespace."""
     return VIEW if kind in _VIEW_KINDS else kind
 
@@ -43,7 +43,7 @@ def defined_names(resource: Resource) -> Iterator[_Claim]:
     """Yields a (namespace, name) pair for each name that a resource defines."""
     if resource.kind in GLOBAL_KINDS:
         return
-    yield namespace_of(resource.kind), resource.name
+    yield namespace_for_kind(resource.kind), resource.name
     if resource.kind == "Deployment":
         yield MODEL, resource.spec.get("model") or resource.spec["family"]
     if resource.kind == "Chain":
@@ -76,7 +76,7 @@ def full_name(project: str, name: str) -> str:
     return name if extract_prefix(name) == prefix else _add_prefix(prefix, name)
 
 
-def without_prefix(project: str, name: str) -> str:
+def strip_project_prefix(project: str, name: str) -> str:
     """Strips the project's prefix from a stored name."""
     return re.sub(rf"(^|\.){project_prefix(project)}(__\d+)?\.", r"\1", name, count=1)
 
@@ -108,15 +108,15 @@ class NameAllocator:
         visibility: Visibility,
     ) -> None:
         self._visibility = visibility
-        self._holders = defaultdict[_Claim, set[str]](set)
-        self._prefixes = defaultdict[str, set[str]](set)
+        self._projects_by_claim = defaultdict[_Claim, set[str]](set)
+        self._projects_by_prefix = defaultdict[str, set[str]](set)
         for resource in resources:
             project = resource.name if resource.kind == "Project" else resource.project
-            self._prefixes[project_prefix(project)].add(project)
-            for claim in _claims_of(resource):
-                self._holders[claim].add(project)
-        self._last_holder = {
-            claim: each.project for each in former_resources for claim in _claims_of(each)
+            self._projects_by_prefix[project_prefix(project)].add(project)
+            for claim in _resource_claims(resource):
+                self._projects_by_claim[claim].add(project)
+        self._last_project_by_claim = {
+            claim: each.project for each in former_resources for claim in _resource_claims(each)
         }
 
     def allocate(self, project: str, namespace: str, name: str, kind: str = "") -> str:
@@ -129,21 +129,23 @@ class NameAllocator:
     def _is_free(self, project: str, namespace: str, name: str, kind: str) -> bool:
         prefix = extract_prefix(name)
         has_foreign_prefix = prefix not in ("", project_prefix(project))
-        owning_projects = set(self._prefixes.get(prefix, ())) if has_foreign_prefix else set[str]()
-        for claim in _claims(namespace, name, kind):
-            if self._holders.get(claim, set()) - {project}:
+        owning_projects = (
+            set(self._projects_by_prefix.get(prefix, ())) if has_foreign_prefix else set[str]()
+        )
+        for claim in _name_claims(namespace, name, kind):
+            if self._projects_by_claim.get(claim, set()) - {project}:
                 return False
-            owning_projects.add(self._last_holder.get(claim, project))
+            owning_projects.add(self._last_project_by_claim.get(claim, project))
         other_projects = owning_projects - {project}
         return all(self._visibility.has_role(Role.DEVELOPER, other) for other in other_projects)
 
 
-def _claims_of(resource: Resource) -> Iterator[_Claim]:
+def _resource_claims(resource: Resource) -> Iterator[_Claim]:
     for namespace, name in defined_names(resource):
-        yield from _claims(namespace, name, resource.kind)
+        yield from _name_claims(namespace, name, resource.kind)
 
 
-def _claims(namespace: str, name: str, kind: str) -> Iterator[_Claim]:
+def _name_claims(namespace: str, name: str, kind: str) -> Iterator[_Claim]:
     """Yields the (namespace, name) pairs that ``name`` reserves, including derived names."""
     yield namespace, name
     if namespace == MODEL:

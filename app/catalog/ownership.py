@@ -12,7 +12,7 @@ from math import inf
 from typing import NamedTuple
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.store import Catalog, Event
+from tondo.app.catalog.store import Catalog, CatalogEvent
 
 SERVED_KINDS = ("Chain", "Deployment", "FeatureService", "Source")
 """Resource kinds that clients address by name in API requests."""
@@ -45,7 +45,7 @@ def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
     return {subject: project for subject, project in sole_owners.items() if project}
 
 
-class _Period(NamedTuple):
+class _OwnershipPeriod(NamedTuple):
     """The interval (UTC µs, inclusive) during which a project owned a resource."""
 
     start: float
@@ -62,11 +62,11 @@ class OwnershipHistory:
 
     def __init__(self, catalog: Catalog, since: int = 0) -> None:
         current_resources = {stored.resource.address: stored.resource for stored in catalog.list()}
-        events_by_address = defaultdict[str, list[Event]](list)
+        events_by_address = defaultdict[str, list[CatalogEvent]](list)
         for event in catalog.events(since=since):
             if event.action in _CHANGE_ACTIONS:
                 events_by_address[f"{event.kind}/{event.name}"].append(event)
-        self._periods = defaultdict[str, list[_Period]](list)
+        self._periods = defaultdict[str, list[_OwnershipPeriod]](list)
         for address in current_resources.keys() | events_by_address.keys():
             for resource, period in _ownership_periods(
                 current_resources.get(address), events_by_address[address]
@@ -82,18 +82,18 @@ class OwnershipHistory:
 
 
 def _ownership_periods(
-    resource: Resource | None, changes: Sequence[Event]
-) -> Iterator[tuple[Resource, _Period]]:
+    resource: Resource | None, changes: Sequence[CatalogEvent]
+) -> Iterator[tuple[Resource, _OwnershipPeriod]]:
     """Yields each revision of a resource with its validity period, newest first."""
     end = inf
     for event in reversed(changes):
         if resource is not None and event.action != "delete":
             project = _owning_project(resource, event.data.get("project", resource.project))
-            yield resource, _Period(event.at, end, project)
+            yield resource, _OwnershipPeriod(event.at, end, project)
         end = event.at
         resource = None if event.action == "create" else event.was or resource
     if resource is not None:
-        yield resource, _Period(0, end, _owning_project(resource, resource.project))
+        yield resource, _OwnershipPeriod(0, end, _owning_project(resource, resource.project))
 
 
 def _owning_project(resource: Resource, recorded_project: str) -> str:

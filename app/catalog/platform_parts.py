@@ -9,7 +9,7 @@ SERVICES = "Platform/services"
 """Alert subjects for platform components, which are not catalog resources."""
 CHECKS = "Platform/checks"
 """The subject of alerts about the control loop's checks."""
-PARTS = (
+PLATFORM_COMPONENTS = (
     ONLINE_STORE,
     PREDICTORS,
     CATALOG,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.catalog.deployment_status import progress_from_status
-from tondo.app.catalog.run_status import gate_failure
+from tondo.app.catalog.run_status import gate_failure_reason
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.training.gallery import Gallery, ModelVersion
@@ -28,7 +28,7 @@ def production_version(catalog: Catalog, gallery: Gallery, family: str) -> Model
 
 def gate_block_reason(catalog: Catalog, gallery: Gallery, version: ModelVersion) -> str:
     """Returns a version's gate failure reason, or "" if it passed or was promoted anyway."""
-    reason = gate_failure(catalog, version)
+    reason = gate_failure_reason(catalog, version)
     return "" if reason and was_champion(gallery, version) else reason
 
 

@@ -12,26 +12,26 @@ from tondo.features.definitions.views import FeatureService, FeatureView, ViewRo
 from tondo.features.stream.topics.place import broker_urls
 
 
-def sources_in(resource: Resource) -> list[Source]:
+def extract_sources(resource: Resource) -> list[Source]:
     """Returns all sources in a resource's definition, including nested sources."""
     return list(_walk_sources(resource.definition))
 
 
-def tables_read(resource: Resource) -> set[str]:
+def input_tables(resource: Resource) -> set[str]:
     """Returns the names of the lake tables that a resource reads."""
-    tables = {source.table for source in sources_in(resource) if source.at is None}
+    tables = {source.table for source in extract_sources(resource) if source.at is None}
     metrics = resource.spec.get("metrics", ()) if resource.kind == "Experiment" else ()
     return tables | {metric["table"] for metric in metrics if metric.get("table")}
 
 
-def addresses_read(resource: Resource) -> set[str]:
+def input_addresses(resource: Resource) -> set[str]:
     """Returns the external files, object stores, databases and topics that a resource reads."""
-    sources = list(sources_in(resource))
+    sources = list(extract_sources(resource))
     tables = {source.table for source in sources if source.at is not None}
     return tables.union(*(broker_urls(source.topic) for source in sources if source.topic))
 
 
-def is_within(address: str, roots: Collection[str]) -> bool:
+def is_under_any_root(address: str, roots: Collection[str]) -> bool:
     """Whether ``address`` equals or is nested under one of ``roots``."""
     if ".." in address.split("/"):
         return False

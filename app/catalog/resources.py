@@ -11,17 +11,17 @@ from typing import Any
 import yaml
 
 from tondo.app.catalog.bare_numbers import check_bare_numbers
-from tondo.app.catalog.kinds import KINDS, unknown_kind
-from tondo.app.catalog.specs import SPECS, invalid_field_path, readable_spec, validate_spec
-from tondo.app.catalog.yaml_places import YamlDocument, read_documents
+from tondo.app.catalog.kinds import KINDS, unknown_kind_error
+from tondo.app.catalog.specs import SPEC_TYPES, invalid_field_path, readable_spec, validate_spec
+from tondo.app.catalog.yaml_locations import YamlDocument, read_documents
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.row_values import without_row_values
+from tondo.app.row_values import redact_row_values
 from tondo.features.definitions.fingerprint import fingerprint_data, fingerprint_of
-from tondo.features.definitions.serial import canonical, from_data, to_data
+from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.yaml_text import as_written, parse_unquoted
+from tondo.features.values.yaml_text import parse_unquoted, unquoted_to_strings
 
 API_VERSION = "tondo/v1"
 DEFINITIONS: Mapping[str, type] = {
@@ -35,7 +35,7 @@ YAML_KINDS = (
     *("Chain", "Deployment", "Experiment", "Monitor", "Project", "Quota", "Rule", "Schedule"),
 )
 _YAML_KINDS_HINT = f"Use one of these kinds: {', '.join(YAML_KINDS)}."
-_NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
+_NAME_PATTERN = re.compile(r"[A-Za-z0-9]([A-Za-z0-9_.-]*[A-Za-z0-9])?")
 _TOP_LEVEL_FIELDS = frozenset({"apiVersion", "kind", "metadata", "spec"})
 _METADATA_FIELDS = frozenset({"name", "owner", "description", "labels", "project"})
 _PLATFORM_METADATA = frozenset(
@@ -86,15 +86,15 @@ class Resource:
         return self._full_key() == other._full_key()
 
     def _semantic_key(self) -> bytes:
-        return canonical(fingerprint_data(self.definition or self._spec_with_defaults()))
+        return to_canonical_json(fingerprint_data(self.definition or self._spec_with_defaults()))
 
     def _full_key(self) -> bytes:
         metadata = [self.owner, self.description, dict(self.labels), self.project, self.origin]
-        return canonical([self._spec_with_defaults(), *metadata])
+        return to_canonical_json([self._spec_with_defaults(), *metadata])
 
     def _spec_with_defaults(self) -> dict[str, Any]:
         """Returns the spec with defaults for fields that were introduced after it was stored."""
-        spec_type = SPECS.get(self.kind)
+        spec_type = SPEC_TYPES.get(self.kind)
         if spec_type is None or spec_type.model_fields.keys() <= self.spec.keys():
             return dict(self.spec)
         return validate_spec(self.kind, self.name, self.spec)
@@ -106,7 +106,7 @@ def is_same_except_origin(resource: Resource, other: Resource) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class Condition:
+class StatusCondition:
     """A status condition, with separate messages for the resource owner and the operator.
 
     ``at`` is the last transition time (UTC µs).
@@ -122,10 +122,10 @@ class Condition:
 
     def __post_init__(self) -> None:
         # Redact here rather than in the catalog, so that a status round-trips unchanged.
-        object.__setattr__(self, "message", without_row_values(self.message))
-        object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
+        object.__setattr__(self, "message", redact_row_values(self.message))
+        object.__setattr__(self, "operator_message", redact_row_values(self.operator_message))
 
-    def since(self, previous_status: Status, now: int) -> Condition:
+    def with_transition_time(self, previous_status: Status, now: int) -> StatusCondition:
         """Returns a copy of this condition with its last transition time set.
 
         The time is ``now``, unless the status and reason are the same as in ``previous_status``.
@@ -146,14 +146,16 @@ class Status:
 
     observed_generation: int = 0
     phase: str = ""
-    conditions: tuple[Condition, ...] = ()
+    conditions: tuple[StatusCondition, ...] = ()
     detail: Mapping[str, Any] = field(default_factory=dict)
 
-    def condition(self, type: str) -> Condition | None:
+    def condition(self, type: str) -> StatusCondition | None:
         """Returns the condition with the given type, or None."""
         return next((c for c in self.conditions if c.type == type), None)
 
-    def with_conditions(self, now: int, *conditions: Condition) -> tuple[Condition, ...]:
+    def merge_conditions(
+        self, now: int, *conditions: StatusCondition
+    ) -> tuple[StatusCondition, ...]:
         """Returns the current conditions merged with ``conditions``, which are stamped ``now``."""
         existing_by_type = {condition.type: condition for condition in self.conditions}
         new_by_type = {condition.type: replace(condition, at=now) for condition in conditions}
@@ -204,9 +206,9 @@ def resource_from_definition(definition: Definition, origin: str = "") -> Resour
 
 def make(kind: str, name: str, spec: Mapping[str, Any], **metadata: Any) -> Resource:
     """Creates and validates a resource that is not a feature definition. Raises BadInput."""
-    if kind not in SPECS:
-        raise unknown_kind(kind)
-    if not _NAME.fullmatch(name):
+    if kind not in SPEC_TYPES:
+        raise unknown_kind_error(kind)
+    if not _NAME_PATTERN.fullmatch(name):
         message = f"{kind}: {name!r} is not a valid name"
         raise BadInput(message, "Use letters, digits, '.', '_' and '-'.")
     valid_spec = validate_spec(kind, name, spec)
@@ -284,7 +286,7 @@ def _check_top_level(document: YamlDocument) -> None:
 
 def _parse_metadata(kind: str, document: YamlDocument) -> Mapping[str, Any]:
     """Validates and returns a document's metadata. Values must be strings or empty."""
-    metadata = as_written(document.data.get("metadata") or {})
+    metadata = unquoted_to_strings(document.data.get("metadata") or {})
     if not isinstance(metadata, Mapping) or not isinstance(metadata.get("name"), str):
         location = document.place("metadata", "name")
         raise BadInput(f"{location}: {kind} has no metadata.name", "Add metadata.name.")
@@ -312,11 +314,11 @@ def _parse_resource(
     metadata = _parse_metadata(kind, document)
     if not isinstance(spec, Mapping) or not all(isinstance(key, str) for key in spec):
         location = document.place("spec")
-        raise BadInput(f"{location}: {kind} spec must be a mapping with string keys", _EXAMPLE)
+        raise BadInput(f"{location}: {kind} spec must be a mapping with string keys", _SPEC_HINT)
     attributes = {
         key: value for key, value in metadata.items() if key != "name" and value is not None
     }
-    attributes.setdefault("owner", as_written(spec.get("owner") or ""))
+    attributes.setdefault("owner", unquoted_to_strings(spec.get("owner") or ""))
     try:
         return make(kind, metadata["name"], spec, **attributes, origin=document.file)
     except BadInput as error:
@@ -325,7 +327,7 @@ def _parse_resource(
         raise BadInput(f"{document.place(*path)}: {error.what}", error.hint) from None
 
 
-_EXAMPLE = "Example: spec: {tier: 2}."
+_SPEC_HINT = "Example: spec: {tier: 2}."
 
 
 def _check_labels(labels: Any, document: YamlDocument) -> None:
@@ -346,7 +348,7 @@ def _unsupported_kind_error(kind: str, location: str) -> BadInput:
         return BadInput(
             f"{location}: {kind} resources can only be created by the platform", _YAML_KINDS_HINT
         )
-    return unknown_kind(kind, f"{location}: ")
+    return unknown_kind_error(kind, f"{location}: ")
 
 
 DEFAULT_MONITOR_LABELS = {"made-by": "platform"}

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make
+from tondo.app.catalog.resources import Resource, Status, StatusCondition, StoredResource, make
 from tondo.app.catalog.store import Catalog
 from tondo.features.errors import is_transient
 from tondo.training.gallery import ModelVersion
@@ -19,11 +19,11 @@ ACTIVE_PHASES = (PENDING, RUNNING)
 LOST_RUN_MESSAGE = "its process ended without a result: it was killed, or the platform went down"
 
 
-def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:
+def build_run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:
     """Builds the status of a run that enters ``phase`` at ``now`` (UTC µs)."""
     is_success = phase in (SUCCEEDED, UNCHANGED)
-    done_condition = Condition("Done", phase not in ACTIVE_PHASES, phase, message, at=now)
-    success_condition = Condition("Succeeded", is_success, phase, message, at=now)
+    done_condition = StatusCondition("Done", phase not in ACTIVE_PHASES, phase, message, at=now)
+    success_condition = StatusCondition("Succeeded", is_success, phase, message, at=now)
     return Status(1, phase, (done_condition, success_condition), {**detail, "at": now})
 
 
@@ -45,7 +45,7 @@ def save_run(
 
 def final_status(run: StoredResource, phase: str, message: str, now: int, **detail: Any) -> Status:
     """Builds the final status for a run that could not record its own result."""
-    status = run_status(phase, message, now, {**run.status.detail, **detail})
+    status = build_run_status(phase, message, now, {**run.status.detail, **detail})
     return _with_log_hint(status, run.resource)
 
 
@@ -72,7 +72,7 @@ def has_active_run(catalog: Catalog, version: ModelVersion) -> bool:
     return run is not None and run.status.phase in ACTIVE_PHASES
 
 
-def gate_failure(catalog: Catalog, version: ModelVersion) -> str:
+def gate_failure_reason(catalog: Catalog, version: ModelVersion) -> str:
     """Returns the reason a model version failed its gates, or "" if it was not blocked."""
     if version.lineage.origin:
         return str(version.lineage.origin.get("held", ""))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.training.gallery.database import DialectSql
 
-_SQLITE = """
+_SQLITE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS resources (
     kind TEXT, name TEXT, generation INTEGER, version INTEGER, created INTEGER, updated INTEGER,
     resource BLOB, status BLOB, PRIMARY KEY (kind, name)) WITHOUT ROWID;
@@ -17,7 +17,7 @@ CREATE INDEX IF NOT EXISTS by_age ON resources (kind, created);
 
 # COLLATE "C" sorts text by its bytes, as SQLite does. Unlike a sequence, next_number and
 # keep_number also track positions that are inserted explicitly, and roll back with the transaction.
-_POSTGRES = """
+_POSTGRES_SCHEMA = """
 CREATE TABLE IF NOT EXISTS resources (
     kind TEXT COLLATE "C", name TEXT COLLATE "C", generation BIGINT, version BIGINT,
     created BIGINT, updated BIGINT, resource BYTEA, status BYTEA, PRIMARY KEY (kind, name));
@@ -31,14 +31,14 @@ CREATE INDEX IF NOT EXISTS events_of ON events (kind, name, position);
 CREATE INDEX IF NOT EXISTS by_age ON resources (kind, created);
 """
 
-SCHEMA = DialectSql(sqlite=_SQLITE, postgres=_POSTGRES)
+SCHEMA = DialectSql(sqlite=_SQLITE_SCHEMA, postgres=_POSTGRES_SCHEMA)
 """Idempotent DDL that creates the catalog's tables and indexes."""
 
-STATUS_PHASE = DialectSql(
+STATUS_PHASE_SQL = DialectSql(
     sqlite="json_extract(CAST(status AS TEXT), '$.phase')",
     postgres="convert_from(status, 'UTF8')::json ->> 'phase'",
 )
 """SQL expression that extracts the phase from ``resources.status``."""
 
-RESOURCE_BYTES = DialectSql(sqlite="CAST(resource AS BLOB)", postgres="resource")
+RESOURCE_BYTES_SQL = DialectSql(sqlite="CAST(resource AS BLOB)", postgres="resource")
 """``resources.resource`` as bytes. In SQLite, a manual edit can leave text in a BLOB column."""

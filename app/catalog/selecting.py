@@ -22,7 +22,7 @@ class FamilyScope:
     labels: frozenset[tuple[str, str]] = frozenset()
 
 
-def is_pattern(name: str) -> bool:
+def is_glob_pattern(name: str) -> bool:
     """Whether a name contains glob wildcards."""
     return not {"*", "?", "["}.isdisjoint(name)
 
@@ -33,7 +33,7 @@ def rule_applies_to(project: str, rule: RuleSpec, name: str, scope: FamilyScope)
     Patterns match only within the rule's project, because its owners have no authority over other
     projects. A rule without a project applies to all projects.
     """
-    is_in_scope = project in ("", scope.project) or not is_pattern(rule.given)
+    is_in_scope = project in ("", scope.project) or not is_glob_pattern(rule.given)
     return is_in_scope and fnmatchcase(name, rule.given) and rule.labels.items() <= scope.labels
 
 

@@ -48,12 +48,12 @@ def project_specs(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
     return defaultdict(ProjectSpec, specs)
 
 
-def falls_back_on(other: Resource, resource: Resource) -> bool:
+def uses_as_fallback(other: Resource, resource: Resource) -> bool:
     """Returns whether deployment ``other`` uses ``resource``'s model as its fallback."""
     if not other.kind == resource.kind == "Deployment" or other.name == resource.name:
         return False
     fallback = DeploymentSpec.model_validate(other.spec).fallback.model
-    return bool(fallback) and fallback == DeploymentSpec.model_validate(resource.spec).served_as
+    return bool(fallback) and fallback == DeploymentSpec.model_validate(resource.spec).served_name
 
 
 def deployment_of(

@@ -23,21 +23,21 @@ from pydantic import (
     model_validator,
 )
 
-from tondo.app.catalog.conditions import check
-from tondo.app.catalog.cron import check_cron, check_zone
+from tondo.app.catalog.conditions import check_condition
+from tondo.app.catalog.cron import check_cron, check_time_zone
 from tondo.app.catalog.validation import Refused, validate_model
-from tondo.app.catalog.version_facts import CHOICES, example_facts, referenced_variables
+from tondo.app.catalog.version_facts import ALLOWED_VALUES, example_variables, referenced_variables
 from tondo.app.errors import BadInput
-from tondo.app.times import format_time, parse_time, read_duration_or_zero
+from tondo.app.times import format_time, parse_duration_or_zero, parse_time
 from tondo.features.durations import DAY, days, duration, hours, minutes
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.yaml_text import Unquoted, as_json
+from tondo.features.values.yaml_text import UnquotedScalar, unquoted_to_json
 from tondo.serving.capacity.dedicated_replicas import supports_dedicated_replicas
 from tondo.training.gallery import read_reference
 
 CHAMPION = "champion"
 """The alias of the version in production."""
-_VERSION = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
+_VERSION_PATTERN = re.compile(r"[1-9][0-9]{0,17}|[a-z][a-z0-9_-]{0,199}")
 
 
 def _parse_string(parse: Callable[[str], int], value: Any) -> Any:
@@ -51,21 +51,25 @@ def _parse_string(parse: Callable[[str], int], value: Any) -> Any:
         raise ValueError(f"{error.what}. {error.hint}") from None
 
 
-def read_duration(value: Any) -> Any:
+def coerce_duration(value: Any) -> Any:
     """Parses a duration such as ``90s`` or ``7d`` into µs. Bare numbers are treated as µs."""
-    return _parse_string(read_duration_or_zero, value)
+    return _parse_string(parse_duration_or_zero, value)
 
 
-def read_time(value: Any) -> Any:
+def coerce_timestamp(value: Any) -> Any:
     """Parses a timezone-aware datetime or timestamp string into UTC µs."""
     return _parse_string(parse_time, value.isoformat() if isinstance(value, datetime) else value)
 
 
-def read_version(value: Any) -> Any:
+def validate_version(value: Any) -> Any:
     """Validates a positive version number, or an alias with an optional ``@``."""
-    value = value.meaning if isinstance(value, Unquoted) else value
+    value = value.meaning if isinstance(value, UnquotedScalar) else value
     text = str(value).removeprefix("@")
-    if isinstance(value, bool) or not isinstance(value, int | str) or not _VERSION.fullmatch(text):
+    if (
+        isinstance(value, bool)
+        or not isinstance(value, int | str)
+        or not _VERSION_PATTERN.fullmatch(text)
+    ):
         raise ValueError(f"{value!r} is neither a version number nor an alias such as @champion")
     return value
 
@@ -107,15 +111,18 @@ def _require_at_least_one_day(duration_us: int) -> int:
 
 
 _READABLE_CONTEXT = "for people"
-Condition = Annotated[
-    str, _string_validator(lambda c: check(c, example_facts(), CHOICES) if c else None)
+ConditionExpression = Annotated[
+    str,
+    _string_validator(
+        lambda c: check_condition(c, example_variables(), ALLOWED_VALUES) if c else None
+    ),
 ]
-Cron = Annotated[str, _string_validator(lambda cron: check_cron(cron) if cron else None)]
-Zone = Annotated[str, _string_validator(check_zone)]
+CronExpression = Annotated[str, _string_validator(lambda cron: check_cron(cron) if cron else None)]
+TimeZoneName = Annotated[str, _string_validator(check_time_zone)]
 Duration = Annotated[
-    int, BeforeValidator(read_duration), Field(ge=0), _readable_serializer(duration)
+    int, BeforeValidator(coerce_duration), Field(ge=0), _readable_serializer(duration)
 ]
-SpecTimestamp = Annotated[int, BeforeValidator(read_time), _readable_serializer(format_time)]
+SpecTimestamp = Annotated[int, BeforeValidator(coerce_timestamp), _readable_serializer(format_time)]
 Name = Annotated[str, Field(min_length=1, max_length=200)]
 Proportion = Annotated[float, Field(ge=0, le=1)]
 
@@ -148,7 +155,7 @@ class Slo(Spec):
     freshness: Duration = minutes(5)
 
 
-Member = Annotated[str, Field(pattern=r"^\S(.{0,198}\S)?$")]
+MemberName = Annotated[str, Field(pattern=r"^\S(.{0,198}\S)?$")]
 """A single sign-on user name, or ``group:NAME``."""
 
 
@@ -167,7 +174,9 @@ class ProjectSpec(Spec):
     slo: Slo = Field(default=Slo(), validate_default=True)
     retention: Duration = days(365)
     keep_predictions: Annotated[Duration, AfterValidator(_require_at_least_one_day)] | None = None
-    members: Mapping[Member, Literal["viewer", "developer", "owner"]] = Field(default_factory=dict)
+    members: Mapping[MemberName, Literal["viewer", "developer", "owner"]] = Field(
+        default_factory=dict
+    )
     shared: tuple[Name, ...] = ()
 
     @field_validator("slo")
@@ -296,7 +305,7 @@ class DeploymentSpec(Spec):
     """
 
     family: Name
-    version: Annotated[int | str, BeforeValidator(read_version)] = CHAMPION
+    version: Annotated[int | str, BeforeValidator(validate_version)] = CHAMPION
     model: str = ""
     checked_within: Annotated[Duration, Field(gt=0)] | None = None
     fallback: FallbackSpec = FallbackSpec()
@@ -355,7 +364,7 @@ class DeploymentSpec(Spec):
         return parse_version_reference(self.version)
 
     @property
-    def served_as(self) -> str:
+    def served_name(self) -> str:
         """The model name that clients use in ``/v1/models/{model}``."""
         return self.model or self.family
 
@@ -411,9 +420,9 @@ class RuleSpec(Spec):
         "alert",
         "schedule",
     ] = "drift"
-    cron: Cron = ""
-    timezone: Zone = "UTC"
-    only_if: Condition = ""
+    cron: CronExpression = ""
+    timezone: TimeZoneName = "UTC"
+    only_if: ConditionExpression = ""
     then: Literal["alert", "retrain", "promote", "deploy", "retire"] = "alert"
     alias: Annotated[str, Field(pattern=r"^[a-z][a-z0-9_-]*$")] = CHAMPION
     cool_down: Duration = days(1)
@@ -476,14 +485,16 @@ class ScheduleSpec(Spec):
 
     family: str = ""
     view: str = ""
-    cron: Cron = ""
-    timezone: Zone = "UTC"
+    cron: CronExpression = ""
+    timezone: TimeZoneName = "UTC"
     new_data: bool = False
     upstream: tuple[Annotated[Name, _string_validator(read_reference)], ...] = ()
     cool_down: Duration = days(1)
     missed: Literal["run", "skip"] = "run"
     promote: bool = False
-    settings: Annotated[Mapping[str, Any], BeforeValidator(as_json)] = Field(default_factory=dict)
+    settings: Annotated[Mapping[str, Any], BeforeValidator(unquoted_to_json)] = Field(
+        default_factory=dict
+    )
 
     @model_validator(mode="after")
     def _validate_trigger(self) -> ScheduleSpec:
@@ -502,7 +513,7 @@ class ScheduleSpec(Spec):
 
 LOG_METRICS = ("latency_ms", "degraded")
 """Experiment metrics that come from the prediction log."""
-QUALITY = "quality"
+QUALITY_METRIC = "quality"
 """An alias for the first entry of ``MODEL_METRICS`` that supports the model's output type."""
 MODEL_METRICS = ("logloss", "rmse", "pinball", "ndcg", "brier", "mae", "accuracy")
 """Model metrics that can be computed per unit. AUC is excluded as it needs both classes."""
@@ -515,7 +526,7 @@ class ArmSpec(Spec):
     """
 
     name: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,60}$")]
-    version: Annotated[int | str, BeforeValidator(read_version)] | None = None
+    version: Annotated[int | str, BeforeValidator(validate_version)] | None = None
     share: Annotated[float, Field(gt=0, le=1)] = 0.5
 
 
@@ -543,8 +554,8 @@ class MetricSpec(Spec):
             raise ValueError(f"{self.name}: column is required for table {self.table}")
         if not self.table and (self.column or self.time):
             raise ValueError(f"{self.name}: table is required when column or time is set")
-        if not self.table and self.name not in (*LOG_METRICS, QUALITY, *MODEL_METRICS):
-            builtin_metrics = ", ".join((*LOG_METRICS, QUALITY, *MODEL_METRICS))
+        if not self.table and self.name not in (*LOG_METRICS, QUALITY_METRIC, *MODEL_METRICS):
+            builtin_metrics = ", ".join((*LOG_METRICS, QUALITY_METRIC, *MODEL_METRICS))
             raise ValueError(
                 f"custom metric {self.name!r} needs a table; "
                 f"the built-in metrics are {builtin_metrics}"
@@ -613,10 +624,10 @@ def _parse_allowed_values(values: Any) -> Any:
     """Converts unquoted ``0.40`` or ``1e3`` to numbers, leaving ``NO`` and ``010`` as strings."""
     if not isinstance(values, list):
         return values
-    return [v.meaning if isinstance(v, Unquoted) and _is_number(v) else v for v in values]
+    return [v.meaning if isinstance(v, UnquotedScalar) and _is_number(v) else v for v in values]
 
 
-def _is_number(value: Unquoted) -> bool:
+def _is_number(value: UnquotedScalar) -> bool:
     is_zero_padded = value.isdecimal()  # must have leading zeros, or YAML would have parsed an int
     return type(value.meaning) in (int, float) and not is_zero_padded
 
@@ -679,7 +690,7 @@ class RunSpec(Spec):
     why: str = ""
 
 
-SPECS: Mapping[str, type[Spec]] = {
+SPEC_TYPES: Mapping[str, type[Spec]] = {
     "Chain": ChainSpec,
     "Deployment": DeploymentSpec,
     "Experiment": ExperimentSpec,
@@ -699,11 +710,11 @@ def validate_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, An
     The default availability for tier 1 is omitted, because it is chosen during planning.
     """
     try:
-        model = validate_model(SPECS[kind], dict(spec))
+        model = validate_model(SPEC_TYPES[kind], dict(spec))
     except ValidationError as error:
         primary_error = _primary_error(error)
         path = ".".join(["spec", *(str(part) for part in primary_error["loc"])])
-        message = _MESSAGES.get(
+        message = _MESSAGE_BY_ERROR_TYPE.get(
             primary_error["type"], primary_error["msg"].removeprefix("Value error, ")
         )
         raise BadInput(
@@ -729,10 +740,17 @@ def _primary_error(error: ValidationError) -> Mapping[str, Any]:
 
 def readable_spec(kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a validated spec with defaults and human-readable times and durations."""
-    return SPECS[kind].model_validate(dict(spec)).model_dump(mode="json", context=_READABLE_CONTEXT)
+    return (
+        SPEC_TYPES[kind]
+        .model_validate(dict(spec))
+        .model_dump(mode="json", context=_READABLE_CONTEXT)
+    )
 
 
-_MESSAGES = {"extra_forbidden": "unknown field", "missing": "required field is missing"}
+_MESSAGE_BY_ERROR_TYPE = {
+    "extra_forbidden": "unknown field",
+    "missing": "required field is missing",
+}
 
 
 def _validation_hint(kind: str, error: Mapping[str, Any]) -> str:
@@ -740,7 +758,7 @@ def _validation_hint(kind: str, error: Mapping[str, Any]) -> str:
     if isinstance(cause, Refused):
         return cause.hint
     *parents, field_name = (str(part) for part in error["loc"] or ("spec",))
-    fields, spec_name = SPECS[kind].model_fields, kind
+    fields, spec_name = SPEC_TYPES[kind].model_fields, kind
     for part in parents:
         field_type = fields[part].annotation if part in fields else None
         for annotation in (field_type, *get_args(field_type)):  # also check a tuple's item type

@@ -20,28 +20,28 @@ from tondo.app.catalog.documents import (
     serialize_status,
 )
 from tondo.app.catalog.event_chain import (
-    CONTENT,
+    CONTENT_DIGEST_KEY,
     ChainVerification,
     append,
-    digest,
+    resource_digest,
     upgrade,
     verify,
 )
 from tondo.app.catalog.resources import Resource, Status, StoredResource, is_same_except_origin
-from tondo.app.catalog.schema import SCHEMA, STATUS_PHASE
+from tondo.app.catalog.schema import SCHEMA, STATUS_PHASE_SQL
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
 from tondo.features.values.naming import did_you_mean
-from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
-from tondo.training.gallery.database_file import database_at
-from tondo.training.gallery.placeholders import Parameters, placeholders
+from tondo.training.gallery.database import NO_LIMIT, Database, SqlConnection, copy_store
+from tondo.training.gallery.database_file import resolve_database
+from tondo.training.gallery.placeholders import BindParameters, placeholders
 
 _PREVIOUS_KEY, _PREVIOUS_METADATA_KEY = "was", "worded"
 """The event data keys that hold the replaced or deleted resource.
 
 The second key is used if only metadata changed.
 """
-PHASE = "phase"
+PHASE_ACTION = "phase"
 """The event action for a phase transition. Its data contains ``from`` and ``to``."""
 _LIKE_ESCAPES = str.maketrans({char: f"!{char}" for char in "!%_"})
 """Escapes wildcard characters in a LIKE pattern."""
@@ -53,7 +53,7 @@ _UPSERT_SQL = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5,
 
 
 @dataclass(frozen=True, slots=True)
-class Event:
+class CatalogEvent:
     """An entry in the catalog's audit log. ``at`` is its timestamp (UTC µs).
 
     ``was`` is the resource before the update or deletion. Releases before 0.2 recorded it only for
@@ -91,12 +91,12 @@ class Catalog:
         self._mutex = threading.RLock()
         self._row_cache: dict[tuple[str, str], tuple[Any, StoredResource]] = {}
         self._resource_cache: dict[tuple[str, ...], tuple[str, tuple[Resource, ...]]] = {}
-        database = database_at(path)
+        database = resolve_database(path)
         try:
             if read_only:
                 self._db = database.reader(SCHEMA)
             else:
-                self._db = database.writer(SCHEMA, who, lambda db: upgrade(db, clock.now()))
+                self._db = database.open_writer(SCHEMA, who, lambda db: upgrade(db, clock.now()))
         except sqlite3.Error as error:
             raise Unavailable(f"cannot open catalog {database}: {error}") from error
 
@@ -130,7 +130,7 @@ class Catalog:
         clauses = f"WHERE kind IN ({placeholders(len(kinds))})" if kinds else ""
         return self._select(f"{clauses} ORDER BY kind, name", *kinds)
 
-    def page(
+    def list_page(
         self, *kinds: str, limit: int, after: str = "", named: str = ""
     ) -> tuple[StoredResource, ...]:
         """Returns up to ``limit`` resources sorted by address, starting after ``after``.
@@ -172,7 +172,7 @@ class Catalog:
         """Returns a token that changes whenever a resource changes, ignoring status updates."""
         query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
         with self._lock():
-            latest_event = self._db.execute(query, (PHASE,)).fetchone()
+            latest_event = self._db.execute(query, (PHASE_ACTION,)).fetchone()
             return "{}.{}".format(*latest_event) if latest_event else ""
 
     def list_by_prefix(self, kind: str, prefix: str) -> tuple[StoredResource, ...]:
@@ -182,14 +182,14 @@ class Catalog:
             "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, prefix, upper_bound
         )
 
-    def created_since(self, kind: str, since: int) -> tuple[StoredResource, ...]:
+    def list_created_since(self, kind: str, since: int) -> tuple[StoredResource, ...]:
         """Returns resources of a kind created at or after ``since`` (UTC µs), sorted by name."""
         return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, since)
 
     def list_by_phase(self, kind: str, *phases: str) -> tuple[StoredResource, ...]:
         """Returns the resources of a kind that are in any of ``phases``, sorted by name."""
         clauses = (
-            f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
+            f"WHERE kind = $1 AND {STATUS_PHASE_SQL[self._db.dialect]}"
             f" IN ({placeholders(len(phases), start=2)}) ORDER BY name"
         )
         return self._select(clauses, kind, *phases)
@@ -209,7 +209,7 @@ class Catalog:
         """
         audit_data = {"reason": reason} if reason else {}
         stored_resources = []
-        with self.together():
+        with self.transaction():
             for change in changes:
                 if isinstance(change, Put):
                     stored_resources.append(self._put(change, actor, audit_data))
@@ -218,7 +218,7 @@ class Catalog:
         return tuple(stored_resources)
 
     @contextmanager
-    def together(self) -> Iterator[None]:
+    def transaction(self) -> Iterator[None]:
         """Runs the enclosed changes in one transaction."""
         with self._lock(), nullcontext() if self._db.in_transaction else self._db.transaction():
             yield
@@ -230,7 +230,7 @@ class Catalog:
 
         If ``expect`` is set and differs from the stored status, the write is skipped.
         """
-        with self.together():
+        with self.transaction():
             stored_resource = self.get(kind, name)
             if stored_resource.status == status or (
                 expect is not None and stored_resource.status != expect
@@ -244,7 +244,7 @@ class Catalog:
                 if target := status.detail.get("target"):
                     transition["version"] = target["version"]
                 self._record_event(
-                    kind, name, stored_resource.generation, PHASE, "control", transition
+                    kind, name, stored_resource.generation, PHASE_ACTION, "control", transition
                 )
             return replace(stored_resource, status=status)
 
@@ -260,7 +260,7 @@ class Catalog:
 
         ``update_status`` takes the current status and the time (UTC µs) and returns the new status.
         """
-        with self.together():
+        with self.transaction():
             stored_resource = self.get(kind, name)
             status = update_status(stored_resource.status, self._clock.now())
             self._record_event(kind, name, stored_resource.generation, "order", actor, data)
@@ -271,7 +271,7 @@ class Catalog:
 
         ``action`` must not be create, update or delete, which ``verify`` checks against resources.
         """
-        with self.together():
+        with self.transaction():
             self._record_event(kind, name, 0, action, actor, data)
 
     def position(self) -> int:
@@ -286,7 +286,7 @@ class Catalog:
         after: int = 0,
         since: int = 0,
         limit: int | None = None,
-    ) -> tuple[Event, ...]:
+    ) -> tuple[CatalogEvent, ...]:
         """Returns up to ``limit`` events, oldest first, optionally filtered by kind and name.
 
         Skips events up to and including position ``after``, and events before ``since`` (UTC µs).
@@ -294,7 +294,7 @@ class Catalog:
         # The index is only faster for one resource: || keeps SQLite from using it for a whole kind.
         kind_clause = "kind || '' =" if name is None else "kind ="
         filters = {kind_clause: kind, "name =": name, "position >": after, "at >=": since}
-        params = Parameters()
+        params = BindParameters()
         predicates = [
             f"{clause} {params.bind(v)}" for clause, v in filters.items() if v is not None
         ]
@@ -335,7 +335,7 @@ class Catalog:
         self._db.execute(_UPSERT_SQL, (*values, *timestamps, *blobs))
         data: dict[str, Any] = {
             **_summarize_resource(resource),
-            CONTENT: digest(blobs[0]),
+            CONTENT_DIGEST_KEY: resource_digest(blobs[0]),
             **audit_data,
         }
         if (
@@ -431,13 +431,13 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
     Raises Conflict if the target already contains different resources.
     """
 
-    def copy_tables(db: Connection) -> None:
+    def copy_tables(db: SqlConnection) -> None:
         copy_store(source_db, db, "events", ["resources"])
         upgrade(db, clock.now())
 
     lock_holder = "a catalog copy operation"
     with Catalog(source, clock, who=lock_holder), closing(source.reader(SCHEMA)) as source_db:
-        target.writer(SCHEMA, lock_holder, copy_tables).close()
+        target.open_writer(SCHEMA, lock_holder, copy_tables).close()
 
 
 def _next_version(previous: StoredResource | None, resource: Resource, now: int) -> StoredResource:
@@ -466,12 +466,12 @@ def _decode_row(row: Any) -> StoredResource:
     return StoredResource(resource, row[2], row[3], row[4], row[5], status)
 
 
-def _decode_event(row: Any) -> Event:
+def _decode_event(row: Any) -> CatalogEvent:
     position, timestamp, kind, name, action, actor, generation, data = row
     fields = orjson.loads(data)
     previous_data = fields.pop(_PREVIOUS_KEY, None) or fields.pop(_PREVIOUS_METADATA_KEY, None)
-    fields.pop(CONTENT, None)
+    fields.pop(CONTENT_DIGEST_KEY, None)
     previous_resource = None if previous_data is None else deserialize_resource(previous_data)
-    return Event(
+    return CatalogEvent(
         position, timestamp, kind, name, action, actor, generation, fields, previous_resource
     )

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from tondo.features.values.yaml_text import Unquoted, parse_unquoted
+from tondo.features.values.yaml_text import UnquotedScalar, parse_unquoted
 
 FieldPath = tuple[str | int, ...]
 Model = TypeVar("Model", bound=BaseModel)
@@ -48,7 +48,7 @@ def find_suspicious_values(
 
     Both are accepted for backward compatibility, but are likely to be mistakes.
     """
-    scalar = raw_value.meaning if isinstance(raw_value, Unquoted) else raw_value
+    scalar = raw_value.meaning if isinstance(raw_value, UnquotedScalar) else raw_value
     if isinstance(raw_value, Mapping) and isinstance(parsed_value, Mapping):
         for name, value in raw_value.items():
             yield from find_suspicious_values(value, parsed_value.get(name), (*path, name))

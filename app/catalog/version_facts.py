@@ -12,11 +12,11 @@ from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
 
-Facts = dict[str, Any]
+VersionVariables = dict[str, Any]
 AlertKind = Literal[
     "budget", "data", "drift", "fallback", "late", "rollout", "skew", "spent", "stale", "unserved"
 ]
-CHOICES = {"alert": get_args(AlertKind)}
+ALLOWED_VALUES = {"alert": get_args(AlertKind)}
 """The allowed values of enum-like condition variables."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
 FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
@@ -24,22 +24,22 @@ FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10
 
 def condition_variables(
     version: ModelVersion, champion: ModelVersion | None, now: int, alert: str = ""
-) -> Facts:
+) -> VersionVariables:
     """Returns the condition variables for a version and the champion at ``now`` (UTC µs).
 
     ``alert`` is the kind of alert that triggered the rule, if any.
     """
-    champion_variables = None if champion is None else _version_facts(champion, now)
+    champion_variables = None if champion is None else _version_variables(champion, now)
     gain = _gain_over_champion(version, champion)
     return {
-        **_version_facts(version, now),
+        **_version_variables(version, now),
         "champion": champion_variables,
         "gain": gain,
         "alert": alert,
     }
 
 
-def example_facts() -> Facts:
+def example_variables() -> VersionVariables:
     """Returns placeholder values for all variables, used to type-check conditions."""
     auc = Metric("auc", 0.5)
     version = ModelVersion(
@@ -53,26 +53,26 @@ def example_facts() -> Facts:
 
 def referenced_variables(condition: str) -> Collection[str]:
     """Returns the names that a condition refers to, such as ``champion.labels.team``."""
-    return evaluate(condition, example_facts()).values.keys()
+    return evaluate(condition, example_variables()).values.keys()
 
 
 def referenced_metrics(condition: str) -> set[str]:
     """Returns the metric names that a condition refers to."""
-    variables = example_facts()
+    variables = example_variables()
     evaluate(condition, variables)  # the defaultdicts record every name that is looked up
     return {*variables["metrics"], *variables["champion"]["metrics"]}
 
 
 def threshold_warnings(condition: str) -> Iterator[str]:
     """Yields a warning for each threshold in a valid condition that seems to use the wrong unit."""
-    for name, threshold in _thresholds(condition):
+    for name, threshold in _find_thresholds(condition):
         if name in FRACTION_METRICS and threshold > 1:
             yield f"{name} cannot exceed 1. For {threshold:g}%, use {threshold / 100:g}."
         elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
             yield f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years."
 
 
-def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
+def _find_thresholds(condition: str) -> Iterator[tuple[str, float]]:
     """Yields (field name, threshold) for each comparison of a variable with a constant."""
     for node in ast.walk(ast.parse(condition.strip(), mode="eval")):
         operands = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
@@ -98,7 +98,7 @@ def _evaluate_constant(node: ast.expr) -> float | None:
     return None
 
 
-def _version_facts(version: ModelVersion, now: int) -> Facts:
+def _version_variables(version: ModelVersion, now: int) -> VersionVariables:
     test_metrics = {
         m.name: m.value for m in version.metrics if (m.split, m.segment) == ("test", "")
     }

@@ -21,7 +21,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.training.gallery import Gallery, ModelVersion, having
 
-Readers = Mapping[str, Sequence[str]]
+ViewConsumers = Mapping[str, Sequence[str]]
 """Maps a view version's fingerprint to the sorted addresses of the resources that read it."""
 
 
@@ -30,7 +30,7 @@ class ActiveDefinitions:
     """The current feature definitions and the resources that consume each view version."""
 
     library: Library
-    readers: Readers = field(default_factory=dict)
+    readers: ViewConsumers = field(default_factory=dict)
 
     def retained_views(self) -> list[FeatureView]:
         """Returns the earlier view versions that are still in use."""
@@ -44,7 +44,7 @@ class ActiveDefinitions:
         return [view for view in views if view.source.name == source.name]
 
 
-def view_version_consumers(catalog: Catalog, gallery: Gallery) -> Readers:
+def view_version_consumers(catalog: Catalog, gallery: Gallery) -> ViewConsumers:
     """Maps each view version to its consumers. Returns {} if no view was ever replaced."""
     if not catalog.replaced("FeatureView"):
         return {}

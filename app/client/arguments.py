@@ -14,7 +14,7 @@ from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.app.times import format_time as written_time
 from tondo.features.durations import MILLISECOND, is_duration
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.values.checks import duration_hint, lacks_unit
 
 TimestampLike = datetime | str | int
@@ -54,7 +54,7 @@ def join_names(names: str | Iterable[str]) -> str:
     return ",".join(map(str, parts))
 
 
-def json_row(name: str, row: Any) -> dict[str, Any]:
+def to_json_row(name: str, row: Any) -> dict[str, Any]:
     """Converts a mapping, series or single-row table to a JSON-serializable dict."""
     from tondo.features.frames.frame import read_row
 
@@ -147,7 +147,9 @@ def format_time_arg(timestamp: TimestampLike | None) -> str | None:
     if not isinstance(value, datetime | int):
         hint = "Pass a timezone-aware datetime or a string such as 2025-03-01T00:00:00Z."
         raise BadInput(f"{timestamp!r} is not a valid timestamp", hint)
-    return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
+    return written_time(
+        check_microseconds(value) if isinstance(value, int) else to_epoch_micros(value)
+    )
 
 
 def format_since_arg(since: datetime | DurationLike) -> str:

@@ -18,12 +18,12 @@ from tondo.app.errors import BadInput, TondoError
 from tondo.features.frames.files import (
     restore_columns,
     restore_string_views,
-    stored_table,
+    to_storable_table,
     with_row_numbers,
     write_frame,
 )
 from tondo.features.frames.frame import read_frame
-from tondo.features.reading.files import omission_remarks
+from tondo.features.reading.files import skipped_file_warnings
 from tondo.features.reading.names import normalize_name
 
 if TYPE_CHECKING:
@@ -41,10 +41,10 @@ def to_arrow_table(rows: Any) -> pa.Table:
     for column in frame.columns:
         if column.problem is not None:
             raise column.problem
-    return stored_table(frame)
+    return to_storable_table(frame)
 
 
-def paths_of(rows: Any) -> list[Path]:
+def as_paths(rows: Any) -> list[Path]:
     """Returns ``rows`` as a list of paths, or an empty list if it is in-memory data."""
     paths = rows if isinstance(rows, Sequence) and not isinstance(rows, str) else [rows]
     if not all(isinstance(path, str | os.PathLike) for path in paths):
@@ -56,7 +56,7 @@ def paths_of(rows: Any) -> list[Path]:
 def as_files(rows: Any, home: Path) -> Iterator[list[Path]]:
     """Yields file paths for ``rows``, writing in-memory data to a temporary file first."""
     with ExitStack() as stack:
-        paths = paths_of(rows)
+        paths = as_paths(rows)
         stack.enter_context(rewrite_errors_for_python(is_in_memory=not paths))
         yield paths or [write_frame(read_frame(rows), stack.enter_context(scratch_directory(home)))]
 
@@ -92,7 +92,7 @@ def with_added_columns(
 
     For in-memory input, the original column types are preserved.
     """
-    if rows is None or paths_of(rows):
+    if rows is None or as_paths(rows):
         write(rows, out)
         return read_arrow(out)
     frame = with_row_numbers(read_frame(rows)) if may_drop_rows else read_frame(rows)
@@ -106,9 +106,9 @@ def ingest_valid_columns(rows: Any, load: Callable[[Any], IngestResult]) -> Inge
     The report lists the skipped columns and any skipped files in folders. Raises BadInput with the
     offending value if the source requires a skipped column.
     """
-    if rows is None or paths_of(rows):
+    if rows is None or as_paths(rows):
         # The client reports skipped files, because they are never uploaded.
-        report, omission_warnings = load(rows), [*omission_remarks(paths_of(rows))]
+        report, omission_warnings = load(rows), [*skipped_file_warnings(as_paths(rows))]
         if omission_warnings:
             report["remarks"] = [*omission_warnings, *report.get("remarks", ())]
         return report

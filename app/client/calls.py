@@ -33,19 +33,19 @@ class OperationClient(ABC):
                 setattr(cls, name, boundary(method))
 
     @abstractmethod
-    def _do(self, operation: Operation[..., R], **arguments: Any) -> R:
+    def _run_operation(self, operation: Operation[..., R], **arguments: Any) -> R:
         """Runs an operation and returns its result. The request body may be a dict."""
 
-    def _look(self, operation: Operation[..., R], **arguments: Any) -> R:
+    def _read_with_retry(self, operation: Operation[..., R], **arguments: Any) -> R:
         """Runs a read-only operation, retrying while the installation restarts."""
-        return self._do(operation, **arguments)
+        return self._run_operation(operation, **arguments)
 
     @abstractmethod
-    def _begin(self, operation: Operation[..., Any], **arguments: Any) -> Any:
+    def _start_operation(self, operation: Operation[..., Any], **arguments: Any) -> Any:
         """Starts a long-running operation without waiting, and returns its ``work`` ID."""
 
     @abstractmethod
-    def _work(
+    def _run_long_operation(
         self,
         operation: Operation[..., R],
         title: str,
@@ -60,11 +60,11 @@ class OperationClient(ABC):
         """
 
     @abstractmethod
-    def _known_views(self) -> Sequence[FeatureView]:
+    def _applied_views(self) -> Sequence[FeatureView]:
         """Returns all applied feature views, including earlier versions."""
 
     @contextmanager
-    def _scratch(self) -> Iterator[Path]:
+    def _scratch_directory(self) -> Iterator[Path]:
         """Yields a private temporary folder for tables."""
         with TemporaryDirectory() as folder:
             yield Path(folder)
@@ -78,9 +78,9 @@ class OperationClient(ABC):
         from tondo.app.client.arguments import project_paths
         from tondo.app.projects.service.loading.paths import load_paths
 
-        return load_paths(project_paths(paths), self._known_views())
+        return load_paths(project_paths(paths), self._applied_views())
 
-    def _encode(self, resources: list[Resource]) -> Sequence[Resource | ResourceDocument]:
+    def _encode_resources(self, resources: list[Resource]) -> Sequence[Resource | ResourceDocument]:
         """Converts resources to the format that operations accept."""
         return as_documents(resources)
 

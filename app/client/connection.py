@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.http import error_from_response
-from tondo.features.reading.files import data_files, is_partition
+from tondo.features.reading.files import is_partition, list_data_files
 from tondo.features.system.files import atomic_write
 from tondo.features.system.progress import ProgressCallback
 
 if TYPE_CHECKING:
     import httpx
 
-_TIMEOUT_S = 120.0
+_REQUEST_TIMEOUT_S = 120.0
 _PART = 16 * 1024 * 1024
 """The upload chunk size in bytes. The API accepts up to twice this size."""
 _POLL_TIMEOUT_S = 1
@@ -45,17 +45,17 @@ class Connection:
 
         An error response is raised as the corresponding TondoError.
         """
-        with self._stream(method, path, query, json=body) as response:
+        with self._stream_request(method, path, query, json=body) as response:
             response.read()
             return self._parse_json(response)
 
-    def page(self, path: str, **query: Any) -> str:
+    def get_html(self, path: str, **query: Any) -> str:
         """Fetches the HTML page at ``path``."""
-        with self._stream("GET", path, query) as response:
+        with self._stream_request("GET", path, query) as response:
             response.read()
             return response.text if response.status_code == 200 else str(self._parse_json(response))
 
-    def look(self, path: str, **query: Any) -> Any:
+    def get_with_retry(self, path: str, **query: Any) -> Any:
         """Sends a GET request, retrying while the API restarts.
 
         Raises Unavailable if the API is still unreachable after one minute.
@@ -77,7 +77,9 @@ class Connection:
         """
         work_id = self.ask("POST", path, body)["work"]
         try:
-            while not (state := self.look(f"/work/{work_id}", wait=_POLL_TIMEOUT_S))["ended"]:
+            while not (state := self.get_with_retry(f"/work/{work_id}", wait=_POLL_TIMEOUT_S))[
+                "ended"
+            ]:
                 if state["progress"]:
                     advance(*state["progress"])
         except KeyboardInterrupt:
@@ -93,12 +95,12 @@ class Connection:
             raise NotFound(f"file {file} not found", "Pass a file path, not a table or folder.")
         with file.open("rb") as source:
             first_chunk = source.read(_PART)
-            file_id: str = self._send("POST", "/files", first_chunk, name=file.name)["file"]
+            file_id: str = self._send_bytes("POST", "/files", first_chunk, name=file.name)["file"]
             while chunk := source.read(_PART):
-                self._send("PATCH", f"/files/{file_id}", chunk, at=source.tell() - len(chunk))
+                self._send_bytes("PATCH", f"/files/{file_id}", chunk, at=source.tell() - len(chunk))
         return file_id
 
-    def send_rows(self, path: Path) -> str:
+    def upload_rows(self, path: Path) -> str:
         """Uploads a data file or folder and returns its ID.
 
         Hive-style ``key=value`` directories are preserved, because they define partition columns.
@@ -107,7 +109,7 @@ class Connection:
         partition_depth = len([*takewhile(is_partition, path.parents)])
         if not (path.is_dir() or partition_depth):
             return self.send(path)
-        files = data_files([path])
+        files = list_data_files([path])
         # The server rejects names such as "sales/..", which define no partition columns anyway.
         root = (
             Path("rows")
@@ -119,13 +121,13 @@ class Connection:
             name = (root / file.path.relative_to(path)).as_posix()
             with file.path.open("rb") as source:
                 for offset in range(0, max(file.path.stat().st_size, 1), _PART):
-                    self._send(
+                    self._send_bytes(
                         "PATCH", f"/folders/{folder_id}", source.read(_PART), path=name, at=offset
                     )
         return folder_id
 
-    def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
-        with self._stream(method, path, query, content=content) as response:
+    def _send_bytes(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
+        with self._stream_request(method, path, query, content=content) as response:
             response.read()
             return self._parse_json(response)
 
@@ -135,7 +137,7 @@ class Connection:
             atomic_write(
                 output_path, output_path.with_name(f".{output_path.name}.part")
             ) as temporary_path,
-            self._stream("GET", f"/files/{file_id}", {}) as response,
+            self._stream_request("GET", f"/files/{file_id}", {}) as response,
             temporary_path.open("wb") as target,
         ):
             for chunk in response.iter_bytes():
@@ -150,7 +152,7 @@ class Connection:
         return response.json()
 
     @contextmanager
-    def _stream(
+    def _stream_request(
         self, method: str, path: str, query: dict[str, Any], **body_options: Any
     ) -> Iterator[httpx.Response]:
         """Sends a request and yields the streaming response."""
@@ -158,7 +160,7 @@ class Connection:
 
         from tondo.app.access.json_requests import default_ssl_context
         from tondo.app.access.login import bearer
-        from tondo.app.access.private_urls import is_on_loopback
+        from tondo.app.access.private_urls import is_loopback_url
 
         key = self.key or bearer(self.url)
         try:
@@ -167,8 +169,8 @@ class Connection:
                 f"{self.url}/api/v1{path}",
                 params=query,
                 headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
-                timeout=_TIMEOUT_S,
-                trust_env=not is_on_loopback(self.url),  # never proxy a loopback request's key
+                timeout=_REQUEST_TIMEOUT_S,
+                trust_env=not is_loopback_url(self.url),  # never proxy a loopback request's key
                 verify=default_ssl_context(),
                 **body_options,
             ) as response:

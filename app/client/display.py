@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from tondo.app.terminal.output import align_columns, as_yaml, format_cell, to_json_types
+from tondo.app.terminal.output import align_columns, format_cell, format_yaml, to_json_types
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -33,7 +33,7 @@ class Result(dict[str, Any]):
                 _log.warning("%s", line)
 
     def __repr__(self) -> str:
-        return as_yaml(self)
+        return format_yaml(self)
 
     def _repr_html_(self) -> str:
         rows = "".join(
@@ -69,17 +69,17 @@ class Listing(list[Row]):
         return self.to_arrow().__arrow_c_stream__(requested_schema)
 
     def __repr__(self) -> str:
-        names = self._names()
+        names = self._column_names()
         lines = align_columns([names, *([format_cell(row.get(n)) for n in names] for row in self)])
         return "\n".join(lines) if self else "nothing"
 
     def _repr_html_(self) -> str:
-        names = self._names()
+        names = self._column_names()
         header_cells = "".join(f"<th>{escape(name)}</th>" for name in names)
         body = "".join(f"<tr>{_render_cells(row.get(name) for name in names)}</tr>" for row in self)
         return f"<table><thead><tr>{header_cells}</tr></thead><tbody>{body}</tbody></table>"
 
-    def _names(self) -> list[str]:
+    def _column_names(self) -> list[str]:
         return list(dict.fromkeys(name for row in self for name in row))
 
 
@@ -90,5 +90,5 @@ def _render_cells(values: Iterable[Any]) -> str:
 def _render_value(value: Any) -> str:
     """Renders a value as HTML, using YAML for nested data."""
     is_nested = isinstance(value, Mapping | list) and value
-    text = as_yaml(value) if is_nested else format_cell(value)
+    text = format_yaml(value) if is_nested else format_cell(value)
     return f"<pre>{escape(text)}</pre>" if is_nested else escape(text)

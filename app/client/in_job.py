@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from tondo.app.access.roles import EVERYWHERE, Role
+from tondo.app.access.roles import ALL_PROJECTS, Role
 from tondo.app.catalog.names import STORED
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
@@ -25,7 +25,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.ray_jobs import user_job_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
-from tondo.features.system.progress import ProgressCallback, no_progress
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def is_operator(submitter: Submitter) -> bool:
     return (
         Callers(_submitter_platform(submitter))
         .authenticate_job(job_token())
-        .may(Role.OPERATOR, EVERYWHERE)
+        .may(Role.OPERATOR, ALL_PROJECTS)
     )
 
 
@@ -76,7 +76,7 @@ def deny_operator_command(submitter: Submitter, command: str) -> NoReturn:
         f"{command} needs the operator role, and this job acts as {submitter.name}",
         "Ask an operator to do this.",
     )
-    if not _has_home(submitter):
+    if not _has_full_home(submitter):
         raise error
     job = user_job_id(submitter.job) or "training"
     with audit_attempt(_submitter_platform(submitter), "Job", job, "run", command):
@@ -87,7 +87,7 @@ def _submitter_platform(submitter: Submitter) -> Platform:
     return replace(open_platform(home=Path(submitter.home)), project=STORED)
 
 
-def _has_home(submitter: Submitter) -> bool:
+def _has_full_home(submitter: Submitter) -> bool:
     """Returns whether this node has the full home directory rather than a partial copy."""
     home = Home(Path(submitter.home))
     return home.root.exists() and not home.copied.exists()
@@ -153,7 +153,7 @@ class JobStore(Remote):
         set_id = self.create_training_set(rows, features, **options)["id"]
         return find_set(_submitter_platform(self._submitter).home, set_id)
 
-    def _code_to_send(self, model: str, project: Path | None) -> Path | None:
+    def _code_folder_to_upload(self, model: str, project: Path | None) -> Path | None:
         """Returns the code folder to upload, preferring the working directory to applied code."""
         return project or (Path.cwd() if model_files(Path.cwd()) else None)
 
@@ -164,14 +164,14 @@ class JobStore(Remote):
 
         A Ray job's driver trains in process because it already has the job's environment.
         """
-        return "it is a Ray job" if in_ray_job() and _has_home(self._submitter) else ""
+        return "it is a Ray job" if in_ray_job() and _has_full_home(self._submitter) else ""
 
-    def _train_here(
+    def _train_in_process(
         self,
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: ProgressCallback = no_progress,
+        advance: ProgressCallback = ignore_progress,
     ) -> FinishedRun:
         """Trains in this process, once the control API has accepted the request."""
         from tondo.app.runs.service.request import load_run_request
@@ -181,10 +181,10 @@ class JobStore(Remote):
         run = self.start_training(model, {**request, "inJob": True}, project)
         platform = _submitter_platform(self._submitter)
         run_in_process(platform, load_run_request(platform.home.training / run), advance)
-        return self._ended(self.run(run))
+        return self._to_finished_run(self.run(run))
 
     def _check_home(self, action: str, hint: str) -> None:
-        if not _has_home(self._submitter):
+        if not _has_full_home(self._submitter):
             raise Usage(
                 f"cannot {action} on this node: the platform's data is not stored here", hint
             )

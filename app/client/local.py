@@ -18,7 +18,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.terminal.progress import progress
-from tondo.features.system.progress import ProgressCallback, no_progress
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
@@ -109,13 +109,13 @@ class Store(Installation):
 
     # Shared
 
-    def _do(self, operation: AnyOperation, **arguments: Any) -> Any:
+    def _run_operation(self, operation: AnyOperation, **arguments: Any) -> Any:
         for value in arguments.values():
             if isinstance(value, ByValue) and (name := getattr(value, "name", "")):
                 raise BadInput(f"expected a name, not a {type(value).__name__}", f"Pass {name!r}.")
         return operation.call(self._platform, self._identity, **arguments)
 
-    def _begin(self, operation: AnyOperation, **arguments: Any) -> Any:
+    def _start_operation(self, operation: AnyOperation, **arguments: Any) -> Any:
         from tondo.app.operations.worker import start_operation
 
         platform, caller = self._platform, self._identity
@@ -123,7 +123,7 @@ class Store(Installation):
             platform, caller, operation, **operation.named(platform, caller, **arguments)
         )
 
-    def _work(
+    def _run_long_operation(
         self,
         operation: AnyOperation,
         title: str,
@@ -143,17 +143,23 @@ class Store(Installation):
                 arguments["request"] = {**arguments["request"], **paths}
             if operation.writes_file:
                 arguments["out"] = str(out)
-            return self._do(operation, advance=on_progress, **arguments)
+            return self._run_operation(operation, advance=on_progress, **arguments)
 
-    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
+    def _resolve_code(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None
+    ) -> str:
         from tondo.app.runs.service.training import resolve_project
 
-        return str(resolve_project(self._platform, self._request(model, request, project)).project)
+        return str(
+            resolve_project(
+                self._platform, self._build_run_request(model, request, project)
+            ).project
+        )
 
     def _is_job_driver(self) -> bool:
         return in_ray_job()
 
-    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = ignore_progress) -> FinishedRun:
         """Waits for a training run to finish and returns it. Raises its error if it failed.
 
         Args:
@@ -163,7 +169,7 @@ class Store(Installation):
         from tondo.app.runs.service.training import follow
 
         follow(self._platform, run, advance)
-        return self._ended(self.run(run))
+        return self._to_finished_run(self.run(run))
 
     def _why_here(
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
@@ -173,26 +179,28 @@ class Store(Installation):
 
         if request.get("search", {}).get("resume"):
             return ""  # a resumed search runs the way it was started
-        return local_training_reason(self._platform, self._request(model, request, project))
+        return local_training_reason(
+            self._platform, self._build_run_request(model, request, project)
+        )
 
-    def _train_here(
+    def _train_in_process(
         self,
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: ProgressCallback = no_progress,
+        advance: ProgressCallback = ignore_progress,
     ) -> FinishedRun:
         """Trains in this process. ``request`` is the ``POST /runs`` body without ``family``."""
         from tondo.app.runs.service.training import run_in_process
         from tondo.app.runs.service.training_quota import check_training_quota
 
         with self._audit_failure("", model, "train"):
-            run_request = self._request(model, request, project)
+            run_request = self._build_run_request(model, request, project)
             check_training_quota(self._platform, run_request.family, run_request.run_id)
         run_in_process(self._platform, run_request, advance)
-        return self._ended(self.run(run_request.run_id))
+        return self._to_finished_run(self.run(run_request.run_id))
 
-    def _request(
+    def _build_run_request(
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> RunRequest:
         from tondo.app.operations.declaring import validate_body
@@ -202,7 +210,7 @@ class Store(Installation):
         project_dir = None if project is None else Path(project)
         return build_run_request(self._platform, body, model, project_dir)
 
-    def _encode(self, resources: list[Resource]) -> list[Resource]:
+    def _encode_resources(self, resources: list[Resource]) -> list[Resource]:
         return resources  # preserves file paths for error messages and training runs
 
     def _audit_failure(
@@ -212,11 +220,11 @@ class Store(Installation):
 
         return audit_failures(self._platform, kind, name, action, summary)
 
-    def _known_views(self) -> Sequence[FeatureView]:
-        return self._platform.known_views()
+    def _applied_views(self) -> Sequence[FeatureView]:
+        return self._platform.all_view_versions()
 
     @contextmanager
-    def _scratch(self) -> Iterator[Path]:
+    def _scratch_directory(self) -> Iterator[Path]:
         from tondo.app.client.arrow_tables import scratch_directory
 
         with scratch_directory(self._platform.home.root) as folder:

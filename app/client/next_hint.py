@@ -6,7 +6,7 @@ import sys
 
 from tondo.app.client.session import current_client
 from tondo.app.errors import TondoError
-from tondo.app.terminal.output import note
+from tondo.app.terminal.output import print_note
 
 
 def suggest_next_command() -> None:
@@ -18,4 +18,4 @@ def suggest_next_command() -> None:
     except TondoError:  # a failed suggestion must not fail the command
         return
     if command:
-        note(f"Next: {command}")
+        print_note(f"Next: {command}")

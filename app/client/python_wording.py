@@ -9,19 +9,23 @@ from functools import partial
 
 from tondo.app.client.display import in_cli_command
 from tondo.app.errors import TondoError
-from tondo.features.frames.files import FILE_NAMES
-from tondo.features.reading.format import DATES, DECIMALS, UNITS
+from tondo.features.frames.files import FRAME_FILE_NAMES
+from tondo.features.reading.format import DATE_CHOICES, DECIMAL_MARKS, TICKS_PER_SECOND
 
-_FILE = re.compile("|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FILE_NAMES))
+_FILE_NAME_PATTERN = re.compile(
+    "|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FRAME_FILE_NAMES)
+)
 _OPTION_VALUE_PATTERNS = {
-    "times": "|".join(["UTC", r"[A-Z]\w+(?:/[\w+-]+)+", *UNITS]),
-    "dates": "|".join(DATES),
-    "decimal": "|".join(map(re.escape, DECIMALS)),
+    "times": "|".join(["UTC", r"[A-Z]\w+(?:/[\w+-]+)+", *TICKS_PER_SECOND]),
+    "dates": "|".join(DATE_CHOICES),
+    "decimal": "|".join(map(re.escape, DECIMAL_MARKS)),
     "encoding": r"cp\d+|utf-\d+",
     "sheet": r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\"""",
 }
 """Maps each CLI option to a regex that matches its values in error hints."""
-_OPTION = re.compile(r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|stream|run)\b")
+_OPTION_PATTERN = re.compile(
+    r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|stream|run)\b"
+)
 
 
 @contextmanager
@@ -34,7 +38,9 @@ def rewrite_errors_for_python(*, is_in_memory: bool) -> Iterator[None]:
         yield
     except TondoError as error:
         if not in_cli_command.get():
-            message = _FILE.sub("the table", error.what) if is_in_memory else error.what
+            message = (
+                _FILE_NAME_PATTERN.sub("the table", error.what) if is_in_memory else error.what
+            )
             hint = error.hint if "tondo " in error.hint else _options_to_kwargs(error.hint)
             if is_in_memory:
                 hint = hint.replace(" the file", " the table")
@@ -49,7 +55,7 @@ def _options_to_kwargs(hint: str) -> str:
         value = rf"(?:{values})(?![\w-])"
         choices_pattern = rf"--{name} ({value}(?:(?:, | or ){value})*)"
         hint = re.sub(choices_pattern, partial(_format_kwargs, name, value), hint)
-    return _OPTION.sub(lambda option: f"{option[1].replace('-', '_')}=", hint)
+    return _OPTION_PATTERN.sub(lambda option: f"{option[1].replace('-', '_')}=", hint)
 
 
 def _format_kwargs(name: str, value_pattern: str, match: re.Match[str]) -> str:

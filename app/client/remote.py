@@ -14,8 +14,8 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.private_urls import is_secure_url
-from tondo.app.catalog.definitions import views_in
-from tondo.app.catalog.names import lent_views
+from tondo.app.catalog.definitions import extract_views
+from tondo.app.catalog.names import project_qualified_views
 from tondo.app.catalog.resources import read_document
 from tondo.app.client.arrow_tables import prepare_input_files
 from tondo.app.client.connection import Connection
@@ -26,10 +26,10 @@ from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS_FIELD, AnyOperation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import pack_project
-from tondo.app.runs.service.request import job_of
+from tondo.app.runs.service.request import job_id_for_run
 from tondo.app.terminal.progress import progress
 from tondo.features.offline.outputs import check_output
-from tondo.features.system.progress import ProgressCallback, no_progress
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import ChangeFeedPage, WatchedChange
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("tondo.connection")
 _LONG_POLL_TIMEOUT_S = 30
-_POLL_S = 1.0
-_BEGINS_S = 600.0
+_POLL_INTERVAL_S = 1.0
+_START_TIMEOUT_S = 600.0
 """Timeout for a training job to start."""
 
 
@@ -54,15 +54,15 @@ class Remote(Installation):
     def __repr__(self) -> str:
         return f"tondo.connect({self._connection.url!r})"
 
-    def _do(self, operation: AnyOperation, **arguments: Any) -> Any:
+    def _run_operation(self, operation: AnyOperation, **arguments: Any) -> Any:
         method, path, body, query = operation.request(**arguments)
         if operation.signature.return_annotation is Page:
-            return self._connection.page(path, **query)
+            return self._connection.get_html(path, **query)
         return self.ask(method, path, body, **query)
 
-    _begin = _do
+    _start_operation = _run_operation
 
-    def _work(
+    def _run_long_operation(
         self,
         operation: AnyOperation,
         title: str,
@@ -82,7 +82,10 @@ class Remote(Installation):
             check_output(Path(out))  # fail early, before minutes of work
         elif out and not Path(out).absolute().parent.is_dir():
             raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
-        with progress(title) as on_progress, self._sent(operation, files or {}) as upload_ids:
+        with (
+            progress(title) as on_progress,
+            self._upload_inputs(operation, files or {}) as upload_ids,
+        ):
             if upload_ids:
                 arguments["request"] = {**arguments["request"], **upload_ids}
             if out and has_type_field:
@@ -92,7 +95,9 @@ class Remote(Installation):
         return {**result, "out": str(out)} if "out" in result else result
 
     @contextmanager
-    def _sent(self, operation: AnyOperation, files: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    def _upload_inputs(
+        self, operation: AnyOperation, files: Mapping[str, Any]
+    ) -> Iterator[dict[str, Any]]:
         """Uploads files, in-memory tables and project folders, and yields their IDs."""
         with ExitStack() as stack:
             folder = files.get("code")
@@ -102,22 +107,22 @@ class Remote(Installation):
             paths_by_field = stack.enter_context(
                 prepare_input_files(operation, {**files, **code}, Path(gettempdir()))
             )
-            yield {name: self._send(name, paths) for name, paths in paths_by_field.items()}
+            yield {name: self._upload_paths(name, paths) for name, paths in paths_by_field.items()}
 
-    def _send(self, field: str, paths: str | list[str]) -> str | list[str]:
-        upload = self._connection.send_rows if field == ROWS_FIELD else self._connection.send
+    def _upload_paths(self, field: str, paths: str | list[str]) -> str | list[str]:
+        upload = self._connection.upload_rows if field == ROWS_FIELD else self._connection.send
         return upload(Path(paths)) if isinstance(paths, str) else [upload(Path(p)) for p in paths]
 
-    def _known_views(self) -> Sequence[FeatureView]:
+    def _applied_views(self) -> Sequence[FeatureView]:
         resources = [
             read_document(document, self._connection.url)
             for document in self.ask("GET", "/definitions")
         ]
-        return views_in(resources) + lent_views(resources)
+        return extract_views(resources) + project_qualified_views(resources)
 
-    def _look(self, operation: AnyOperation, **arguments: Any) -> Any:
+    def _read_with_retry(self, operation: AnyOperation, **arguments: Any) -> Any:
         _, path, _, query = operation.request(**arguments)
-        return self._connection.look(path, **query)
+        return self._connection.get_with_retry(path, **query)
 
     def watch(self, since: str = "now") -> Iterator[WatchedChange]:
         """Streams changes as they happen, until you stop iterating.
@@ -134,14 +139,16 @@ class Remote(Installation):
 
     # Training
 
-    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
-        folder = self._code_to_send(model, None if project is None else Path(project))
+    def _resolve_code(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None
+    ) -> str:
+        folder = self._code_folder_to_upload(model, None if project is None else Path(project))
         if folder is None:
             return ""
         with pack_project(folder) as file:
             return self._connection.send(file)
 
-    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = ignore_progress) -> FinishedRun:
         """Waits for a training run to finish and returns it.
 
         Raises the run's error if it failed, or Unavailable if it does not start within 10 minutes.
@@ -150,18 +157,18 @@ class Remote(Installation):
             run: The run ID.
             advance: A progress callback that takes (step, completed, total).
         """
-        deadline = monotonic() + _BEGINS_S
+        deadline = monotonic() + _START_TIMEOUT_S
         while True:
             try:
-                return self._ended(self.follow_run(run, advance))
+                return self._to_finished_run(self.follow_run(run, advance))
             except NotFound:  # the run is only recorded once its job has started
                 if monotonic() >= deadline:
-                    message = f"{run} did not start within {_BEGINS_S:g} s"
-                    hint = f"Check the job log: ray job logs {job_of(run)}"
+                    message = f"{run} did not start within {_START_TIMEOUT_S:g} s"
+                    hint = f"Check the job log: ray job logs {job_id_for_run(run)}"
                     raise Unavailable(message, hint) from None
-            sleep(_POLL_S)
+            sleep(_POLL_INTERVAL_S)
 
-    def _code_to_send(self, model: str, project: Path | None) -> Path | None:
+    def _code_folder_to_upload(self, model: str, project: Path | None) -> Path | None:
         """Returns the project folder to upload, or None to train with the server's code.
 
         Without ``project``, the current folder is used unless the model was applied on the server.
@@ -171,7 +178,7 @@ class Remote(Installation):
         server_path = self.resource("ModelFamily", model)["metadata"]["origin"]
         return None if server_path else Path.cwd()
 
-    def _is_other_code(self, origin: Path) -> bool:
+    def _is_outside_local_project(self, origin: Path) -> bool:
         """Returns whether the applied code is outside the local project folder.
 
         Always True for a remote client, because ``origin`` is a path on the server.

@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 
 @dataclass(slots=True)
-class _Session:
+class _CliSession:
     command: str
     config: Path | None = None
     platform: Platform | None = None
 
 
-_current_session: ContextVar[_Session] = ContextVar("tondo_session")
+_current_session: ContextVar[_CliSession] = ContextVar("tondo_session")
 
 
 @contextmanager
@@ -35,7 +35,7 @@ def new_session(command: str = "this command") -> Iterator[None]:
     from tondo.app.client.display import in_cli_command
 
     session_token, cli_flag_token = (
-        _current_session.set(_Session(command)),
+        _current_session.set(_CliSession(command)),
         in_cli_command.set(True),
     )
     try:
@@ -61,7 +61,7 @@ def platform() -> Platform:
     from tondo.app.installation.settings import URL_VARIABLE, remote_endpoint
 
     session = _current_session.get()
-    if (submitter := _submitter()) is not None:
+    if (submitter := _effective_submitter()) is not None:
         from tondo.app.client.in_job import local_platform
 
         if session.platform is None:
@@ -79,7 +79,7 @@ def current_client() -> Store | Remote:
     """Returns the local or remote client for the current command."""
     from tondo.app.installation.settings import remote_endpoint
 
-    if (submitter := _submitter()) is not None:
+    if (submitter := _effective_submitter()) is not None:
         from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
 
         has_direct_access = is_operator(submitter)
@@ -107,7 +107,7 @@ def require_operator_in_job() -> None:
             deny_operator_command(submitter, _current_session.get().command)
 
 
-def _submitter() -> Submitter | None:
+def _effective_submitter() -> Submitter | None:
     """Returns the current job's submitter, unless ``TONDO_URL`` points to another platform."""
     from tondo.app.installation.jobs.submitters import current_submitter
     from tondo.app.installation.settings import remote_endpoint
@@ -120,7 +120,7 @@ def _submitter() -> Submitter | None:
     )
 
 
-def library(project: Path | None) -> Library:
+def load_library(project: Path | None) -> Library:
     """Returns the definitions in a project directory, or the applied definitions by default."""
     installation = platform()
     if project is None:

@@ -22,7 +22,7 @@ from tondo.training.gallery import (
 )
 
 CONTROL_ACTOR = "tondo:control"
-_TIMEOUT_S = 60.0
+_CALL_TIMEOUT_S = 60.0
 
 
 class Control(Protocol):
@@ -68,7 +68,7 @@ class ActorControl:
         try:
             actor = self._ray.get_actor(CONTROL_ACTOR, namespace=NAMESPACE)
             result_ref = getattr(actor, method).remote(*arguments)
-            return self._ray.get(result_ref, timeout=_TIMEOUT_S)
+            return self._ray.get(result_ref, timeout=_CALL_TIMEOUT_S)
         except RayTaskError as error:
             if isinstance(error.cause, TondoError):
                 raise error.cause from None

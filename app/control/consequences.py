@@ -6,24 +6,24 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.installation.table_size import TableSize
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
 from tondo.features.values.frozen import structural_key
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
 _PARSING_OPTIONS = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
 
 
 @dataclass(frozen=True)
-class Consequences:
+class ImpactAnalyzer:
     """Describes the downstream impact of planned changes.
 
     Attributes:
@@ -59,7 +59,9 @@ class Consequences:
 
     def describe_update(self, old_resource: Resource, resource: Resource) -> tuple[str, ...]:
         """Returns the follow-up steps and affected resources for a semantic change."""
-        hidden_count = sum(address in self.hidden for address in self._all_readers(resource))
+        hidden_count = sum(
+            address in self.hidden for address in self._transitive_dependents(resource)
+        )
         hidden_note = (
             f"affects {hidden_count:,} resource{'s' * (hidden_count != 1)} in other projects"
         )
@@ -91,7 +93,7 @@ class Consequences:
         if new.at is not None:
             return
         # Rows are parsed and validated at ingestion, so new options do not affect stored rows.
-        old_options, new_options = _load_options(old), _load_options(new)
+        old_options, new_options = _ingest_options(old), _ingest_options(new)
         changed_options = ", ".join(
             f"{name}=" for name in new_options if old_options[name] != new_options[name]
         )
@@ -109,7 +111,7 @@ class Consequences:
             if resource.address in touched and resource.kind in ("Source", "FeatureView"):
                 yield from topic_warnings(resource.definition)
             reason = resource.spec.get("definition", {}).get("deprecated")
-            dependents = sorted(self._visible_readers(resource.address)) if reason else []
+            dependents = sorted(self._visible_dependents(resource.address)) if reason else []
             if dependents and not {resource.address, *dependents}.isdisjoint(touched):
                 addresses = ", ".join(dependents)
                 yield f"{resource.address} is deprecated ({reason}) and still read by {addresses}"
@@ -120,7 +122,7 @@ class Consequences:
         services += [resource.name] if resource.kind == "FeatureService" else []
         for service in services:
             for model in _names_of_kind(
-                self._visible_readers(f"FeatureService/{service}"), "ModelFamily"
+                self._visible_dependents(f"FeatureService/{service}"), "ModelFamily"
             ):
                 yield f"model {model} consumes service {service} and must be retrained"
         deployments = self._dependent_names(resource, "Deployment") if services else []
@@ -144,35 +146,37 @@ class Consequences:
         return "which is updated until a version trained on the new one is served"
 
     @cached_property
-    def _readers(self) -> Mapping[str, list[str]]:
+    def _dependents_by_address(self) -> Mapping[str, list[str]]:
         """Maps each resource address to the addresses of its direct dependents."""
         dependents: dict[str, list[str]] = {}
         for resource in self.resources:
-            for dependency in dependencies_of(resource):
+            for dependency in direct_dependencies(resource):
                 dependents.setdefault(dependency, []).append(resource.address)
         return dependents
 
-    def _visible_readers(self, address: str) -> list[str]:
-        return [each for each in self._readers.get(address, ()) if each not in self.hidden]
+    def _visible_dependents(self, address: str) -> list[str]:
+        return [
+            each for each in self._dependents_by_address.get(address, ()) if each not in self.hidden
+        ]
 
     def _dependent_names(self, resource: Resource, kind: str) -> list[str]:
         """Returns the names of visible ``kind`` resources that depend on ``resource``.
 
         Includes indirect dependents.
         """
-        return _names_of_kind(self._all_readers(resource).difference(self.hidden), kind)
+        return _names_of_kind(self._transitive_dependents(resource).difference(self.hidden), kind)
 
-    def _all_readers(self, resource: Resource) -> set[str]:
+    def _transitive_dependents(self, resource: Resource) -> set[str]:
         visited: set[str] = set()
         stack = [resource.address]
         while stack:
-            unvisited = set(self._readers.get(stack.pop(), ())) - visited
+            unvisited = set(self._dependents_by_address.get(stack.pop(), ())) - visited
             visited |= unvisited
             stack += unvisited
         return visited
 
 
-def _load_options(source: Source) -> dict[str, object]:
+def _ingest_options(source: Source) -> dict[str, object]:
     """Returns the source options that affect which rows and values are stored at ingestion."""
     options = {name: getattr(source, name) for name in _PARSING_OPTIONS}
     expectations = source.expect
@@ -196,7 +200,7 @@ def _reload_hint(source: Source) -> str:
 def _window_notes(view: FeatureView) -> Iterator[str]:
     """Yields a note on how far hopping windows can extend beyond their nominal length."""
     windows = sorted({a.window for a in view.aggregations.values() if a.window is not None})
-    overshoots = [f"{duration(w)} by up to {duration(hop_of(w, view.hop))}" for w in windows]
+    overshoots = [f"{duration(w)} by up to {duration(resolve_hop(w, view.hop))}" for w in windows]
     if overshoots:
         yield f"windows can exceed their nominal length: {', '.join(overshoots)} (see hop=)"
 

@@ -10,7 +10,7 @@ from tondo.app.catalog.chains import check_chains
 from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.definitions import build_library
-from tondo.app.catalog.dependents import dependencies_of, dependents_of
+from tondo.app.catalog.dependents import direct_dependencies, find_dependents
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
@@ -18,11 +18,11 @@ from tondo.app.catalog.results import (
     ChangeSet,
     ResourceChange,
 )
-from tondo.app.catalog.visibility import Visibility, list_dependents
-from tondo.app.control.consequences import Consequences
+from tondo.app.catalog.visibility import Visibility, format_dependents
+from tondo.app.control.consequences import ImpactAnalyzer
 from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
-from tondo.app.control.warnings.units import UnitCheck
+from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,
@@ -132,7 +132,7 @@ def plan(
     old_resources = [stored.resource for stored in current]
     visibility = Visibility(caller, old_resources)
     hidden_addresses = {
-        each.address for each in old_resources if not visibility.includes(each)
+        each.address for each in old_resources if not visibility.is_visible(each)
     } - desired_by_address.keys()
     _check_no_dependents(
         [stored.resource for stored in deleted_by_address.values()],
@@ -144,8 +144,8 @@ def plan(
     )
     check_limits(old_resources, new_resources)
     check_tiers(old_resources, new_resources)
-    consequences = Consequences(new_resources, sizes or {}, library, hidden_addresses)
-    unit_check = UnitCheck(old_resources, new_resources)
+    consequences = ImpactAnalyzer(new_resources, sizes or {}, library, hidden_addresses)
+    unit_check = UnitChecker(old_resources, new_resources)
     changes, writes = [], list[Put | Delete]()
     for address, resource in desired_by_address.items():
         stored = stored_by_address.get(address)
@@ -228,11 +228,11 @@ def _with_dependencies(
     visible_resources = [resources_by_address[address] for address in included_addresses]
     deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden_addresses)
     callers = [each for each in visible_resources if each.kind in ("Chain", "Deployment")]
-    included_addresses |= {each.address for each in deployments if dependents_of(each, callers)}
+    included_addresses |= {each.address for each in deployments if find_dependents(each, callers)}
     stack = list(included_addresses)
     while stack:
         dependencies = (
-            dependencies_of(resources_by_address[stack.pop()]) & resources_by_address.keys()
+            direct_dependencies(resources_by_address[stack.pop()]) & resources_by_address.keys()
         ) - included_addresses
         included_addresses |= dependencies
         stack += dependencies
@@ -298,10 +298,10 @@ def _check_no_dependents(
     hidden_addresses: Collection[str],
 ) -> None:
     for resource in deleted_resources:
-        if dependents := dependents_of(resource, remaining_resources):
+        if dependents := find_dependents(resource, remaining_resources):
             raise DefinitionError(
                 f"{resource.address} was removed from its project "
-                f"but is still required by {list_dependents(dependents, hidden_addresses)}",
+                f"but is still required by {format_dependents(dependents, hidden_addresses)}",
                 "Restore the resource, or remove its dependents too.",
             )
 
@@ -309,7 +309,7 @@ def _check_no_dependents(
 def _plan_change(
     old_resource: Resource | None,
     new_resource: Resource,
-    consequences: Consequences,
+    consequences: ImpactAnalyzer,
     has_new_units: bool,
 ) -> Change:
     if old_resource is None:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.deployment_status import progress_from_status, status_from_progress
 from tondo.app.catalog.documents import (
     deserialize_resource,
@@ -27,7 +27,7 @@ from tondo.app.catalog.experiment_status import (
     stored_experiment_state,
     to_experiment_status,
 )
-from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
+from tondo.app.catalog.resources import DEFINITIONS, Resource, Status, StatusCondition
 from tondo.app.catalog.results import (
     ChangeSet,
     ResourceDocument,
@@ -36,12 +36,12 @@ from tondo.app.catalog.run_status import save_run
 from tondo.app.catalog.specs import DRIFT, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import view_version_consumers
-from tondo.app.control.others_changes import plan_against_catalog, reject_stale_plan
+from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
 from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
-from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
+from tondo.app.monitoring.policy.retraining import ACTED_CONDITION, WAITED_CONDITION, WATCHING
 from tondo.app.quotas.policy.resources import check_tiers
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
@@ -130,7 +130,7 @@ class ControlService:
             resource for resource in active_resources if resource.address not in deleted_addresses
         ]
         for resource in (stored.resource for stored in deleted_resources):
-            if dependents := dependents_of(resource, remaining_resources):
+            if dependents := find_dependents(resource, remaining_resources):
                 message = f"{resource.address} is needed by {', '.join(dependents)}"
                 raise Conflict(message, "Delete the dependent resources first.")
         check_tiers(
@@ -269,7 +269,7 @@ class ControlService:
         """
         monitor, check_status = self.catalog.get("Monitor", name), deserialize_status(status)
         monitor_conditions = tuple(
-            each.since(monitor.status, check_status.detail["at"])
+            each.with_transition_time(monitor.status, check_status.detail["at"])
             for each in check_status.conditions
         )
         detail = {**monitor.status.detail, **check_status.detail}
@@ -278,10 +278,13 @@ class ControlService:
             stored_rule = self.catalog.find("Rule", rule)
             if stored_rule is None:
                 continue  # it was deleted during the check
-            condition = Condition(
-                ACTED if was_triggered else WAITED, True, DRIFT, f"Monitor/{name}: {reason}"
+            condition = StatusCondition(
+                ACTED_CONDITION if was_triggered else WAITED_CONDITION,
+                True,
+                DRIFT,
+                f"Monitor/{name}: {reason}",
             )
-            conditions = stored_rule.status.with_conditions(check_status.detail["at"], condition)
+            conditions = stored_rule.status.merge_conditions(check_status.detail["at"], condition)
             self.catalog.set_status(
                 "Rule", rule, Status(stored_rule.generation, WATCHING, conditions)
             )
@@ -301,7 +304,7 @@ class ControlService:
         )
 
 
-def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:
+def build_apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:
     """Serializes the arguments for the ``plan`` and ``apply`` commands."""
     return {
         "resources": [serialize_resource(resource) for resource in resources],

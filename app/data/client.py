@@ -17,12 +17,12 @@ from tondo.app.client.arguments import (
     format_range_arg,
     format_time_arg,
     join_names,
-    json_row,
     nest_format_options,
+    to_json_row,
 )
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
-from tondo.app.data.service.load_remarks import rejection_remarks
+from tondo.app.data.service.load_remarks import rejection_warnings
 from tondo.app.errors import BadInput
 from tondo.features.system.lazy import lazy_module
 
@@ -79,7 +79,9 @@ class DataMethods(OperationClient):
         request: dict[str, Any] = {"source": source, "limit": limit, "written": written}
         request["definitions"] = self._definitions(project)
         return as_result(
-            self._work(loading_operations.preview, "preview", files={"rows": rows}, request=request)
+            self._run_long_operation(
+                loading_operations.preview, "preview", files={"rows": rows}, request=request
+            )
         )
 
     def ingest(
@@ -120,13 +122,13 @@ class DataMethods(OperationClient):
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         run_ingest = partial(
-            self._work, loading_operations.ingest, f"ingest {source}", source=source
+            self._run_long_operation, loading_operations.ingest, f"ingest {source}", source=source
         )
         result = ingest_valid_columns(
             rows, lambda table: run_ingest(files={"rows": table}, request=request)
         )
         if not in_cli_command.get():  # a command prints these counts in its summary
-            result["remarks"] = [*result.get("remarks", ()), *rejection_remarks(result)]
+            result["remarks"] = [*result.get("remarks", ()), *rejection_warnings(result)]
         return as_result(result)
 
     def join(
@@ -168,7 +170,7 @@ class DataMethods(OperationClient):
             "within": within,
         }
         options |= {"label_on": label_on, "as_of": as_of, **more}
-        with self._scratch() as folder:
+        with self._scratch_directory() as folder:
             return with_added_columns(
                 rows,
                 folder / "joined.arrow",
@@ -188,9 +190,11 @@ class DataMethods(OperationClient):
             out: The output path, ending in ``.parquet``, ``.csv`` or ``.arrow``.
             **options: Any other option that ``join`` accepts.
         """
-        request = self._rows(features, **options)
+        request = self._build_join_request(features, **options)
         return as_result(
-            self._work(join_operations.join, "join", files={"rows": rows}, out=out, request=request)
+            self._run_long_operation(
+                join_operations.join, "join", files={"rows": rows}, out=out, request=request
+            )
         )
 
     def materialize(self, view: str, until: TimestampLike | None = None) -> MaterializeResult:
@@ -202,7 +206,9 @@ class DataMethods(OperationClient):
         """
         request, title = {"until": format_time_arg(until)}, f"materialize {view}"
         return as_result(
-            self._work(feature_operations.materialize, title, view=view, request=request)
+            self._run_long_operation(
+                feature_operations.materialize, title, view=view, request=request
+            )
         )
 
     def get(
@@ -225,10 +231,10 @@ class DataMethods(OperationClient):
             explain: Include where each value came from.
             text: Parse keys and request fields from strings.
         """
-        query: dict[str, Any] = {"features": join_names(service), "keys": json_row("keys", keys)}
-        query |= {"request": json_row("request", request), "at": format_time_arg(at)}
+        query: dict[str, Any] = {"features": join_names(service), "keys": to_json_row("keys", keys)}
+        query |= {"request": to_json_row("request", request), "at": format_time_arg(at)}
         query |= {"explain": explain, "text": text}
-        return as_result(self._do(feature_operations.read_values, request=query))
+        return as_result(self._run_operation(feature_operations.read_values, request=query))
 
     def stats(
         self,
@@ -249,14 +255,16 @@ class DataMethods(OperationClient):
         request = {"from": format_time_arg(since), "until": format_time_arg(until), "rows": rows}
         title = f"statistics of {view}"
         return as_result(
-            self._work(feature_operations.compute_statistics, title, view=view, request=request)
+            self._run_long_operation(
+                feature_operations.compute_statistics, title, view=view, request=request
+            )
         )
 
     def snapshot(self) -> Listing[OutageSnapshot]:
         """Saves the features of tier 1 models as a fallback for online store outages."""
-        return Listing(self._work(feature_operations.take_snapshot, "snapshot"))
+        return Listing(self._run_long_operation(feature_operations.take_snapshot, "snapshot"))
 
-    def _rows(
+    def _build_join_request(
         self,
         features: str | Iterable[str],
         *,
@@ -283,15 +291,15 @@ class DataMethods(OperationClient):
 
     def offline_views(self, service: str) -> list[str]:
         """Lists the service's views that have not been materialized."""
-        return list(self._do(feature_operations.offline_views, service=service))
+        return list(self._run_operation(feature_operations.offline_views, service=service))
 
     def sets(self) -> Listing[TrainingSetRecord]:
         """Lists all training sets, newest first."""
-        return Listing(self._do(join_operations.list_sets))
+        return Listing(self._run_operation(join_operations.list_sets))
 
     def training_set(self, id: str) -> TrainingSetRecord:
         """Returns a training set's inputs and location."""
-        return as_result(self._do(join_operations.show_set, id=id))
+        return as_result(self._run_operation(join_operations.show_set, id=id))
 
     def create_training_set(
         self,
@@ -320,9 +328,14 @@ class DataMethods(OperationClient):
             name: f"{format_time_arg(start) or ''}..{format_time_arg(end) or ''}"
             for name, (start, end) in (splits or {}).items()
         }
-        request = self._rows(features, **options) | {"splits": periods, "shares": shares or {}}
+        request = self._build_join_request(features, **options) | {
+            "splits": periods,
+            "shares": shares or {},
+        }
         return as_result(
-            self._work(join_operations.create_set, "join", files={"rows": rows}, request=request)
+            self._run_long_operation(
+                join_operations.create_set, "join", files={"rows": rows}, request=request
+            )
         )
 
     def rebuild_set(self, id: str, out: str | Path = "") -> RebuiltTrainingSet:
@@ -334,15 +347,17 @@ class DataMethods(OperationClient):
             id: The training set's id, or a unique prefix.
             out: An optional Parquet file to write the rebuilt data to.
         """
-        return as_result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
+        return as_result(
+            self._run_long_operation(join_operations.rebuild_set, "rebuild", out=out, id=id)
+        )
 
     def tables(self) -> Listing[ListedTable]:
         """Lists the lake's tables with their sizes and snapshot counts."""
-        return Listing(self._do(lake_operations.list_tables))
+        return Listing(self._run_operation(lake_operations.list_tables))
 
     def table_history(self, table: str) -> Listing[TableSnapshot]:
         """Lists a table's snapshots, newest first."""
-        return Listing(self._do(lake_operations.table_history, table=table))
+        return Listing(self._run_operation(lake_operations.table_history, table=table))
 
     def maintain(
         self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
@@ -355,14 +370,16 @@ class DataMethods(OperationClient):
             project: A project to read the definitions from.
         """
         request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
-        return Listing(self._work(lake_operations.maintain, "maintain", request=request))
+        return Listing(
+            self._run_long_operation(lake_operations.maintain, "maintain", request=request)
+        )
 
     def publish(self) -> Listing[PublishedTable]:
         """Publishes the lake's tables to the external catalog.
 
         If a table cannot be published, its ``problem`` field contains the error.
         """
-        return Listing(self._work(lake_operations.publish, "publish"))
+        return Listing(self._run_long_operation(lake_operations.publish, "publish"))
 
 
 def _is_period(period: object) -> bool:

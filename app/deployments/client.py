@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, overload
 
-from tondo.app.client.arguments import json_row
+from tondo.app.client.arguments import to_json_row
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import as_result
 from tondo.features.system.lazy import lazy_module
@@ -58,14 +58,18 @@ class DeploymentMethods(OperationClient):
             reason: The reason, for the audit log. Required for all actions except ``resume``.
         """
         if not order:
-            return as_result(self._do(operations.rollout, deployment=deployment))
+            return as_result(self._run_operation(operations.rollout, deployment=deployment))
         request = {"order": order, "reason": reason}
-        return as_result(self._do(operations.order_rollout, deployment=deployment, request=request))
+        return as_result(
+            self._run_operation(operations.order_rollout, deployment=deployment, request=request)
+        )
 
     def check_rollout(self, deployment: str) -> RolloutOutcomes:
         """Compares both versions on ground truth and rolls back the candidate if it is worse."""
         title = f"rollout {deployment}"
-        return as_result(self._work(operations.check_rollout, title, deployment=deployment))
+        return as_result(
+            self._run_long_operation(operations.check_rollout, title, deployment=deployment)
+        )
 
     def predict(
         self,
@@ -83,7 +87,10 @@ class DeploymentMethods(OperationClient):
             request: The values of the request fields, if the model has any.
             explain: Whether to include where each feature value came from.
         """
-        body = {"entities": json_row("entities", entities), "request": json_row("request", request)}
+        body = {
+            "entities": to_json_row("entities", entities),
+            "request": to_json_row("request", request),
+        }
         return self.predict_raw(model, body, explain=explain)
 
     def predict_raw(
@@ -96,7 +103,9 @@ class DeploymentMethods(OperationClient):
             body: The JSON body, in the prediction service's format.
             explain: Whether to include where each feature value came from.
         """
-        return as_result(self._do(operations.predict, model=model, request=body, explain=explain))
+        return as_result(
+            self._run_operation(operations.predict, model=model, request=body, explain=explain)
+        )
 
     def explain(self, request_id: str, *, of: str = "") -> PredictionExplanation:
         """Returns each feature's contribution to a served prediction.
@@ -106,8 +115,10 @@ class DeploymentMethods(OperationClient):
             of: The class, target or quantile to explain. Defaults to the most likely class,
                 or to the first output.
         """
-        return as_result(self._do(operations.explain_prediction, request=request_id, of=of))
+        return as_result(
+            self._run_operation(operations.explain_prediction, request=request_id, of=of)
+        )
 
     def example(self, model: str) -> PredictionExample:
         """Returns an example request for a served model, taken from its training set."""
-        return as_result(self._do(operations.example, model=model))
+        return as_result(self._run_operation(operations.example, model=model))

@@ -12,7 +12,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.data.service.online import stale_service_remarks
+from tondo.app.data.service.online import stale_service_warnings
 from tondo.app.deployments.results import (
     PredictionExample,
     PredictionExplanation,
@@ -28,10 +28,10 @@ from tondo.app.installation.http import post_to_service
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import (
     check_alias_owner,
+    family_visibility_filter,
     mask_not_found,
     require_visible,
     scope_to_caller,
-    visible_families,
 )
 from tondo.app.operations.project_lookup import subject_project_lookup
 from tondo.features.system.progress import ProgressCallback
@@ -87,7 +87,7 @@ def explain_prediction(
     platform: Platform, who: Identity, request: str, of: str = ""
 ) -> PredictionExplanation:
     """Returns each feature's contribution to the prediction with this ``request_id``."""
-    return explain(platform, request, of, visible_families(platform, who))
+    return explain(platform, request, of, family_visibility_filter(platform, who))
 
 
 @operation("POST", "/served/{model}/predictions", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -125,11 +125,11 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
         version = gallery.get(spec.family, spec.reference)
         request = build_example_request(platform, version, spec.part)
     result: PredictionExample = {
-        "model": spec.served_as,
+        "model": spec.served_name,
         "version": version.name,
-        "predict": predict_command(spec.served_as, request),
+        "predict": predict_command(spec.served_name, request),
         "request": request,
     }
-    if version.service and (remarks := stale_service_remarks(platform, version.service)):
+    if version.service and (remarks := stale_service_warnings(platform, version.service)):
         result["remarks"] = remarks
     return result

@@ -32,15 +32,15 @@ class DiagnosticMethods(OperationClient):
 
         Where the two differ, the row includes the reason.
         """
-        return Listing(self._do(status_operations.status))
+        return Listing(self._run_operation(status_operations.status))
 
     def overview(self) -> PlatformOverview:
         """Returns the platform overview: open issues, service levels, traffic and stream lag."""
-        return as_result(self._do(overview_operations.home))
+        return as_result(self._run_operation(overview_operations.home))
 
     def doctor(self) -> Listing[DoctorFinding]:
         """Checks the installation and suggests fixes."""
-        return Listing(self._do(status_operations.doctor))
+        return Listing(self._run_operation(status_operations.doctor))
 
     def slo(self, project: str = "") -> Listing[DeploymentSlo]:
         """Returns each deployment's SLOs, measured service levels and remaining error budget.
@@ -48,7 +48,7 @@ class DiagnosticMethods(OperationClient):
         Args:
             project: The project to report on. Defaults to all projects that you can view.
         """
-        return Listing(self._do(overview_operations.slo, project=project))
+        return Listing(self._run_operation(overview_operations.slo, project=project))
 
     def logs(self, request_id: str = "", since: DurationLike = "1d") -> Listing[LogEntry]:
         """Returns log entries from all processes, oldest first.
@@ -58,11 +58,11 @@ class DiagnosticMethods(OperationClient):
             since: How far back to look, such as ``"2h"`` or ``"7d"``.
         """
         return Listing(
-            self._do(
+            self._run_operation(
                 status_operations.read_logs, request=request_id, since=format_duration_arg(since)
             )
         )
 
     def next_command(self) -> NextStep:
         """Suggests the next step toward serving a model; ``command`` is empty if there is none."""
-        return as_result(self._do(status_operations.next_step))
+        return as_result(self._run_operation(status_operations.next_step))

@@ -56,7 +56,9 @@ class DiscoveryMethods(OperationClient):
         while True:
             size = _PAGE_SIZE if limit is None else min(limit - len(rows), _PAGE_SIZE)
             start = offset + len(rows)
-            page = self._do(operations.search_features, **filters, limit=size, offset=start)
+            page = self._run_operation(
+                operations.search_features, **filters, limit=size, offset=start
+            )
             rows += page["features"]
             if not page["features"] or len(rows) in (limit, page["total"] - offset):
                 page["features"] = rows
@@ -69,4 +71,4 @@ class DiscoveryMethods(OperationClient):
             ref: The name of a view, service, source or model, or a ``view:feature`` or
                 ``source.column`` reference.
         """
-        return as_result(self._do(operations.describe, of=ref))
+        return as_result(self._run_operation(operations.describe, of=ref))

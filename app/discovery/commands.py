@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.session import current_client, library, platform
+from tondo.app.client.session import current_client, load_library, platform
 from tondo.app.data.commands.statistics import format_statistics
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    as_yaml,
-    note,
+    format_yaml,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_options
 
@@ -44,7 +44,7 @@ _with_filter_options = with_options(
         ],
     },
 )
-Offset = Annotated[int, typer.Option(min=0, help="Skip this many results.")]
+OffsetOption = Annotated[int, typer.Option(min=0, help="Skip this many results.")]
 
 
 def register(app: typer.Typer) -> None:
@@ -56,7 +56,7 @@ def register(app: typer.Typer) -> None:
 
 def list_features(
     limit: Annotated[int | None, typer.Option(min=1, help="Maximum number of results.")] = None,
-    offset: Offset = 0,
+    offset: OffsetOption = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
     filters: Any = None,
@@ -69,7 +69,7 @@ def list_features(
 def search(
     text: Annotated[str, typer.Argument(help="The words to search for.")],
     limit: Annotated[int, typer.Option(min=1, help="Maximum number of results.")] = 100,
-    offset: Offset = 0,
+    offset: OffsetOption = 0,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
     filters: Any = None,
@@ -80,7 +80,7 @@ def search(
     """
     page = _search_page(project, text, filters, limit, offset)
     if page["meant"]:
-        note(f"Nothing matches {text!r}. Did you mean {page['meant']!r}?")
+        print_note(f"Nothing matches {text!r}. Did you mean {page['meant']!r}?")
         page = _search_page(project, page["meant"], filters, limit, offset)
     empty_message = (
         f"Nothing matches {text!r}." if not filters else "No feature matches these filters."
@@ -103,9 +103,9 @@ def describe(
         from tondo.app.discovery.service.describe import describe as describe_in
         from tondo.app.discovery.service.search import index_library
 
-        with index_library(library(project)) as discovery:
+        with index_library(load_library(project)) as discovery:
             data = describe_in(discovery, platform().resolve_reference(ref))
-    show_one(data, output, lambda: _format_description(data))
+    show_result(data, output, lambda: _format_description(data))
 
 
 def _format_description(data: Description) -> str:
@@ -113,7 +113,7 @@ def _format_description(data: Description) -> str:
     fields = {name: value for name, value in data.items() if name != "statistics"}
     if not data.get("usersElsewhere"):
         fields.pop("usersElsewhere", None)
-    text = as_yaml(fields)
+    text = format_yaml(fields)
     return f"{text}\n\n{format_statistics(data['statistics'])}" if "statistics" in data else text
 
 
@@ -130,7 +130,7 @@ def _search_page(
     from tondo.app.discovery.service.index import FeatureFilters
     from tondo.app.discovery.service.search import index_library, search_index
 
-    with index_library(library(project)) as discovery:
+    with index_library(load_library(project)) as discovery:
         return search_index(discovery, text, FeatureFilters(**filters), limit, offset)
 
 
@@ -146,6 +146,8 @@ def _show_matches(page: FeatureMatches, offset: int, output: Output, empty_messa
     rows = page["features"]
     show_list(rows, columns, output, none=empty_message)
     if rows and (rows_left := page["total"] - offset - len(rows)):
-        note(f"{rows_left:,} more not shown: use --offset {offset + len(rows)} or a larger --limit")
+        print_note(
+            f"{rows_left:,} more not shown: use --offset {offset + len(rows)} or a larger --limit"
+        )
     for remark in page["remarks"]:
-        note(remark)
+        print_note(remark)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.statistics import latest_statistics
 from tondo.app.discovery.results import (
@@ -44,7 +44,7 @@ def search_features(
     """Returns the matching features, best match first, and the total count."""
     filters = FeatureFilters(owner, tag, entity, source, deprecated)
     with open_applied_index(platform) as discovery:
-        if who.may(Role.VIEWER, EVERYWHERE):
+        if who.may(Role.VIEWER, ALL_PROJECTS):
             return search_index(discovery, text, filters, limit, offset)
         matches = search_index(discovery, text, filters)
     with platform.catalog() as catalog:
@@ -72,7 +72,7 @@ def describe(
                 discovery, scope_to_caller(platform, who).resolve_reference(of)
             )
     except NotFound:
-        if who.may(Role.VIEWER, EVERYWHERE):
+        if who.may(Role.VIEWER, ALL_PROJECTS):
             raise
         raise not_found_error("", of) from None
     if not node_filter(platform, who)(_lineage_name(description)):

@@ -7,7 +7,7 @@ from typing import Annotated
 from fastapi import Query
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.discovery import operations
 from tondo.app.discovery.results import FeatureDescription, LineageGraph, ViewDescription
 from tondo.app.discovery.service.describe import describe_feature, describe_view
@@ -15,7 +15,7 @@ from tondo.app.discovery.service.graph import build_lineage_graph
 from tondo.app.discovery.service.search import open_applied_index
 from tondo.app.operations.declaring import Scope
 
-routes = Routes("Features")
+routes = RouteGroup("Features")
 
 
 @routes.add("GET", "/views/{view}", Role.VIEWER)

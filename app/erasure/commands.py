@@ -7,9 +7,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.client.session import library, parse_pairs, platform
+from tondo.app.client.session import load_library, parse_pairs, platform
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, align_columns, confirm, note, show_one
+from tondo.app.terminal.output import (
+    Output,
+    OutputOption,
+    align_columns,
+    confirm,
+    print_note,
+    show_result,
+)
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
 
@@ -59,16 +66,16 @@ def erase(
 
     include, exclude = include or [], exclude or []
     with audit_failures(platform()):  # without the name, which may be a misplaced key
-        definitions = library(project)
+        definitions = load_library(project)
         with usage():
-            name = platform().called("Entity", entity)
+            name = platform().resolve_name("Entity", entity)
             subject = parse_subject(definitions, name, parse_pairs(key, "--key"))
     with audit_failures(platform(), name), usage():
         scope = compute_scope(platform(), definitions, subject, include, exclude)
         plan = scope.data()
     if dry_run:
         record_attempt(platform(), name, DRY_RUN)
-        show_one(plan, output, lambda: _format_plan(plan))
+        show_result(plan, output, lambda: _format_plan(plan))
         return
     options = {"--key": key, "--include": include, "--exclude": exclude}
     options["--project"] = [] if project is None else [str(project)]
@@ -76,9 +83,9 @@ def erase(
     command = ["tondo", "features", "erase", entity, *args, "--across-projects", *["--yes"] * yes]
     scope.check(across_projects, f"Run: {shlex.join(command)}")
     if any(scope.projects):
-        note(f"This affects {scope.named()}.")
+        print_note(f"This affects {scope.named()}.")
     if plan["materializeAgain"]:
-        note(_format_materialize_warning(plan["materializeAgain"]))
+        print_note(_format_materialize_warning(plan["materializeAgain"]))
     if not yes:
         confirm(f"Erase {name} {', '.join(key)} permanently?")
     with progress(f"erase {name}") as report_progress:
@@ -91,7 +98,7 @@ def erase(
             include=include,
             exclude=exclude,
         )
-    show_one(result, output, lambda: _format_result(result))
+    show_result(result, output, lambda: _format_result(result))
     if not result["complete"]:
         raise typer.Exit(1)
 

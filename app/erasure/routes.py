@@ -5,13 +5,13 @@ from __future__ import annotations
 from functools import partial
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.erasure.results import ErasureRecord
 from tondo.app.erasure.service.proof import read_proofs, redact_proof
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.project_lookup import subject_project_lookup
 
-routes = Routes("Observations")
+routes = RouteGroup("Observations")
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)

@@ -30,11 +30,13 @@ class ExperimentMethods(OperationClient):
             segment: A key or request field to break the results down by.
         """
         options = {"until": format_time_arg(until) or "", "segment": segment}
-        return as_result(self._do(operations.experiment_report, experiment=name, **options))
+        return as_result(
+            self._run_operation(operations.experiment_report, experiment=name, **options)
+        )
 
     def adapt(self, experiment: str) -> AdaptedExperiment:
         """Shifts an experiment's traffic toward its better-performing arms."""
-        return as_result(self._do(operations.adapt_experiment, experiment=experiment))
+        return as_result(self._run_operation(operations.adapt_experiment, experiment=experiment))
 
     def decide(self, experiment: str, arm: str, reason: str) -> DecidedExperiment:
         """Ends an experiment and deploys the chosen arm's version.
@@ -46,5 +48,7 @@ class ExperimentMethods(OperationClient):
         """
         request = {"arm": arm, "reason": reason}
         return as_result(
-            self._do(operations.decide_experiment, experiment=experiment, request=request)
+            self._run_operation(
+                operations.decide_experiment, experiment=experiment, request=request
+            )
         )

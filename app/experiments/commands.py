@@ -13,8 +13,8 @@ from tondo.app.terminal.output import (
     OutputOption,
     align_columns,
     format_cell,
-    note,
-    show_one,
+    print_note,
+    show_result,
 )
 from tondo.app.terminal.progress import progress
 
@@ -41,11 +41,11 @@ def report_command(
     """Validate an experiment's traffic assignment and show which arm is better."""
     with progress(f"report {name}"):
         result = current_client().experiment(name, until=until, segment=segment)
-    show_one(result, output, lambda: _format_report(result))
+    show_result(result, output, lambda: _format_report(result))
     if html is not None:
         from tondo.app.experiments.service.page import write_report
 
-        note(f"wrote {write_report(html, result)}")
+        print_note(f"wrote {write_report(html, result)}")
 
 
 @app.command()
@@ -61,7 +61,7 @@ def decide(
         f"Experiment/{result['experiment']} has ended, "
         f"and Deployment/{result['deployment']} now targets version {result['version']}"
     )
-    show_one(result, output, lambda: text)
+    show_result(result, output, lambda: text)
 
 
 @app.command()
@@ -75,7 +75,7 @@ def adapt(
         [arm, f"{fraction:.1%}", format_cell(result["best"].get(arm))]
         for arm, fraction in result["shares"].items()
     ]
-    show_one(result, output, lambda: "\n".join(align_columns([["ARM", "SHARE", "BEST"], *rows])))
+    show_result(result, output, lambda: "\n".join(align_columns([["ARM", "SHARE", "BEST"], *rows])))
 
 
 def _format_report(report: ExperimentReport) -> str:

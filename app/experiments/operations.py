@@ -9,12 +9,12 @@ from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment, ExperimentReport
 from tondo.app.experiments.service.deciding import adapt, decide
-from tondo.app.experiments.service.report import report
+from tondo.app.experiments.service.report import build_report
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import check_alias_owner, require_role
 from tondo.app.times import parse_time
-from tondo.features.system.progress import no_progress
+from tondo.features.system.progress import ignore_progress
 
 
 class Decision(BaseModel):
@@ -32,7 +32,7 @@ def experiment_report(
 ) -> ExperimentReport:
     """Validates an experiment's traffic assignment and compares its arms."""
     end = parse_time(until) if until else None
-    return report(platform, experiment, no_progress, end, segment)
+    return build_report(platform, experiment, ignore_progress, end, segment)
 
 
 @operation("POST", "/experiments/{experiment}/decision", Role.OWNER)

@@ -14,13 +14,13 @@ from typing import Any
 import orjson
 import psutil
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation import entry_point
-from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, stay_disconnected
+from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, prevent_reconnect
 
 NAMESPACE = "tondo"
-LOOPBACK_ONLY = {
+LOOPBACK_ONLY_ENV = {
     # Without this, Ray uses the machine's external address even if given 127.0.0.1, and listens on
     # every interface. The variable switches multi-node clusters off; it is named after the systems
     # where that is the default.
@@ -50,14 +50,14 @@ class Cluster:
     config: str = ""
 
     @property
-    def owned(self) -> bool:
+    def is_managed(self) -> bool:
         """Whether ``tondo up`` started this cluster, in which case ``tondo down`` may stop it."""
         return self.pid > 0
 
     @property
     def job_environment(self) -> dict[str, str]:
         """Environment variables that must be passed explicitly to jobs on an external cluster."""
-        return {} if self.owned else {"TONDO_HOME": self.home}
+        return {} if self.is_managed else {"TONDO_HOME": self.home}
 
     @property
     def ray_cli_environment(self) -> dict[str, str]:
@@ -74,9 +74,9 @@ class Cluster:
             "RAY_DASHBOARD_ADDRESS": self.dashboard,
         }
 
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         """Returns whether the head process is running. Always True for an external cluster."""
-        return not self.owned or is_same_process(self.pid, self.started_at)
+        return not self.is_managed or is_same_process(self.pid, self.started_at)
 
 
 def read_cluster(path: Path) -> Cluster | None:
@@ -101,12 +101,12 @@ def read_cluster(path: Path) -> Cluster | None:
 def running_cluster(path: Path) -> Cluster | None:
     """Returns the cluster described by the cluster file, or None if it is not running."""
     cluster = read_cluster(path)
-    return cluster if cluster is not None and cluster.alive() else None
+    return cluster if cluster is not None and cluster.is_alive() else None
 
 
 def write_cluster(path: Path, cluster: Cluster) -> None:
     """Writes the cluster file with owner-only permissions."""
-    write_private(path, orjson.dumps(asdict(cluster), option=orjson.OPT_INDENT_2).decode())
+    write_private_file(path, orjson.dumps(asdict(cluster), option=orjson.OPT_INDENT_2).decode())
 
 
 def is_same_process(pid: int, started_at: float) -> bool:
@@ -122,7 +122,7 @@ def is_same_process(pid: int, started_at: float) -> bool:
 def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
     """Connects to the cluster if not already connected, and returns the ``ray`` module."""
     os.environ.update(cluster.environment)
-    quiet_ray()
+    silence_ray_logs()
     import ray
 
     if entry_point.is_command and not log_to_driver:
@@ -133,16 +133,16 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
             address=cluster.address,
             namespace=_namespace(cluster),
             log_to_driver=log_to_driver,
-            logging_level=_ray_level(),
+            logging_level=_ray_log_level(),
         )
         if entry_point.is_command:
-            atexit.register(stay_disconnected)  # it runs before the hook that Ray has registered
+            atexit.register(prevent_reconnect)  # it runs before the hook that Ray has registered
     return ray
 
 
 def require_connection(cluster: Cluster | None) -> Cluster:
     """Connects to the cluster and returns the cluster. Raises Unavailable if it is down."""
-    if cluster is None or not cluster.alive():
+    if cluster is None or not cluster.is_alive():
         raise Unavailable("the platform is down", "Run `tondo up`.")
     connect(cluster)
     return cluster
@@ -155,7 +155,7 @@ def _namespace(cluster: Cluster) -> str:
     internal one to avoid clutter. Submitted jobs and connections to an external cluster stay
     visible.
     """
-    is_listed = in_ray_job() or not (entry_point.is_command and cluster.owned)
+    is_listed = in_ray_job() or not (entry_point.is_command and cluster.is_managed)
     return NAMESPACE if is_listed else hidden_namespace(NAMESPACE)
 
 
@@ -165,31 +165,31 @@ def actor_names(ray: Any) -> list[str]:
     return [actor["name"] for actor in actors if actor["namespace"] == NAMESPACE]
 
 
-def quiet_ray() -> None:
+def silence_ray_logs() -> None:
     """Sets Ray's log level to ERROR in this process, unless debug logging is enabled."""
     import ray  # noqa: F401  the import sets the level to INFO
 
-    logging.getLogger("ray").setLevel(_ray_level())
+    logging.getLogger("ray").setLevel(_ray_log_level())
     if entry_point.is_command:
         # Use a filter, because a later import of Serve would reset the logger's level.
         logging.getLogger("ray.serve").addFilter(_meets_log_level)
 
 
 def _meets_log_level(record: logging.LogRecord) -> bool:
-    return record.levelno >= _ray_level()
+    return record.levelno >= _ray_log_level()
 
 
-def _ray_level() -> int:
+def _ray_log_level() -> int:
     is_debug = logging.getLogger("tondo").isEnabledFor(logging.DEBUG)
     return logging.INFO if is_debug else logging.ERROR
 
 
 def in_ray_job() -> bool:
     """Returns whether this process is a Ray job's entry point."""
-    return bool(ray_job())
+    return bool(current_ray_job_id())
 
 
-def ray_job() -> str:
+def current_ray_job_id() -> str:
     """Returns the current Ray job's id, or "" if this process is not a job entry point."""
     return str(_job_config().get("metadata", {}).get("job_submission_id", ""))
 

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.definitions import build_library, views_in
-from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, lent_views
+from tondo.app.catalog.definitions import build_library, extract_views
+from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, project_qualified_views
 from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
@@ -32,41 +32,41 @@ from tondo.app.installation.settings import (
     StreamSettings,
     config_file,
     load_settings,
-    recorded_settings,
+    parse_saved_settings,
 )
 from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
-from tondo.features.offline.lake_place import LakeLocation, previous_locations
+from tondo.features.offline.lake_location import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
-    from tondo.features.offline.iceberg.publishing import Publisher
-    from tondo.features.offline.upkeep import MaintainedLake
+    from tondo.features.offline.iceberg.publishing import CatalogPublisher
+    from tondo.features.offline.maintenance import MaintainedLake
     from tondo.features.online.cassandra import Database
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
     from tondo.features.stream.kafka import Access
     from tondo.features.stream.log import EventLog
-    from tondo.features.stream.snapshots import Snapshots
+    from tondo.features.stream.snapshots import CheckpointSnapshots
     from tondo.features.stream.topics.place import TopicAddress
     from tondo.features.stream.topics.reader import TopicReader
     from tondo.features.system.storage import Storage
-    from tondo.serving.tracing.tracer import Traces
+    from tondo.serving.tracing.tracer import RequestTracer
     from tondo.training.artifacts import ArtifactStore
     from tondo.training.gallery import Gallery
     from tondo.training.gallery.database import Database as StateDatabase
     from tondo.training.gallery.sql import SqlGallery
     from tondo.training.stored import StoredFolders
 
-_EXCHANGE = "exchange"
+_EXCHANGE_DIR = "exchange"
 """The object storage folder for temporary files that running tasks exchange."""
-_BREAKER_FAILURES = 3
+_BREAKER_FAILURE_THRESHOLD = 3
 """The number of consecutive online store failures that opens the circuit breaker."""
 _BREAKER_GRACE_US = 20 * MILLISECOND
 """The time that failing calls may consume before the circuit breaker opens."""
@@ -127,7 +127,7 @@ class Platform:
 
         return IcebergLake(self.lake_location, self.clock)
 
-    def publisher(self) -> Publisher:
+    def table_publisher(self) -> CatalogPublisher:
         """Returns a publisher for the external Iceberg catalog named by ``lake.catalog``."""
         from tondo.features.offline.iceberg import IcebergLake
 
@@ -163,7 +163,7 @@ class Platform:
 
         has_object_storage = bool(self.settings.storage.url)
         local_copy = CopiedStore(
-            self._storage(self.home.outage) if has_object_storage else self.home.outage
+            self._object_storage(self.home.outage) if has_object_storage else self.home.outage
         )
         local_copy.follow(_COPY_INTERVAL_S)
         return local_copy
@@ -174,7 +174,7 @@ class Platform:
             return
         from tondo.features.online.lmdb import share
 
-        storage = self._storage(self.home.outage)
+        storage = self._object_storage(self.home.outage)
         if self.home.outage.exists():
             share(self.home.outage, storage)
         else:
@@ -187,9 +187,9 @@ class Platform:
         settings, reader = self.settings.online, store
         if settings.cache_actors:
             from tondo.actors.online.feature_cache import CachePool
-            from tondo.app.installation.actor_names import cache_actors
+            from tondo.app.installation.actor_names import cache_actor_names
 
-            names, deadline_s = cache_actors(settings.cache_actors), 2 * settings.deadline_s
+            names, deadline_s = cache_actor_names(settings.cache_actors), 2 * settings.deadline_s
             reader = CachePool(names, store, self.clock, deadline_s=deadline_s)
         tier = self.shared_cache()
         if tier is not None:
@@ -219,7 +219,7 @@ class Platform:
 
     def store_reads(self) -> OnlineReads:
         """Returns an online store reader; remote stores get timeouts and a circuit breaker."""
-        from tondo.features.online.tiers import Breaker, GuardedReads, TimelyReads
+        from tondo.features.online.tiers import Breaker, DeadlineReads, GuardedReads
 
         if self.settings.online.store == "embedded":
             return self.online()
@@ -227,15 +227,15 @@ class Platform:
         slow_threshold_us = int(settings.deadline_s * SECOND) // 4
         breaker = Breaker(
             self.clock,
-            failures=_BREAKER_FAILURES,
+            failures=_BREAKER_FAILURE_THRESHOLD,
             slow_us=slow_threshold_us,
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
         clients = redis_readers_by_timeout(settings) if settings.store == "redis" else ()
-        return GuardedReads(TimelyReads(self.online(), clients), breaker)
+        return GuardedReads(DeadlineReads(self.online(), clients), breaker)
 
-    def missed_by_data_centres(self) -> dict[str, tuple[str, ...]]:
+    def missed_writes_by_data_center(self) -> dict[str, tuple[str, ...]]:
         """Returns the views with missed writes in each Cassandra data center.
 
         The result is empty unless multiple data centers are configured.
@@ -245,7 +245,7 @@ class Platform:
             return {}
         from tondo.features.online.cassandra import CassandraStore
 
-        return CassandraStore(cassandra_database(settings), clock=self.clock).missed()
+        return CassandraStore(cassandra_database(settings), clock=self.clock).incomplete_views()
 
     def event_log(self, stream: str, partitions: int) -> EventLog:
         """Opens a stream's event log. The caller must close it if it has a ``close`` method.
@@ -255,20 +255,20 @@ class Platform:
         settings = self.settings.stream
         _pin_log_backend(self.home.log / stream, settings)
         if settings.log == "kafka":
-            return kafka_log(settings, stream, partitions, self.clock)
+            return open_kafka_log(settings, stream, partitions, self.clock)
         if settings.log == "redis":
-            return redis_log(settings, stream, partitions, self.clock)
+            return open_redis_log(settings, stream, partitions, self.clock)
         from tondo.features.stream.embedded import EmbeddedLog
 
         return EmbeddedLog(self.home.log / stream, partitions, clock=self.clock)
 
-    def snapshots(self, stream: str, partition: int) -> Snapshots:
+    def snapshots(self, stream: str, partition: int) -> CheckpointSnapshots:
         """Opens the checkpoint snapshot store for a stream partition."""
-        from tondo.features.stream.snapshots import Snapshots
+        from tondo.features.stream.snapshots import CheckpointSnapshots
         from tondo.training.artifacts import LocalArtifacts
 
         folder = self.home.snapshots / stream / str(partition)
-        local_store = Snapshots(folder, LocalArtifacts(folder))
+        local_store = CheckpointSnapshots(folder, LocalArtifacts(folder))
         if not self.settings.storage.url:
             return local_store
         from tondo.features.stream.snapshots import ObjectMarkerStore
@@ -276,9 +276,11 @@ class Platform:
 
         files, marker_storage = (
             self._remote_folders(folder / "files"),
-            self._storage(folder / "marks"),
+            self._object_storage(folder / "marks"),
         )
-        remote_store = Snapshots(folder, StoredArtifacts(files), ObjectMarkerStore(marker_storage))
+        remote_store = CheckpointSnapshots(
+            folder, StoredArtifacts(files), ObjectMarkerStore(marker_storage)
+        )
         if folder.exists():  # local snapshots that predate object storage
             remote_store.copy_latest_from(local_store)
             shutil.rmtree(folder, ignore_errors=True)  # another process may be doing the same
@@ -288,22 +290,22 @@ class Platform:
         """Returns the URL through which tasks exchange files, or "" if all nodes share a disk."""
         if not self.settings.storage.url or not nodes_without_home(self.home):
             return ""
-        return f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE}"
+        return f"{self.settings.storage.url.rstrip('/')}/{_EXCHANGE_DIR}"
 
     def clear_exchange(self, older_than: int = 0) -> None:
         """Deletes exchange files older than ``older_than`` µs, or all of them by default."""
         if self.settings.storage.url:
             cutoff = datetime.fromtimestamp((self.clock.now() - older_than) / SECOND, UTC)
-            exchange_storage = self._storage(self.home.root / _EXCHANGE)
+            exchange_storage = self._object_storage(self.home.root / _EXCHANGE_DIR)
             exchange_storage.clear(cutoff if older_than else None)
 
-    def traces(self) -> Traces | None:
+    def traces(self) -> RequestTracer | None:
         """Returns this process's tracer, or None if no collector is configured."""
         if not self.settings.traces.url:
             return None
-        from tondo.serving.tracing.tracer import open_traces
+        from tondo.serving.tracing.tracer import create_tracer
 
-        return open_traces(self.settings.traces.url, self.settings.traces.rate)
+        return create_tracer(self.settings.traces.url, self.settings.traces.rate)
 
     def artifacts(self) -> ArtifactStore:
         """Opens the content-addressed artifact store."""
@@ -317,12 +319,12 @@ class Platform:
 
     def _remote_folders(self, folder: Path) -> StoredFolders:
         """Returns the object storage counterpart of a home folder, with a local cache."""
-        from tondo.training.stored import NearCopies, StoredFolders
+        from tondo.training.stored import LocalCopyCache, StoredFolders
 
-        local_cache = NearCopies(self.home.copies, self.settings.storage.cache_bytes)
-        return StoredFolders(self._storage(folder), local_cache)
+        local_cache = LocalCopyCache(self.home.copies, self.settings.storage.cache_bytes)
+        return StoredFolders(self._object_storage(folder), local_cache)
 
-    def _storage(self, folder: Path) -> Storage:
+    def _object_storage(self, folder: Path) -> Storage:
         """Returns the object storage location that corresponds to a home folder."""
         from tondo.features.system.storage import open_storage
 
@@ -383,18 +385,18 @@ class Platform:
         with self.catalog() as catalog:
             return Names(catalog.resources(*kinds, "Project"), self.identity)
 
-    def called(self, namespace: str, name: str) -> str:
+    def resolve_name(self, namespace: str, name: str) -> str:
         """Resolves a user-supplied resource name to its stored name."""
-        return self.names(namespace).meant(namespace, name, self.project)
+        return self.names(namespace).resolve_reference(namespace, name, self.project)
 
     def resolve_model(self, name: str) -> str:
         """Resolves a project-relative model name to its globally unique name."""
-        return self.called(MODEL, name) if self.project else name
+        return self.resolve_name(MODEL, name) if self.project else name
 
     def resolve_label(self, ref: str) -> str:
         """Resolves the source name in a ``source:column`` label reference."""
         source, colon, column = ref.partition(":")
-        return f"{self.called('Source', source)}{colon}{column}"
+        return f"{self.resolve_name('Source', source)}{colon}{column}"
 
     def resolve_features(self, refs: str) -> str:
         """Resolves a feature service name, or references such as ``view:feature,view:*``."""
@@ -416,13 +418,13 @@ class Platform:
         with self.catalog() as catalog, self.gallery() as registry:
             return ActiveDefinitions(self.library(), view_version_consumers(catalog, registry))
 
-    def known_views(self) -> list[FeatureView]:
+    def all_view_versions(self) -> list[FeatureView]:
         """Returns every view version ever applied, plus the ``project/view`` aliases."""
         with self.catalog() as catalog:
             current_views = catalog.resources("FeatureView")
-            return views_in([*catalog.replaced("FeatureView"), *current_views]) + lent_views(
-                current_views
-            )
+            return extract_views(
+                [*catalog.replaced("FeatureView"), *current_views]
+            ) + project_qualified_views(current_views)
 
     def with_table_schemas(self, library: Library) -> Library:
         """Returns the library with missing source schemas filled in from existing tables."""
@@ -443,24 +445,24 @@ class Platform:
         External tables are checked in place. Remote logs are checked when they are opened, so
         planning does not need their server.
         """
-        from tondo.features.offline.lake import source_table
+        from tondo.features.offline.lake import source_table_spec
 
         if source.at is not None:
             from tondo.features.outside.table import open_external
 
             open_external(source).check()
         if self._has_table(source):
-            self.lake().describe(source.table).spec.lacking(source_table(source))
+            self.lake().describe(source.table).spec.missing_columns(source_table_spec(source))
         stream = source.stream
         if stream and self.settings.stream.log == "embedded" and (self.home.log / stream).exists():
             self.event_log(stream, source.partitions)
 
     def widen_table(self, source: Source) -> None:
         """Adds missing columns to the source's table, if it exists."""
-        from tondo.features.offline.lake import source_table
+        from tondo.features.offline.lake import source_table_spec
 
         if self._has_table(source):
-            self.lake().create(source_table(source))
+            self.lake().create(source_table_spec(source))
 
     def tables(self) -> list[str]:
         """Returns the names of all lake tables."""
@@ -587,7 +589,9 @@ def _kafka_access(settings: StreamSettings) -> Access:
     )
 
 
-def kafka_log(settings: StreamSettings, stream: str, partitions: int, clock: Clock) -> EventLog:
+def open_kafka_log(
+    settings: StreamSettings, stream: str, partitions: int, clock: Clock
+) -> EventLog:
     """Opens a stream's event log in Kafka."""
     from tondo.features.stream.kafka import KafkaLog
 
@@ -602,7 +606,9 @@ def kafka_log(settings: StreamSettings, stream: str, partitions: int, clock: Clo
     )
 
 
-def redis_log(settings: StreamSettings, stream: str, partitions: int, clock: Clock) -> EventLog:
+def open_redis_log(
+    settings: StreamSettings, stream: str, partitions: int, clock: Clock
+) -> EventLog:
     """Opens a stream's event log in Redis."""
     from tondo.features.stream.redis import RedisLog
 
@@ -632,7 +638,7 @@ def open_platform(config: Path | None = None, home: Path | None = None) -> Platf
     if cluster is None:
         return _relocate_if_moved(Platform(settings, config=file))
     os.environ.update(cluster.environment)
-    cluster_settings = recorded_settings(cluster.settings, cluster.home)
+    cluster_settings = parse_saved_settings(cluster.settings, cluster.home)
     return Platform(
         cluster_settings.model_copy(update={"bench": settings.bench}), config=file or cluster.config
     )
@@ -644,7 +650,7 @@ def platform_at(home: Path) -> Platform:
     cluster = running_cluster(Home(home).cluster)
     if cluster is None:
         return _relocate_if_moved(Platform(load_settings().model_copy(update={"home": home})))
-    return Platform(recorded_settings(cluster.settings, cluster.home))
+    return Platform(parse_saved_settings(cluster.settings, cluster.home))
 
 
 def _relocate_if_moved(platform: Platform) -> Platform:

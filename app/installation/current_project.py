@@ -9,7 +9,7 @@ import yaml
 
 from tondo.app.installation.settings import PROJECT_VARIABLE
 from tondo.features.system.project_folders import PROJECT_FILES
-from tondo.features.values.yaml_text import Loader
+from tondo.features.values.yaml_text import StrictYamlLoader
 
 
 def detect_project(folder: Path | None = None) -> str:
@@ -31,7 +31,7 @@ def detect_project(folder: Path | None = None) -> str:
 
 
 def _read_project_name(file: Path) -> str:
-    for document in yaml.load_all(file.read_text(encoding="utf-8"), Loader):
+    for document in yaml.load_all(file.read_text(encoding="utf-8"), StrictYamlLoader):
         if isinstance(document, dict) and document.get("kind") == "Project":
             metadata = document.get("metadata")
             return str(metadata.get("name", "")) if isinstance(metadata, dict) else ""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-BACKGROUND = "--background"
+BACKGROUND_FLAG = "--background"
 """A leading CLI flag that makes transient errors exit with ``EX_TEMPFAIL``."""
 
 is_command = False

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
-from tondo.features.system.extras import EXTRAS, is_missing, module_install_hint
+from tondo.features.system.extras import EXTRA_BY_MODULE, is_module_missing, module_install_hint
 
-_CLIENTS = {
+_CLIENT_MODULES = {
     "cassandra": "cassandra",
     "kafka": "confluent_kafka",
     "redis": "redis",
@@ -16,10 +16,10 @@ _CLIENTS = {
 """The client module for each kind of server."""
 
 
-def missing_clients(settings: Settings) -> Iterator[SettingsError]:
+def missing_client_errors(settings: Settings) -> Iterator[SettingsError]:
     """Yields an error for each setting whose client library is not installed."""
     for setting, module in _required_modules(settings):
-        if is_missing(module):
+        if is_module_missing(module):
             message = f"{setting} requires module {module}, which is not installed"
             yield SettingsError(message, module_install_hint(module))
 
@@ -27,14 +27,14 @@ def missing_clients(settings: Settings) -> Iterator[SettingsError]:
 def required_extras(settings: Settings) -> frozenset[str]:
     """Returns the package extras that provide the clients for the configured servers."""
     modules = (module for _, module in _required_modules(settings))
-    return frozenset(EXTRAS[module.partition(".")[0]] for module in modules)
+    return frozenset(EXTRA_BY_MODULE[module.partition(".")[0]] for module in modules)
 
 
 def _required_modules(settings: Settings) -> Iterator[tuple[str, str]]:
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     for setting, value in stores.items():
-        if value in _CLIENTS:
-            yield f"{setting}: {value}", _CLIENTS[value]
+        if value in _CLIENT_MODULES:
+            yield f"{setting}: {value}", _CLIENT_MODULES[value]
     if settings.state.url:
         yield "state.url", "psycopg"
     if settings.online.cache_redis_url:

@@ -16,7 +16,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.access.keys import exclusive_file_lock, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private_file
 from tondo.app.errors import Conflict
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
@@ -24,7 +24,7 @@ from tondo.features.system.ray_internals import SharedValues, matches_selector
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER_KEY, _VERSION_KEY = "cluster", "latest"
-_POLL_S = 0.5
+_POLL_INTERVAL_S = 0.5
 _HEAD_RESOURCE = "node:__internal_head__"
 """The Ray resource that only the head node has."""
 _PIN_AMOUNT = 0.001
@@ -48,7 +48,7 @@ class HomePublisher:
 
     def __init__(self, home: Home) -> None:
         self._files = _replicated_files(home)
-        self._published: dict[str, tuple[int, int]] = {}
+        self._published_signatures: dict[str, tuple[int, int]] = {}
         self._lock = threading.Lock()
 
     def tell(self) -> None:
@@ -61,11 +61,11 @@ class HomePublisher:
                 with suppress(FileNotFoundError):
                     stat = file.stat()
                     signature = stat.st_mtime_ns, stat.st_size
-                    if self._published.get(name) != signature:
+                    if self._published_signatures.get(name) != signature:
                         _SHARED.put(name, file.read_bytes())
-                        self._published[name], has_changed = signature, True
+                        self._published_signatures[name], has_changed = signature, True
             if has_changed:
-                _SHARED.put(_VERSION_KEY, repr(sorted(self._published.items())).encode())
+                _SHARED.put(_VERSION_KEY, repr(sorted(self._published_signatures.items())).encode())
 
 
 class HomeFollower:
@@ -73,21 +73,21 @@ class HomeFollower:
 
     def __init__(self, home: Home) -> None:
         self._files = _replicated_files(home)
-        self._copied = home.copied
-        self._latest = b""
+        self._copy_marker = home.copied
+        self._latest_version = b""
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Copies newly published files, unless this node now owns the home."""
-        if not self._copied.exists():
+        if not self._copy_marker.exists():
             return
         latest_version = _SHARED.get(_VERSION_KEY)
-        if latest_version is None or latest_version == self._latest:
+        if latest_version is None or latest_version == self._latest_version:
             return
         for name, file in self._files.items():
             content = _SHARED.get(name)
             if content is not None and (not file.exists() or file.read_bytes() != content):
-                write_private(file, content.decode())
-        self._latest = latest_version
+                write_private_file(file, content.decode())
+        self._latest_version = latest_version
 
 
 def announce_cluster(cluster_id: str) -> None:
@@ -181,7 +181,7 @@ def sync_home(home: Home) -> None:
     with home_ownership_lock(home):
         if not (has_home(home) and _is_primary_home(home, cluster_id)):
             home.copied.touch()
-            HomeFollower(home).look()
+            HomeFollower(home).poll()
 
 
 @contextmanager
@@ -202,7 +202,7 @@ def _is_primary_home(home: Home, cluster_id: str) -> bool:
 
 def run_periodically(
     callback: Callable[[], object],
-    interval_s: float = _POLL_S,
+    interval_s: float = _POLL_INTERVAL_S,
     error_prefix: str = "cannot copy files from the home directory",
 ) -> None:
     """Calls ``callback`` now and then every ``interval_s`` seconds, in a daemon thread.

@@ -14,16 +14,22 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.postgres_foundation import BASE_SCHEMA_SQL
-from tondo.app.installation.postgres_link import (
+from tondo.app.installation.postgres_connection import (
     PostgresConnection,
     open_connection,
     shared_session_error,
 )
-from tondo.training.gallery.database import Connection, Database, DialectSql, QueryCursor, Upgrade
-from tondo.training.gallery.database_file import empty_tables
+from tondo.app.installation.postgres_foundation import BASE_SCHEMA_SQL
+from tondo.training.gallery.database import (
+    Database,
+    DialectSql,
+    QueryCursor,
+    SqlConnection,
+    Upgrade,
+)
+from tondo.training.gallery.database_file import open_empty_database
 
-_TAKEOVER_S = 9.0
+_TAKEOVER_TIMEOUT_S = 9.0
 """Seconds that a new writer waits for the previous writer's lock to be released."""
 _MAX_IDLE_CONNECTIONS = 2
 """The maximum number of idle reader connections pooled per schema."""
@@ -41,7 +47,7 @@ class PostgresSchema(Database):
     url: str
     name: str
     password_file: str = ""
-    takeover_s: float = _TAKEOVER_S
+    takeover_s: float = _TAKEOVER_TIMEOUT_S
     _idle_connections: list[PostgresConnection] = field(
         default_factory=list, compare=False, repr=False
     )
@@ -57,10 +63,10 @@ class PostgresSchema(Database):
                     self._seen.append(True)
         return bool(self._seen)
 
-    def reader(self, schema: DialectSql) -> Connection:
-        return _Session(self) if self.exists() else empty_tables(schema)
+    def reader(self, schema: DialectSql) -> SqlConnection:
+        return _Session(self) if self.exists() else open_empty_database(schema)
 
-    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
+    def open_writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> SqlConnection:
         db = _ExclusiveWriter(self)
         try:
             with db.transaction():
@@ -74,7 +80,7 @@ class PostgresSchema(Database):
             raise
         return db
 
-    def holder(self) -> str:
+    def lock_holder(self) -> str:
         if not self.exists():
             return ""
         with closing(_Session(self)) as db:
@@ -92,7 +98,7 @@ class PostgresSchema(Database):
         connection.execute(f"SET search_path = {self.name}".encode())
         return connection
 
-    def give_back(self, link: PostgresConnection) -> None:
+    def release_connection(self, link: PostgresConnection) -> None:
         """Returns a connection to the pool, or closes it if it is busy or the pool is full."""
         is_idle = link.info.transaction_status == pq.TransactionStatus.IDLE
         if is_idle and len(self._idle_connections) < _MAX_IDLE_CONNECTIONS:
@@ -101,11 +107,11 @@ class PostgresSchema(Database):
             link.close()
 
 
-def _schema_exists(db: Connection) -> bool:
+def _schema_exists(db: SqlConnection) -> bool:
     return _scalar(db.execute("SELECT to_regclass('about')")) is not None
 
 
-class _Session(Connection):
+class _Session(SqlConnection):
     """A read-only session that reconnects after an outage, but never inside a transaction."""
 
     dialect = "postgres"
@@ -125,7 +131,7 @@ class _Session(Connection):
         return self._in_transaction  # stays true after a lost connection
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        return self._ask(lambda connection: connection.execute(sql.encode(), values))
+        return self._run_query(lambda connection: connection.execute(sql.encode(), values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
@@ -135,14 +141,14 @@ class _Session(Connection):
             cursor.executemany(sql.encode(), values)
             return cursor
 
-        return self._ask(execute_batch)
+        return self._run_query(execute_batch)
 
     def transaction(self) -> AbstractContextManager[None]:
         raise Unavailable(f"{self._place} was opened read-only")
 
     @contextmanager
     def snapshot(self) -> Iterator[None]:
-        self._begin("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        self._begin_transaction("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         try:
             yield
         finally:
@@ -156,9 +162,9 @@ class _Session(Connection):
 
     def close(self) -> None:
         """Returns the connection to the pool."""
-        self._place.give_back(self._link)
+        self._place.release_connection(self._link)
 
-    def _begin(self, sql: str) -> psycopg.Cursor[Any]:
+    def _begin_transaction(self, sql: str) -> psycopg.Cursor[Any]:
         cursor = self.execute(sql)
         self._in_transaction = True  # set afterwards, so that BEGIN itself can reconnect
         return cursor
@@ -169,7 +175,7 @@ class _Session(Connection):
         finally:
             self._in_transaction = False
 
-    def _ask(self, operation: Callable[[PostgresConnection], _Result]) -> _Result:
+    def _run_query(self, operation: Callable[[PostgresConnection], _Result]) -> _Result:
         with _translate_errors():
             try:
                 return operation(self._link)
@@ -201,7 +207,7 @@ class _ExclusiveWriter(_Session):
     @contextmanager
     def transaction(self) -> Iterator[None]:
         # Sending both statements together saves a round trip.
-        cursor = self._begin("BEGIN; SELECT current_setting('tondo.writer', true)")
+        cursor = self._begin_transaction("BEGIN; SELECT current_setting('tondo.writer', true)")
         try:
             if cursor.nextset() and _scalar(cursor) != self._mark:
                 raise shared_session_error()

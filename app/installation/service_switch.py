@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt, audit_failures
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt, audit_failures
 from tondo.app.installation.cluster import Cluster, require_connection
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.services import Service, set_started, started_services
+from tondo.app.installation.services import Service, enabled_services, set_service_enabled
 
 
 def start_service(
@@ -17,11 +17,11 @@ def start_service(
 
     Raises Unavailable if the platform is down, or if the service does not start.
     """
-    with audit_failures(platform, PLATFORM, service.name, "start"):
+    with audit_failures(platform, PLATFORM_KIND, service.name, "start"):
         cluster = require_connection(platform.cluster())
-    with audit_attempt(platform, PLATFORM, service.name, "start"):
+    with audit_attempt(platform, PLATFORM_KIND, service.name, "start"):
         deploy(cluster)
-        set_started(platform.home, service, True)
+        set_service_enabled(platform.home, service, True)
     return cluster
 
 
@@ -31,10 +31,10 @@ def stop_service(platform: Platform, service: Service, undeploy: Callable[[], ob
     Raises Unavailable if the platform is down and the service is not enabled.
     """
     cluster = platform.cluster()
-    with audit_failures(platform, PLATFORM, service.name, "stop"):
-        if cluster is not None or service not in started_services(platform.home):
+    with audit_failures(platform, PLATFORM_KIND, service.name, "stop"):
+        if cluster is not None or service not in enabled_services(platform.home):
             require_connection(cluster)  # first: Ray reads its settings when it is imported
-    with audit_attempt(platform, PLATFORM, service.name, "stop"):
-        set_started(platform.home, service, False)
+    with audit_attempt(platform, PLATFORM_KIND, service.name, "stop"):
+        set_service_enabled(platform.home, service, False)
         if cluster is not None:
             undeploy()

@@ -5,11 +5,11 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.errors import DamagedData
 from tondo.app.installation.home import Home
 
-_VERSION = 1
+_FORMAT_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +34,7 @@ MLFLOW = Service("mlflow", "MLflow server", "tondo-mlflow", "tondo mlflow")
 SERVICES = (GATEWAY, MLFLOW)
 
 
-def started_services(home: Home) -> list[Service]:
+def enabled_services(home: Home) -> list[Service]:
     """Returns the enabled services. Raises DamagedData if the services file is corrupt."""
     try:
         names = json.loads(home.services.read_text())["started"]
@@ -46,13 +46,13 @@ def started_services(home: Home) -> list[Service]:
         raise DamagedData(f"{home.services} is damaged", hint) from None
 
 
-def set_started(home: Home, service: Service, is_enabled: bool) -> None:
+def set_service_enabled(home: Home, service: Service, is_enabled: bool) -> None:
     """Marks a service as enabled or disabled. Raises DamagedData if the file is corrupt."""
-    old_services = set(started_services(home))
+    old_services = set(enabled_services(home))
     new_services = old_services | {service} if is_enabled else old_services - {service}
     if new_services != old_services:
-        record = {"version": _VERSION, "started": sorted(each.name for each in new_services)}
-        write_private(home.services, json.dumps(record))
+        record = {"version": _FORMAT_VERSION, "started": sorted(each.name for each in new_services)}
+        write_private_file(home.services, json.dumps(record))
 
 
 def running_services() -> list[Service]:

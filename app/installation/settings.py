@@ -25,7 +25,7 @@ from pydantic import (
     model_validator,
 )
 
-from tondo.app.access.private_urls import LOOPBACK, is_secure_url
+from tondo.app.access.private_urls import LOOPBACK_HOSTS, is_secure_url
 from tondo.app.catalog.validation import find_suspicious_values, validate_model
 from tondo.app.errors import SettingsError
 from tondo.app.installation.disks import is_shared
@@ -33,9 +33,9 @@ from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import read_yaml_text
 
 _log = logging.getLogger("tondo.settings")
-CONFIGS = Path(__file__).resolve().parents[2] / "configs"
-_DEFAULTS = CONFIGS / "base.yaml"
-PREFIX = "TONDO_"
+CONFIG_DIR = Path(__file__).resolve().parents[2] / "configs"
+_DEFAULTS_FILE = CONFIG_DIR / "base.yaml"
+ENV_PREFIX = "TONDO_"
 CONFIG_VARIABLE = "TONDO_CONFIG"
 CLUSTER_VARIABLE = "TONDO_CLUSTER"
 SERVERS_VARIABLE = "TONDO_SERVERS_DIR"  # where the tests keep the servers that they start
@@ -77,7 +77,7 @@ def _reject_blank(value: Any) -> Any:
     return value
 
 
-def _comma_separated(value: Any) -> Any:
+def _to_comma_separated(value: Any) -> Any:
     """Converts a YAML list or integer to a comma-separated string."""
     if isinstance(value, list):
         return ",".join(map(str, value))
@@ -112,7 +112,7 @@ class HttpSettings(_SettingsGroup):
     @property
     def is_local(self) -> bool:
         """Whether the server listens on loopback only."""
-        return self.host in LOOPBACK
+        return self.host in LOOPBACK_HOSTS
 
     @model_validator(mode="after")
     def _require_auth_unless_local(self) -> HttpSettings:
@@ -127,12 +127,12 @@ class SignOnSettings(_SettingsGroup):
     issuer: str
     client_id: str
     public_client_secret: str
-    audiences: Annotated[str, BeforeValidator(_comma_separated)]
+    audiences: Annotated[str, BeforeValidator(_to_comma_separated)]
     name_claim: str
     groups_claim: str
     scopes: Annotated[str, Field(pattern=r"(^|\s)openid(\s|$)")]
-    operators: Annotated[str, BeforeValidator(_comma_separated)]
-    viewers: Annotated[str, BeforeValidator(_comma_separated)]
+    operators: Annotated[str, BeforeValidator(_to_comma_separated)]
+    viewers: Annotated[str, BeforeValidator(_to_comma_separated)]
 
     @model_validator(mode="after")
     def _validate_issuer(self) -> SignOnSettings:
@@ -173,7 +173,7 @@ class ServingSettings(_SettingsGroup):
     replica_cpus: Annotated[float, Field(gt=0)]
     max_in_flight: Annotated[int, Field(ge=1)]
     own_tiers: Annotated[
-        str, BeforeValidator(_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
+        str, BeforeValidator(_to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
     ]
     log_rate: Annotated[float, Field(ge=0, le=1)]
     model_bytes: Annotated[int, Field(ge=1)]
@@ -350,7 +350,7 @@ class TrainingSettings(_SettingsGroup):
     """Settings for training runs. Prices can be in any currency; 0 means unknown."""
 
     sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_bool_to_on_off)]
-    variables: Annotated[str, BeforeValidator(_comma_separated)]
+    variables: Annotated[str, BeforeValidator(_to_comma_separated)]
     max_loss: Annotated[float, Field(ge=0)]
     cache_bytes: Annotated[int, Field(ge=0)]
     cpu_hour_price: Annotated[float, Field(ge=0, allow_inf_nan=False)]
@@ -362,7 +362,7 @@ class ModelSettings(_SettingsGroup):
 
     trusted_keys: Annotated[
         str,
-        BeforeValidator(_comma_separated),
+        BeforeValidator(_to_comma_separated),
         Field(pattern=r"^(ed25519:[0-9a-f]{64}(, *ed25519:[0-9a-f]{64})*)?$"),
     ]
 
@@ -438,7 +438,7 @@ class Settings(_SettingsGroup):
         return self
 
 
-def deprecations(settings: Settings) -> list[tuple[str, str]]:
+def deprecation_warnings(settings: Settings) -> list[tuple[str, str]]:
     """Returns a (message, hint) pair for each deprecated setting in use."""
     if not _has_password(settings.stream.redis_url):  # the only option in release 0.1
         return []
@@ -468,7 +468,7 @@ def load_settings(
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
     overrides = _read_settings_file(Path(file)) if file else {}
-    data = _merge(_defaults(), overrides, str(file))
+    data = _merge_settings(_load_defaults(), overrides, str(file))
     settings = validate_settings(_apply_environment(data, environ))
     if file:
         _warn_about_coerced_values(overrides, settings, str(file))
@@ -507,9 +507,9 @@ def remote_endpoint() -> tuple[str, str] | None:
     return (url, os.environ.get(KEY_VARIABLE, "")) if url else None
 
 
-def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
+def parse_saved_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
     """Parses a running platform's saved settings, filling in defaults for missing keys."""
-    merged_data = {**_defaults(), "home": home}
+    merged_data = {**_load_defaults(), "home": home}
     for name, default in merged_data.items():
         if isinstance(default, dict):
             merged_data[name] = {**default, **data.get(name, {})}
@@ -524,7 +524,7 @@ def validate_settings(data: Mapping[str, Any]) -> Settings:
         raise _settings_error(error) from None
 
 
-_NEEDS_SHUTDOWN = re.compile(
+_NEEDS_SHUTDOWN_PATTERN = re.compile(
     r"(ray|dashboard|metrics|state|storage)\.|http\.(host|port)|online\.store|stream\.log"
     r"|serving\.(haproxy_\w+|first_replica_port|last_replica_port)"
 )
@@ -539,7 +539,11 @@ def reload_settings(
     Returns the new settings, the keys that were applied, and the keys that need a full shutdown.
     """
     current_values = current_settings.model_dump(mode="json")
-    data = _merge(current_values, _read_settings_file(file), str(file)) if file else current_values
+    data = (
+        _merge_settings(current_values, _read_settings_file(file), str(file))
+        if file
+        else current_values
+    )
     data = _apply_environment(data, os.environ if environ is None else environ)
     desired_settings = validate_settings(
         {**data, "home": current_values["home"], "bench": current_values["bench"]}
@@ -551,9 +555,11 @@ def reload_settings(
         for name, value in values.items():
             if value != current_values[group][name]:
                 key = f"{group}.{name}"
-                (deferred_names if _NEEDS_SHUTDOWN.match(key) else applied_names).append(key)
+                (deferred_names if _NEEDS_SHUTDOWN_PATTERN.match(key) else applied_names).append(
+                    key
+                )
                 current_values[group][name] = (
-                    current_values[group][name] if _NEEDS_SHUTDOWN.match(key) else value
+                    current_values[group][name] if _NEEDS_SHUTDOWN_PATTERN.match(key) else value
                 )
     return validate_settings(current_values), applied_names, deferred_names
 
@@ -561,7 +567,7 @@ def reload_settings(
 def format_overrides(settings: Settings) -> str:
     """Formats the non-default settings, reducing URLs to their host to avoid leaking secrets."""
     defaults, current_values = (
-        _defaults(),
+        _load_defaults(),
         settings.model_dump(mode="json", exclude={"home", "bench"}),
     )
     return ", ".join(
@@ -579,18 +585,18 @@ def _redact_url(text: str) -> str:
 
 def variables() -> dict[str, str]:
     """Maps environment variables to setting keys, e.g. ``TONDO_HTTP_PORT`` to ``http.port``."""
-    names = {f"{PREFIX}HOME": "home"}
+    names = {f"{ENV_PREFIX}HOME": "home"}
     for group, field in Settings.model_fields.items():
         kind = field.annotation
         if isinstance(kind, type) and issubclass(kind, _SettingsGroup):
-            names |= {f"{PREFIX}{group}_{n}".upper(): f"{group}.{n}" for n in kind.model_fields}
+            names |= {f"{ENV_PREFIX}{group}_{n}".upper(): f"{group}.{n}" for n in kind.model_fields}
     return names
 
 
 @cache
-def _defaults() -> dict[str, Any]:
+def _load_defaults() -> dict[str, Any]:
     """Returns the default settings, read once per process."""
-    return _read_settings_file(_DEFAULTS)
+    return _read_settings_file(_DEFAULTS_FILE)
 
 
 def _read_settings_file(path: Path) -> dict[str, Any]:
@@ -599,20 +605,22 @@ def _read_settings_file(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise SettingsError(
             f"cannot read settings file {path}: {error.strerror}",
-            f"For examples, see {CONFIGS}/*.yaml.",
+            f"For examples, see {CONFIG_DIR}/*.yaml.",
         ) from None
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise SettingsError(
-            f"settings file {path} is not valid YAML: {error}", f"See {_DEFAULTS}."
+            f"settings file {path} is not valid YAML: {error}", f"See {_DEFAULTS_FILE}."
         ) from None
     if data is None:
         return {}
     if not isinstance(data, dict):
-        raise SettingsError(f"settings file {path} is not a mapping", f"See {_DEFAULTS}.")
+        raise SettingsError(f"settings file {path} is not a mapping", f"See {_DEFAULTS_FILE}.")
     return data
 
 
-def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> dict[str, Any]:
+def _merge_settings(
+    base: dict[str, Any], overrides: Mapping[str, Any], source: str
+) -> dict[str, Any]:
     merged_data = dict(base)
     for key, value in overrides.items():
         if key not in base:
@@ -627,7 +635,7 @@ def _merge(base: dict[str, Any], overrides: Mapping[str, Any], source: str) -> d
                     f"{source}: {key} is a group of settings and must be a mapping",
                     f"Known: {', '.join(base[key])}.",
                 )
-            value = _merge(base[key], value, source)
+            value = _merge_settings(base[key], value, source)
         merged_data[key] = value
     return merged_data
 
@@ -636,7 +644,7 @@ def _apply_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict
     keys = variables()
     merged_data = copy.deepcopy(data)
     for name in sorted(
-        n for n in environ if n.startswith(PREFIX) and n not in _NON_SETTING_VARIABLES
+        n for n in environ if n.startswith(ENV_PREFIX) and n not in _NON_SETTING_VARIABLES
     ):
         if name not in keys:
             raise SettingsError(
@@ -656,5 +664,5 @@ def _settings_error(error: ValidationError) -> SettingsError:
     variable_hint = f", or set {variable}" if variable else ""
     return SettingsError(
         f"setting{f' {key}' if key else 's'}{suffix}: {issue['msg'].removeprefix('Value error, ')}",
-        f"Set it in the --config file{variable_hint}. {_DEFAULTS} lists every key.",
+        f"Set it in the --config file{variable_hint}. {_DEFAULTS_FILE} lists every key.",
     )

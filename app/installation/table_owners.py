@@ -14,16 +14,16 @@ from tondo.app.catalog.namespaces import (
     candidate_names,
     extract_prefix,
     project_prefix,
-    without_prefix,
+    strip_project_prefix,
 )
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions.sources import DEAD_LETTERS
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
 from tondo.features.offline.lake import MARK_PREFIX
-from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 
-_KINDS = ("Chain", "ModelFamily", "Project", "Source")
+_OWNER_KINDS = ("Chain", "ModelFamily", "Project", "Source")
 
 
 def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
@@ -31,11 +31,11 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
 
     Only sources can share a table. Resources that were already applied are not rejected.
     """
-    if not any(each.kind in _KINDS for each in resources):
+    if not any(each.kind in _OWNER_KINDS for each in resources):
         return
     old_owners, new_owners = _TableOwners(platform), _TableOwners(platform, resources)
     for resource in resources:
-        table, project = _table_of(resource), resource.project
+        table, project = _source_table_name(resource), resource.project
         if not table or not project or project in old_owners.source_owners(table):
             continue
         if old_owners.table_of_source.get(resource.name) == table:  # its project was renamed
@@ -46,7 +46,7 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
                 f"{resource.address}: table {table} belongs to another project",
                 "Set the source's table= to a different name.",
             )
-        dead_letters = f"{table}{DEAD_LETTERS}"
+        dead_letters = f"{table}{DEAD_LETTERS_SUFFIX}"
         if not old_owners.source_owners(table) and _is_owned_by_others(
             new_owners.direct_owners(dead_letters), project
         ):
@@ -57,8 +57,8 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     new_logs = {
         log: project for log, project in new_owners.logs.items() if log not in old_owners.logs
     }
-    for table in new_owners.log_like_tables() if new_logs else ():
-        project = new_logs.get(family_table(table), "")
+    for table in new_owners.tables_with_log_prefix() if new_logs else ():
+        project = new_logs.get(base_table_name(table), "")
         if project and _is_owned_by_others(new_owners.direct_owners(table), project):
             raise Conflict(
                 f"the new model's prediction log table {table} belongs to another project",
@@ -72,22 +72,24 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
     Raises Conflict if the table is reserved for dead letters or a prediction log.
     """
     owners = _TableOwners(platform)
-    table = owners.batch_table(project, name) or next(
+    table = owners.resolve_batch_table(project, name) or next(
         candidate
         for candidate in candidate_names(project, name)
         if not _is_owned_by_others(owners.all_owners(candidate), project)
     )
     if owners.derived_owners(table):
-        content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
+        content = "dead letters" if table.endswith(DEAD_LETTERS_SUFFIX) else "a prediction log"
         hint = "Choose a new table name, or one of this project's source tables."
         raise Conflict(f"table {table} is reserved for {content}", hint)
     return table
 
 
-def batch_table(platform: Platform, project: str, name: str) -> str | None:
+def resolve_batch_table(platform: Platform, project: str, name: str) -> str | None:
     """Resolves a project's batch prediction table name, or returns None if it does not exist."""
     return (
-        _TableOwners(platform).batch_table(project, name) if project and platform.has_lake else None
+        _TableOwners(platform).resolve_batch_table(project, name)
+        if project and platform.has_lake
+        else None
     )
 
 
@@ -95,7 +97,7 @@ def _is_owned_by_others(owners: set[str], project: str) -> bool:
     return bool(owners and project) and project not in owners
 
 
-def _table_of(resource: Resource) -> str:
+def _source_table_name(resource: Resource) -> str:
     """Returns a source's lake table name, or "" for external sources and other resources."""
     source = resource.spec["definition"] if resource.kind == "Source" else {}
     return str(source.get("table", "")) if source.get("at") is None else ""
@@ -108,19 +110,21 @@ class _TableOwners:
         self._platform = platform
         with platform.catalog() as catalog:
             current_resources, former_sources = (
-                catalog.resources(*_KINDS),
+                catalog.resources(*_OWNER_KINDS),
                 catalog.replaced("Source"),
             )
         resources = {
             resource.address: resource for resource in (*current_resources, *added)
         }.values()
         self._projects = {r.name if r.kind == "Project" else r.project for r in resources} - {""}
-        self._former = {_table_of(resource): resource.project for resource in former_sources}
-        self._current = defaultdict[str, set[str]](set)
+        self._former_owners = {
+            _source_table_name(resource): resource.project for resource in former_sources
+        }
+        self._current_owners = defaultdict[str, set[str]](set)
         self.table_of_source: dict[str, str] = {}
         for resource in resources:
-            if table := _table_of(resource):
-                self._current[table].add(resource.project)
+            if table := _source_table_name(resource):
+                self._current_owners[table].add(resource.project)
                 self.table_of_source[resource.name] = table
         self.logs = {
             table_name(name): project
@@ -129,14 +133,16 @@ class _TableOwners:
 
     def source_owners(self, table: str) -> set[str]:
         """Returns the projects whose sources use the table, falling back to its previous owner."""
-        return (self._current.get(table) or {self._former.get(table, "")}) & self._projects
+        return (
+            self._current_owners.get(table) or {self._former_owners.get(table, "")}
+        ) & self._projects
 
     def batch_owners(self, table: str) -> set[str]:
         """Returns a set with the project that wrote the table's batch predictions, if any."""
         if table not in self._tables:
             return set()
         summary = self._platform.lake().describe(table).summary
-        return {summary.get(TABLE_PROJECT, "")} & self._projects
+        return {summary.get(TABLE_PROJECT_KEY, "")} & self._projects
 
     def direct_owners(self, table: str) -> set[str]:
         """Returns the projects that use the table for a source or for batch predictions."""
@@ -146,18 +152,18 @@ class _TableOwners:
         """Returns the projects that own a table, falling back to a match on its name prefix."""
         return self.derived_owners(table) or self.direct_owners(table) or self.prefix_owners(table)
 
-    def batch_table(self, project: str, name: str) -> str | None:
+    def resolve_batch_table(self, project: str, name: str) -> str | None:
         """Resolves a project-relative table name to its stored name, or returns None."""
         tables = (
-            table for table in self._tables if name in (table, without_prefix(project, table))
+            table for table in self._tables if name in (table, strip_project_prefix(project, table))
         )
         return next((t for t in sorted(tables, key=len) if project in self.direct_owners(t)), None)
 
     def derived_owners(self, table: str) -> set[str]:
         """Returns the projects that use the table for dead letters or a prediction log."""
-        if table.endswith(DEAD_LETTERS):
-            return self.source_owners(table.removesuffix(DEAD_LETTERS))
-        return {self.logs.get(family_table(table), "")} & self._projects
+        if table.endswith(DEAD_LETTERS_SUFFIX):
+            return self.source_owners(table.removesuffix(DEAD_LETTERS_SUFFIX))
+        return {self.logs.get(base_table_name(table), "")} & self._projects
 
     def prefix_owners(self, table: str) -> set[str]:
         """Returns the projects whose prefix matches the table's name."""
@@ -167,9 +173,9 @@ class _TableOwners:
             if project_prefix(project) == extract_prefix(table)
         }
 
-    def log_like_tables(self) -> list[str]:
+    def tables_with_log_prefix(self) -> list[str]:
         """Returns the existing or declared tables whose names have the prediction log prefix."""
-        tables = self._tables | self._current.keys()
+        tables = self._tables | self._current_owners.keys()
         return sorted(table for table in tables if table.startswith(LOG_PREFIX))
 
     @cached_property
@@ -177,5 +183,5 @@ class _TableOwners:
         return set(self._platform.tables())
 
 
-TABLE_PROJECT = f"{MARK_PREFIX}project"
+TABLE_PROJECT_KEY = f"{MARK_PREFIX}project"
 """The table summary key that records which project owns a batch prediction table."""

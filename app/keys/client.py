@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import DurationLike, format_duration_arg
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
-from tondo.app.terminal.output import note
+from tondo.app.terminal.output import print_note
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ class KeyMethods(OperationClient):
 
     def keys(self) -> Listing[ListedApiKey]:
         """Lists the active API keys, without their secrets."""
-        return Listing(self._do(operations.list_keys))
+        return Listing(self._run_operation(operations.list_keys))
 
     def create_key(
         self,
@@ -50,11 +50,11 @@ class KeyMethods(OperationClient):
             "only": [*only],
             "for": format_duration_arg(length),
         }
-        result = as_result(self._do(operations.create_key, request=request))
+        result = as_result(self._run_operation(operations.create_key, request=request))
         for remark in result.get("remarks", ()) if in_cli_command.get() else ():
-            note(f"warning: {remark}")  # printed here, since only the key is returned
+            print_note(f"warning: {remark}")  # printed here, since only the key is returned
         return result["key"]
 
     def revoke_key(self, name: str) -> None:
         """Revokes an API key, which takes effect within a second."""
-        self._do(operations.revoke_key, key=name)
+        self._run_operation(operations.revoke_key, key=name)

@@ -13,9 +13,9 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
+    echo,
     format_short_time,
-    note,
-    say,
+    print_note,
     show_list,
 )
 
@@ -24,12 +24,14 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Create, list and revoke API keys.", no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(help="Key name, or PROJECT/NAME for a project key.")]
+KeyNameArgument = Annotated[
+    str, typer.Argument(help="Key name, or PROJECT/NAME for a project key.")
+]
 
 
 @app.command()
 def create(
-    name: Name,
+    name: KeyNameArgument,
     only: Annotated[
         list[str] | None,
         typer.Option(
@@ -54,8 +56,8 @@ def create(
         secret = current_client().create_key(
             name, role=role, projects=project or (), only=only or (), length=length
         )
-    note(f"Created key {name}. Save it now: it cannot be shown again.")
-    say(secret)
+    print_note(f"Created key {name}. Save it now: it cannot be shown again.")
+    echo(secret)
 
 
 @app.command("list")
@@ -75,7 +77,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
 
 
 @app.command()
-def revoke(name: Name) -> None:
+def revoke(name: KeyNameArgument) -> None:
     """Revoke an API key; this takes effect within a second."""
     current_client().revoke_key(name)
-    say(f"key {name} revoked")
+    echo(f"key {name} revoked")

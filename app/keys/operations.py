@@ -6,7 +6,7 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.installation.compose import Platform
 from tondo.app.keys.results import CreatedApiKey, ListedApiKey, RevokedApiKey
 from tondo.app.keys.service import owners
@@ -15,7 +15,7 @@ from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.project_lookup import ESCAPED_SLASH
-from tondo.app.times import read_duration
+from tondo.app.times import parse_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import project_of_key
 
@@ -36,7 +36,7 @@ class NewKey(BaseModel):
 def list_keys(platform: Platform, who: Identity) -> list[ListedApiKey]:
     """Lists the active API keys, without their secrets. Owners see their projects' keys."""
     keys = active_keys(platform)
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if who.may(Role.OPERATOR, ALL_PROJECTS):
         return keys
     prefix = f"{owners.default_project(who)}/"
     return [
@@ -53,8 +53,8 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> CreatedApi
     A key created by a project owner is restricted to that project.
     """
     allowed_patterns, role, projects = request.only, request.role, request.projects
-    lifetime = None if request.length is None else read_duration(request.length)
-    name = owners.stored_name(who, request.name, projects)
+    lifetime = None if request.length is None else parse_duration(request.length)
+    name = owners.stored_key_name(who, request.name, projects)
     owners.check_role(who, role)
     if (project := project_of_key(name)) and set(projects) <= {project}:
         with platform.catalog() as catalog:
@@ -93,5 +93,5 @@ def _unknown_project_warnings(
 def revoke_key(platform: Platform, who: Identity, key: str) -> RevokedApiKey:
     """Revokes an API key. Owners can revoke the keys of their projects."""
     key = key.replace(ESCAPED_SLASH, "/")
-    revoke(platform, owners.stored_name(who, key))
+    revoke(platform, owners.stored_key_name(who, key))
     return {"revoked": key}

@@ -24,7 +24,7 @@ class LlmMethods(OperationClient):
 
     def llm_models(self) -> Listing[LlmModel]:
         """Lists the gateway's models with their targets and policies."""
-        return Listing(self._do(operations.list_models))
+        return Listing(self._run_operation(operations.list_models))
 
     def llm_spend(self, unlimited: bool = False) -> Listing[LlmAccount]:
         """Lists each account's spending and limit.
@@ -32,7 +32,7 @@ class LlmMethods(OperationClient):
         Args:
             unlimited: Also include accounts that have no limit.
         """
-        return Listing(self._do(operations.spend, unlimited=unlimited))
+        return Listing(self._run_operation(operations.spend, unlimited=unlimited))
 
     def llm_costs(self, by: str = "project,model", days: int = 30) -> Listing[LlmCost]:
         """Returns request counts, token counts and costs in USD.
@@ -44,11 +44,11 @@ class LlmMethods(OperationClient):
         """
         if is_duration(as_duration(days)):
             raise BadInput("days= must be a number, not a duration", "For example, pass days=30.")
-        return Listing(self._do(operations.costs, by=by, days=days))
+        return Listing(self._run_operation(operations.costs, by=by, days=days))
 
     def llm_keys(self) -> Listing[ListedLlmKey]:
         """Lists the gateway's API keys, without their secrets."""
-        return Listing(self._do(operations.list_llm_keys))
+        return Listing(self._run_operation(operations.list_llm_keys))
 
     def create_llm_key(self, name: str, **limits: Any) -> str:
         """Creates a gateway API key and returns its secret, which cannot be retrieved later.
@@ -58,19 +58,21 @@ class LlmMethods(OperationClient):
             **limits: Any of ``project``, ``user``, ``models``, ``scopes``, ``usd_per_month``,
                 ``requests_per_minute``, ``tokens_per_minute`` and ``days`` (until it expires).
         """
-        return self._do(operations.create_llm_key, request={"name": name, **limits})["key"]
+        return self._run_operation(operations.create_llm_key, request={"name": name, **limits})[
+            "key"
+        ]
 
     def revoke_llm_key(self, name: str) -> None:
         """Revokes a gateway API key. The gateway rejects the key within a second."""
-        self._do(operations.revoke_llm_key, key=name)
+        self._run_operation(operations.revoke_llm_key, key=name)
 
     def prompts(self) -> Listing[ListedPrompt]:
         """Lists stored prompts, each with its latest version and evaluation score."""
-        return Listing(self._do(operations.list_prompts))
+        return Listing(self._run_operation(operations.list_prompts))
 
     def prompt(self, reference: str) -> PromptVersion:
         """Returns a prompt version, given as ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``."""
-        return as_result(self._do(operations.show_prompt, prompt=reference))
+        return as_result(self._run_operation(operations.show_prompt, prompt=reference))
 
     def promote_prompt(self, reference: str, label: str = "production") -> None:
         """Assigns a label to a prompt version.
@@ -79,7 +81,7 @@ class LlmMethods(OperationClient):
             reference: The version, as ``NAME@VERSION``.
             label: The label. Requests that specify no version use ``production``.
         """
-        self._do(operations.promote_prompt, prompt=reference, request={"label": label})
+        self._run_operation(operations.promote_prompt, prompt=reference, request={"label": label})
 
     def add_prompt(self, name: str, content: Mapping[str, Any]) -> str:
         """Stores a new prompt version if the content changed, and returns ``NAME@VERSION``.
@@ -89,4 +91,4 @@ class LlmMethods(OperationClient):
             content: The ``model`` and ``messages``, plus optional ``variables``, ``settings``
                 and ``features``.
         """
-        return self._do(operations.add_prompt, prompt=name, request=content)["stored"]
+        return self._run_operation(operations.add_prompt, prompt=name, request=content)["stored"]

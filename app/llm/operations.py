@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
@@ -34,7 +34,7 @@ from tondo.app.operations.permissions import require_role, scope_to_caller
 from tondo.app.operations.project_lookup import ESCAPED_SLASH
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
-from tondo.genai_gateway.prompts.store import PRODUCTION, project_of
+from tondo.genai_gateway.prompts.store import PRODUCTION_LABEL, prompt_project
 from tondo.genai_gateway.prompts.template import PromptTemplate
 
 
@@ -65,7 +65,7 @@ class Promotion(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    label: str = PRODUCTION
+    label: str = PRODUCTION_LABEL
 
 
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
@@ -83,8 +83,8 @@ def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[Ll
     Set ``unlimited`` to include accounts whose limit is null. Members see the accounts of their
     projects and of those projects' users and keys.
     """
-    if who.may(Role.VIEWER, EVERYWHERE):
-        return spending.accounts(platform, unlimited)
+    if who.may(Role.VIEWER, ALL_PROJECTS):
+        return spending.list_accounts(platform, unlimited)
     return spending.project_accounts(platform, who.roles.keys(), unlimited)
 
 
@@ -100,15 +100,17 @@ def costs(
     ``by`` is a comma-separated list of dimensions to group by: day, project, key, user, model or
     served (the provider's model).
     """
-    projects = None if who.may(Role.VIEWER, EVERYWHERE) else who.roles.keys()
-    return spending.spending(platform, [name.strip() for name in by.split(",")], days, projects)
+    projects = None if who.may(Role.VIEWER, ALL_PROJECTS) else who.roles.keys()
+    return spending.summarize_costs(
+        platform, [name.strip() for name in by.split(",")], days, projects
+    )
 
 
 @operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
 def list_llm_keys(platform: Platform, who: Identity) -> list[ListedLlmKey]:
     """Lists gateway API keys, without their secrets. Owners see their projects' keys."""
     entries = _key_file(platform).entries()
-    return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", EVERYWHERE))]
+    return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", ALL_PROJECTS))]
 
 
 @operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")
@@ -139,12 +141,12 @@ def revoke_llm_key(platform: Platform, key: str) -> RevokedLlmKey:
 @operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
 def list_prompts(platform: Platform, who: Identity) -> list[ListedPrompt]:
     """Lists stored prompts, each with its latest version and evaluation score."""
-    from tondo.app.llm.service.assembly import open_prompts, open_runs
+    from tondo.app.llm.service.assembly import open_prompt_store, open_run_store
 
-    store, run_store = open_prompts(platform), open_runs(platform)
+    store, run_store = open_prompt_store(platform), open_run_store(platform)
     rows: list[ListedPrompt] = []
     for name in store.names():
-        if (project := project_of(name)) and not who.may(Role.VIEWER, project):
+        if (project := prompt_project(name)) and not who.may(Role.VIEWER, project):
             continue
         template = store.get(name, store.versions(name)[-1])
         scores = [run.mean for run in run_store.runs(name) if run.version == template.version]
@@ -181,14 +183,14 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
 
     ``PROJECT/NAME`` belongs to a project. Only operators can store platform-wide prompts.
     """
-    from tondo.app.llm.service.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompt_store
 
     name = prompt.replace(ESCAPED_SLASH, "/")
-    if not (project_of(name) or who.may(Role.OPERATOR, EVERYWHERE)):
-        name = f"{scope_to_caller(platform, who).project or EVERYWHERE}/{name}"
-    require_role(who, Role.DEVELOPER, project_of(name) or EVERYWHERE)
+    if not (prompt_project(name) or who.may(Role.OPERATOR, ALL_PROJECTS)):
+        name = f"{scope_to_caller(platform, who).project or ALL_PROJECTS}/{name}"
+    require_role(who, Role.DEVELOPER, prompt_project(name) or ALL_PROJECTS)
     with _reraise_as(BadInput):
-        return {"stored": open_prompts(platform).add(name, request.model_dump()).label}
+        return {"stored": open_prompt_store(platform).add(name, request.model_dump()).label}
 
 
 @operation("POST", "/llm/prompts/{prompt}/label", Role.DEVELOPER, Scope.CHOSEN, noted="Prompt")
@@ -199,26 +201,26 @@ def promote_prompt(
 
     Requests that specify no version use the version labeled ``production``.
     """
-    from tondo.app.llm.service.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompt_store
 
     template = resolve_prompt(platform, who, prompt)
-    require_role(who, Role.DEVELOPER, project_of(template.name) or EVERYWHERE)
+    require_role(who, Role.DEVELOPER, prompt_project(template.name) or ALL_PROJECTS)
     with _reraise_as(BadInput):
-        open_prompts(platform).promote(template.name, template.version, request.label)
+        open_prompt_store(platform).promote(template.name, template.version, request.label)
     return {"promoted": template.label, "label": request.label}
 
 
 def resolve_prompt(platform: Platform, caller: Identity, reference: str) -> PromptTemplate:
     """Looks up a prompt by ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``, or raises NotFound."""
-    from tondo.app.llm.service.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompt_store
 
     name, _, version = reference.replace(ESCAPED_SLASH, "/").partition("@")
-    project = project_of(name)
-    if not caller.may(Role.VIEWER, project or EVERYWHERE):
+    project = prompt_project(name)
+    if not caller.may(Role.VIEWER, project or ALL_PROJECTS):
         project = scope_to_caller(platform, caller).project
     with _reraise_as(NotFound):
         version_or_label = int(version) if version.isdecimal() else version
-        return open_prompts(platform).get(name, version_or_label, project)
+        return open_prompt_store(platform).get(name, version_or_label, project)
 
 
 @contextmanager

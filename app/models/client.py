@@ -19,7 +19,7 @@ from tondo.app.client.arguments import (
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result
 from tondo.app.errors import BadInput
-from tondo.app.models.service.given_model import model_file
+from tondo.app.models.service.model_source import resolve_model_file
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class ModelMethods(OperationClient):
 
     def models(self, family: str | None = None) -> Listing[ListedModel]:
         """Lists model versions, optionally for one family."""
-        return Listing(self._do(operations.versions, family=family or ""))
+        return Listing(self._run_operation(operations.versions, family=family or ""))
 
     def search_models(
         self, *conditions: str, sort: str = "", limit: int = 50, after: str = ""
@@ -68,7 +68,7 @@ class ModelMethods(OperationClient):
             after: The last ``FAMILY:VERSION`` of the previous page.
         """
         params = {"condition": [*conditions], "sort": sort, "limit": limit, "after": after}
-        return Listing(self._do(operations.search, **params))
+        return Listing(self._run_operation(operations.search, **params))
 
     def model(self, reference: str) -> ModelDetails:
         """Returns a model version's details.
@@ -77,11 +77,11 @@ class ModelMethods(OperationClient):
             reference: ``FAMILY[:VERSION|@ALIAS]``. Defaults to the champion, or to the latest
                 version if the family has no champion.
         """
-        return as_result(self._do(operations.show, reference=reference))
+        return as_result(self._run_operation(operations.show, reference=reference))
 
     def compare_models(self, reference: str, other: str) -> Listing[ComparedModelMetric]:
         """Returns the metrics of two model versions side by side."""
-        return Listing(self._do(operations.compare, reference=reference, other=other))
+        return Listing(self._run_operation(operations.compare, reference=reference, other=other))
 
     def measure_difference(self, reference: str, other: str) -> ModelDifference:
         """Compares two versions' primary metric on the newer version's test rows.
@@ -90,16 +90,18 @@ class ModelMethods(OperationClient):
         the difference is not significant.
         """
         title = f"compare {reference}"
-        return as_result(self._work(operations.difference, title, reference=reference, other=other))
+        return as_result(
+            self._run_long_operation(operations.difference, title, reference=reference, other=other)
+        )
 
     def lineage(self, reference: str) -> ModelLineage:
         """Returns a model version's inputs and the versions derived from it."""
-        return as_result(self._do(operations.lineage, reference=reference))
+        return as_result(self._run_operation(operations.lineage, reference=reference))
 
     def label(self, reference: str, /, **labels: str | None) -> ModelLabels:
         """Updates a version's labels and returns the full set. Pass None to remove a label."""
         return as_result(
-            self._do(operations.label, reference=reference, request={"labels": labels})
+            self._run_operation(operations.label, reference=reference, request={"labels": labels})
         )
 
     def promote(
@@ -119,12 +121,14 @@ class ModelMethods(OperationClient):
         version = self.model(reference)
         request = {"version": version["version"], "reason": reason, "force": force}
         return as_result(
-            self._do(operations.promote, family=version["family"], alias=alias, request=request)
+            self._run_operation(
+                operations.promote, family=version["family"], alias=alias, request=request
+            )
         )
 
     def aliases(self, family: str, at: str = "") -> Listing[ListedAliasMove | AliasAtTime]:
         """Returns a family's alias history, or the alias targets at the time ``at``."""
-        return Listing(self._do(operations.aliases, family=family, at=at))
+        return Listing(self._run_operation(operations.aliases, family=family, at=at))
 
     def predict_rows(
         self,
@@ -141,7 +145,7 @@ class ModelMethods(OperationClient):
         """
         from tondo.app.client.arrow_tables import with_added_columns
 
-        with self._scratch() as folder:
+        with self._scratch_directory() as folder:
             write = partial(self.write_predictions, reference, time=time, part=part, **written)
             return with_added_columns(rows, folder / "predicted.arrow", write)
 
@@ -155,7 +159,9 @@ class ModelMethods(OperationClient):
         params: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
         params["request"] = {"run": run, **nest_format_options(options)}
         return as_result(
-            self._work(operations.predict_rows, f"predict {reference}", out=out, **params)
+            self._run_long_operation(
+                operations.predict_rows, f"predict {reference}", out=out, **params
+            )
         )
 
     def write_report(
@@ -167,14 +173,16 @@ class ModelMethods(OperationClient):
         determine the recommended decision threshold.
         """
         params = {"false_alarm": false_alarm, "miss": miss}
-        page = self._do(operations.report, reference=reference, **params)
+        page = self._run_operation(operations.report, reference=reference, **params)
         Path(out).write_text(page, encoding="utf-8")
         return Path(out)
 
     def rebuild(self, reference: str) -> RebuiltModel:
         """Retrains a version from its recorded inputs and checks that it is identical."""
         return as_result(
-            self._work(operations.rebuild, f"rebuild {reference}", reference=reference)
+            self._run_long_operation(
+                operations.rebuild, f"rebuild {reference}", reference=reference
+            )
         )
 
     def compress(
@@ -184,7 +192,9 @@ class ModelMethods(OperationClient):
         request = {"maxLoss": max_loss, "register": register}
         title = f"compress {reference}"
         return as_result(
-            self._work(operations.compress, title, reference=reference, request=request)
+            self._run_long_operation(
+                operations.compress, title, reference=reference, request=request
+            )
         )
 
     def import_model(
@@ -230,10 +240,12 @@ class ModelMethods(OperationClient):
         if model_output:
             request["modelOutput"] = model_output
         operation = operations.import_model
-        with model_file(file) as path:
+        with resolve_model_file(file) as path:
             title, files = f"import {path.name}", {"file": path, "code": project}
             return as_result(
-                self._work(operation, title, files=files, family=family, request=request)
+                self._run_long_operation(
+                    operation, title, files=files, family=family, request=request
+                )
             )
 
     def export_model(self, reference: str, out: str | Path) -> ExportedModel:
@@ -241,7 +253,9 @@ class ModelMethods(OperationClient):
         from tondo.features.offline.outputs import check_writable
 
         check_writable(Path(out))
-        return as_result(self._work(operations.export, "export", out=out, reference=reference))
+        return as_result(
+            self._run_long_operation(operations.export, "export", out=out, reference=reference)
+        )
 
     def prune_models(
         self, *, keep: int = 10, older_than: DurationLike = "90d", dry_run: bool = False
@@ -254,7 +268,7 @@ class ModelMethods(OperationClient):
             dry_run: Only report what would be deleted.
         """
         params = {"keep": keep, "olderThan": format_duration_arg(older_than), "dryRun": dry_run}
-        return as_result(self._do(operations.prune_models, request=params))
+        return as_result(self._run_operation(operations.prune_models, request=params))
 
 
 def _check_is_path(file: object) -> None:

@@ -16,20 +16,20 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
-    as_yaml,
     confirm,
+    echo,
     format_cell,
     format_count,
     format_short_time,
-    note,
-    say,
+    format_yaml,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import with_file_format_options
 from tondo.app.times import format_time, parse_time
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 
 if TYPE_CHECKING:
     from tondo.app.models.results import (
@@ -49,11 +49,11 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Manage model versions and their aliases.", no_args_is_help=True)
 
-Reference = Annotated[
+VersionArgument = Annotated[
     str, typer.Argument(metavar="FAMILY[:VERSION|@ALIAS]", help="A model version.")
 ]
 
-_COLUMNS: Columns[ListedModel] = {
+_MODEL_COLUMNS: Columns[ListedModel] = {
     "FAMILY": lambda row: row["family"],
     "VERSION": lambda row: row["version"],
     "ALIASES": lambda row: row["aliases"],
@@ -64,7 +64,7 @@ _COLUMNS: Columns[ListedModel] = {
     "OWNER": lambda row: row["owner"],
 }
 
-_NO_MODELS = "No models yet. Train one: tondo train MODEL"
+_NO_MODELS_MESSAGE = "No models yet. Train one: tondo train MODEL"
 
 
 @app.command("list")
@@ -74,7 +74,7 @@ def list_models(
 ) -> None:
     """List model versions."""
     rows = current_client().models(family)
-    show_list(rows, _columns(rows), output, none=_NO_MODELS)
+    show_list(rows, _model_columns(rows), output, none=_NO_MODELS_MESSAGE)
 
 
 @app.command()
@@ -99,20 +99,20 @@ def search(
 
     Lists the versions that match all conditions, newest first.
     """
-    from tondo.app.runs.service.run_search import value_of
+    from tondo.app.runs.service.run_search import get_run_value
 
     with usage():
         rows = current_client().search_models(
             *(conditions or ()), sort=sort, limit=limit, after=after
         )
-    columns = dict(_columns(rows))
+    columns = dict(_model_columns(rows))
     if sort and sort.upper() not in columns:
-        columns[sort.upper()] = lambda row: row["labels"].get(sort) or value_of(row, sort)
+        columns[sort.upper()] = lambda row: row["labels"].get(sort) or get_run_value(row, sort)
     is_filtered = conditions or after
-    empty_message = "No matching versions." if is_filtered else _NO_MODELS
+    empty_message = "No matching versions." if is_filtered else _NO_MODELS_MESSAGE
     show_list(rows, columns, output, none=empty_message)
     if len(rows) == limit:
-        note(f"For the next page, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
+        print_note(f"For the next page, add --after {rows[-1]['family']}:{rows[-1]['version']}.")
 
 
 @app.command()
@@ -124,10 +124,10 @@ def health(
     with usage(NotFound):
         models = current_client().model_health(family)
     if family and output is Output.table:
-        say(f"{models[0]['model']}: {models[0]['health']:.0%}")
-        show_list(models[0]["findings"], _FINDING_COLUMNS, output, none=_NO_MODELS)
+        echo(f"{models[0]['model']}: {models[0]['health']:.0%}")
+        show_list(models[0]["findings"], _FINDING_COLUMNS, output, none=_NO_MODELS_MESSAGE)
     else:
-        show_list(models, _HEALTH_COLUMNS, output, none=_NO_MODELS)
+        show_list(models, _HEALTH_COLUMNS, output, none=_NO_MODELS_MESSAGE)
 
 
 _FINDING_COLUMNS: Columns[ModelHealthFinding] = {
@@ -144,16 +144,16 @@ _HEALTH_COLUMNS: Columns[ModelHealth] = {
 
 
 @app.command()
-def lineage(reference: Reference, output: OutputOption = Output.table) -> None:
+def lineage(reference: VersionArgument, output: OutputOption = Output.table) -> None:
     """Show a version's inputs and the versions derived from it."""
     with usage():
         data = current_client().lineage(reference)
-    show_one(data, output, lambda: as_yaml(data))
+    show_result(data, output, lambda: format_yaml(data))
 
 
 @app.command()
 def label(
-    reference: Reference,
+    reference: VersionArgument,
     labels: Annotated[
         list[str],
         typer.Argument(
@@ -167,23 +167,23 @@ def label(
     with usage():
         result = current_client().label(reference, **changes)
     text = ", ".join(f"{name}={value}" for name, value in result["labels"].items()) or "no labels"
-    show_one(result, output, lambda: f"{result['version']}: {text}")
+    show_result(result, output, lambda: f"{result['version']}: {text}")
 
 
 @app.command()
-def show(reference: Reference, output: OutputOption = Output.table) -> None:
+def show(reference: VersionArgument, output: OutputOption = Output.table) -> None:
     """Show one model version.
 
     Defaults to the champion, or to the latest version if the family has no champion.
     """
     with usage():
         data = current_client().model(reference)
-    show_one(data, output, lambda: _format_details(data))
+    show_result(data, output, lambda: _format_details(data))
 
 
 @app.command()
 def report(
-    reference: Reference,
+    reference: VersionArgument,
     out: Annotated[
         Path | None, typer.Option(help="Output file. Default: FAMILY-VERSION.html.")
     ] = None,
@@ -197,15 +197,15 @@ def report(
     """
     version = current_client().model(reference)
     path = out or Path(f"{version['family']}-{version['version']}.html")
-    say(str(current_client().write_report(reference, path, false_alarm=false_alarm, miss=miss)))
+    echo(str(current_client().write_report(reference, path, false_alarm=false_alarm, miss=miss)))
     if open_it:
         typer.launch(path.absolute().as_uri())
 
 
 @app.command()
 def compare(
-    first: Reference,
-    second: Reference,
+    first: VersionArgument,
+    second: VersionArgument,
     output: OutputOption = Output.table,
 ) -> None:
     """Compare two versions' metrics and test whether the difference is significant."""
@@ -216,7 +216,7 @@ def compare(
     names = [f"{version['family']}:{version['version']}" for version in (first_model, second_model)]
     for name, version in zip(names, (first_model, second_model), strict=True):
         if version["prunedAt"] is not None:
-            note(f"{name} was pruned; showing its recorded metrics.")
+            print_note(f"{name} was pruned; showing its recorded metrics.")
     rows = current_client().compare_models(*names)
     columns: Columns[ComparedModelMetric] = {
         "METRIC": lambda row: row["metric"],
@@ -227,17 +227,17 @@ def compare(
     try:
         result = current_client().measure_difference(*names)
     except TondoError as error:
-        note(f"Could not evaluate both versions on the same rows: {error.what}.")
+        print_note(f"Could not evaluate both versions on the same rows: {error.what}.")
     else:
         primary_row = next(row for row in rows if row["metric"] == f"test.{result['metric']}")
         primary_row |= {"low": result["low"], "high": result["high"]}
         columns = {**columns, "95 %": _format_interval}
         if not result["low"] <= (primary_row["difference"] or 0) <= result["high"]:
-            note(
+            print_note(
                 "The metrics come from different test sets. Only the confidence interval "
                 "was computed on the same rows."
             )
-        note(_format_difference(result))
+        print_note(_format_difference(result))
     show_list(rows, columns, output, none="Neither version has any metrics.")
 
 
@@ -247,7 +247,7 @@ def _format_interval(row: ComparedModelMetric) -> str:
 
 def _format_difference(result: ModelDifference) -> str:
     """Describes whether the difference between two versions is significant."""
-    values = f"{score_text(result['first'])} and {score_text(result['second'])}"
+    values = f"{format_score(result['first'])} and {format_score(result['second'])}"
     verdict = "is not significant" if result["mayBeChance"] else "is significant"
     rows = f"{result['metric']} on the same {result['rows']:,} rows"
     return f"{rows}: {values}. The difference {verdict}."
@@ -270,7 +270,7 @@ def history(
         show_list(aliases, _ALIAS_COLUMNS, output, none="No alias was set at that time.")
     else:
         moves = [row for row in rows if "to" in row]
-        show_list(moves, _MOVE_COLUMNS, output, none="No alias changes found.")
+        show_list(moves, _ALIAS_MOVE_COLUMNS, output, none="No alias changes found.")
 
 
 _ALIAS_COLUMNS: Columns[AliasAtTime] = {
@@ -278,7 +278,7 @@ _ALIAS_COLUMNS: Columns[AliasAtTime] = {
     "ALIAS": lambda row: row["alias"],
     "VERSION": lambda row: row["version"],
 }
-_MOVE_COLUMNS: Columns[ListedAliasMove] = {
+_ALIAS_MOVE_COLUMNS: Columns[ListedAliasMove] = {
     "AT": lambda row: format_short_time(row["at"]),
     "ALIAS": lambda row: row["alias"],
     "TO": lambda row: row["to"],
@@ -324,12 +324,12 @@ def prune(
         with progress("prune"):
             data = current_client().prune_models(keep=keep, older_than=older_than)
         text = f"deleted {data['freed'] / 1e6:,.1f} MB"
-    show_one(data, output, lambda: text)
+    show_result(data, output, lambda: text)
 
 
 @app.command()
 def promote(
-    reference: Reference,
+    reference: VersionArgument,
     alias: Annotated[str, typer.Option(help="The alias to move.")] = "champion",
     reason: Annotated[str, typer.Option(help="The reason, for the audit log.")] = "",
     force: Annotated[
@@ -344,17 +344,17 @@ def promote(
     with usage():
         result = current_client().promote(reference, alias, reason, force=force)
     if result.get("nothingToDo"):
-        say(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
+        echo(f"nothing to do: {alias} of {result['family']} is already version {result['to']}")
         return
     old_target = "nothing" if result["previous"] is None else f"version {result['previous']}"
     text = f"{alias} of {result['family']} is now version {result['to']} (was {old_target})"
-    show_one(result, output, lambda: text)
+    show_result(result, output, lambda: text)
     for remark in result.get("remarks", ()):
-        note(f"warning: {remark}")
+        print_note(f"warning: {remark}")
 
 
 @app.command()
-def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
+def rebuild(reference: VersionArgument, output: OutputOption = Output.table) -> None:
     """Retrain a version from its recorded inputs.
 
     The result must be identical to the original package. A missing package is restored.
@@ -362,7 +362,7 @@ def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
     with usage():
         result = current_client().rebuild(reference)
     restored_note = "; its missing package was restored" if result["restored"] else ""
-    show_one(
+    show_result(
         result,
         output,
         lambda: f"{result['version']} was reproduced: {result['digest']}{restored_note}",
@@ -371,7 +371,7 @@ def rebuild(reference: Reference, output: OutputOption = Output.table) -> None:
 
 @app.command()
 def compress(
-    reference: Reference,
+    reference: VersionArgument,
     max_loss: Annotated[
         float | None,
         typer.Option(min=0, help="Maximum loss in the primary metric. Default: 0.5% of its value."),
@@ -388,7 +388,7 @@ def compress(
     """
     with usage():
         result = current_client().compress(reference, max_loss=max_loss, register=register)
-    show_one(result, output, lambda: _format_variants(result))
+    show_result(result, output, lambda: _format_variants(result))
 
 
 @app.command("import")
@@ -452,12 +452,12 @@ def import_model(
         classes=[name.strip() for name in classes.split(",")] if classes else (),
         model_output=model_output,
     )
-    show_one(result, output, lambda: _format_import_result(result))
+    show_result(result, output, lambda: _format_import_result(result))
 
 
 @app.command("export")
 def export_model(
-    reference: Reference,
+    reference: VersionArgument,
     out: Annotated[Path, typer.Option(metavar="FILE", help="The file to write.")],
     output: OutputOption = Output.table,
 ) -> None:
@@ -466,13 +466,13 @@ def export_model(
     family = result["version"].partition(":")[0]
     command = f"tondo models import {family} {out.name} --trust {result['key']}"
     text = f"{result['version']} saved to {out} ({result['bytes'] / 1e6:,.1f} MB). To import it:"
-    show_one(result, output, lambda: f"{text}\n{command}")
+    show_result(result, output, lambda: f"{text}\n{command}")
 
 
 @app.command()
 @with_file_format_options
 def predict(
-    reference: Reference,
+    reference: VersionArgument,
     spine: Annotated[
         str,
         typer.Option(
@@ -499,17 +499,17 @@ def predict(
     options = {"time": time, "part": part, "run": run_id}
     result = current_client().write_predictions(reference, spine, out, **options, **written)
     for remark in result["remarks"]:
-        note(remark)
+        print_note(remark)
     version = f"{result['family']}:{result['version']}"
     target = result["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
     text = f"{result['rows']:,} rows scored by {version}, saved to {target} (run {result['run']})"
-    show_one(result, output, lambda: text)
+    show_result(result, output, lambda: text)
 
 
-def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
+def _model_columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     """Returns the table columns, including PRUNED only if any version was pruned."""
     pruned_column: Columns[ListedModel] = {"PRUNED": lambda row: format_short_time(row["prunedAt"])}
-    return {**_COLUMNS, **(pruned_column if any(row["prunedAt"] for row in rows) else {})}
+    return {**_MODEL_COLUMNS, **(pruned_column if any(row["prunedAt"] for row in rows) else {})}
 
 
 def _format_import_result(result: TrainingResult | ImportedModel) -> str:
@@ -550,7 +550,7 @@ def _format_variants(result: CompressionResult) -> str:
     return "\n".join(lines)
 
 
-_MAX_NAMES = 10
+_MAX_OUTPUT_NAMES = 10
 _CUSTOM_FORMAT_FIELDS = (
     *("metrics", "primary_metric", "primaryMetric", "primary"),
     *("created_at", "createdAt", "pruned_at", "prunedAt"),
@@ -573,13 +573,17 @@ def _format_details(data: ModelDetails) -> str:
         fields["evaluation"] = f"tondo models report {data['family']}:{data['version']}"
     if "answer" in data:
         fields["answer"] = _format_output_type(**data["answer"])
-    return "\n".join([as_yaml(fields), "", *align_columns(_metric_cells(data["metrics"]))])
+    return "\n".join([format_yaml(fields), "", *align_columns(_metric_cells(data["metrics"]))])
 
 
 def _format_output_type(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
     """Formats a model's output type and its first few output names."""
-    overflow_suffix = f" and {len(names) - _MAX_NAMES:,} more" if len(names) > _MAX_NAMES else ""
-    description = f"{width} numbers" if width else ", ".join(names[:_MAX_NAMES]) + overflow_suffix
+    overflow_suffix = (
+        f" and {len(names) - _MAX_OUTPUT_NAMES:,} more" if len(names) > _MAX_OUTPUT_NAMES else ""
+    )
+    description = (
+        f"{width} numbers" if width else ", ".join(names[:_MAX_OUTPUT_NAMES]) + overflow_suffix
+    )
     return f"{kind} ({description})" if description else kind
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.model_versions import check_family, find_version
 from tondo.app.installation.compose import Platform
 from tondo.app.models.results import (
@@ -37,22 +37,22 @@ from tondo.app.models.service.differences import measure_difference
 from tondo.app.models.service.exchange import export_version, import_file
 from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.models.service.rebuild import rebuild as rebuild_version
-from tondo.app.models.service.versions import lineage as lineage_of
 from tondo.app.models.service.versions import search as search_versions
+from tondo.app.models.service.versions import version_lineage as lineage_of
 from tondo.app.operations.declaring import NewFile, Page, Scope, file_field, operation
 from tondo.app.operations.permissions import filter_visible, require_role, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.operations.requests import OutputType, Written
 from tondo.app.runs.results import TrainingResult
+from tondo.app.runs.service.code_uploads import authorize_code_upload, unpack_project
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.sent_code import authorize_code_upload, unpack_project
-from tondo.app.times import parse_time, read_as_of, read_duration
+from tondo.app.times import parse_as_of, parse_duration, parse_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.trainers.estimators.pickled import is_pickle
 
-_CALLER = "the control API"
+_API_ACTOR = "the control API"
 _PAGE_SIZE = 1_000
 """The page size used when filtering versions by project access."""
 
@@ -143,7 +143,7 @@ def search(
     conditions = condition or ()
     if after:
         require_visible(who, platform, {"reference": after})
-    if who.may(Role.VIEWER, EVERYWHERE):
+    if who.may(Role.VIEWER, ALL_PROJECTS):
         return search_versions(platform, conditions, sort, limit, after)
     family_projects, rows = projects_by_family(platform), list[ModelSearchHit]()
     while len(rows) < limit:
@@ -164,7 +164,7 @@ def versions(platform: Platform, who: Identity, family: str = "") -> list[Listed
         require_visible(who, platform, {"family": family})
     family_projects = projects_by_family(platform)
     return filter_visible(
-        models.versions(platform, family or None),
+        models.list_versions(platform, family or None),
         who,
         lambda row: family_projects.get(row["family"], ""),
     )
@@ -190,7 +190,7 @@ def compare(platform: Platform, reference: str, other: str) -> list[ComparedMode
     """Returns the metrics of two versions side by side."""
     with platform.gallery() as gallery:
         first_version, second_version = (find_version(gallery, ref) for ref in (reference, other))
-    return models.compare(first_version, second_version)
+    return models.compare_metrics(first_version, second_version)
 
 
 @operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
@@ -205,7 +205,7 @@ def difference(
 @operation("PATCH", "/models/{reference}/labels", Role.DEVELOPER)
 def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
     """Sets or removes a version's labels, and returns all of its labels."""
-    return models.label(platform, reference, request.labels, _CALLER)
+    return models.update_labels(platform, reference, request.labels, _API_ACTOR)
 
 
 @operation("GET", "/families/{family}/aliases", Role.VIEWER)
@@ -225,16 +225,16 @@ def aliases(
 def promote(platform: Platform, family: str, alias: str, request: Move) -> ModelPromotion:
     """Points an alias at a version, which updates deployments that follow the alias."""
     reference, reason = f"{family}:{request.version}", request.reason
-    return models.move_alias(platform, reference, alias, reason, _CALLER, force=request.force)
+    return models.move_alias(platform, reference, alias, reason, _API_ACTOR, force=request.force)
 
 
 @operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
 def prune_models(platform: Platform, request: Pruning) -> ModelPruningResult:
     """Deletes the packages of old, unused versions, but retains their metadata."""
-    plan = plan_pruning(platform, request.keep, read_duration(request.older_than))
+    plan = plan_pruning(platform, request.keep, parse_duration(request.older_than))
     result = plan.data()
     if not request.dry_run:
-        result["freed"] = prune(platform, plan, _CALLER)
+        result["freed"] = prune(platform, plan, _API_ACTOR)
     return result
 
 
@@ -310,7 +310,7 @@ def import_model(
 ) -> TrainingResult | ImportedModel:
     """Evaluates an externally trained model on the family's test rows, and registers it."""
     project, folder = (
-        projects_by_family(platform).get(family, EVERYWHERE),
+        projects_by_family(platform).get(family, ALL_PROJECTS),
         Path(request.code).parent,
     )
     if request.promote:
@@ -330,7 +330,7 @@ def import_model(
         positive_class=request.positive_class,
         classes=tuple(request.classes),
         model_output=request.model_output,
-        learned_until=read_as_of(request.learned_until) if request.learned_until else None,
+        learned_until=parse_as_of(request.learned_until) if request.learned_until else None,
     )
     return import_file(platform, run_request, request.trust, advance)
 

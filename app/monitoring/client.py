@@ -28,7 +28,9 @@ class MonitoringMethods(OperationClient):
 
     def check(self, service: str) -> ConsistencyCheck:
         """Compares served feature values with their offline recomputation."""
-        return as_result(self._work(operations.check, f"check {service}", service=service))
+        return as_result(
+            self._run_long_operation(operations.check, f"check {service}", service=service)
+        )
 
     def check_monitor(self, monitor: str, until: TimestampLike | None = None) -> MonitorCheck:
         """Checks for drift by comparing recent data with the champion's training data.
@@ -40,7 +42,9 @@ class MonitoringMethods(OperationClient):
         request = {"until": format_time_arg(until)}
         title = f"monitor {monitor}"
         return as_result(
-            self._work(operations.check_monitor, title, monitor=monitor, request=request)
+            self._run_long_operation(
+                operations.check_monitor, title, monitor=monitor, request=request
+            )
         )
 
     def quality(
@@ -64,7 +68,9 @@ class MonitoringMethods(OperationClient):
         request = {"from": format_time_arg(since), "until": format_time_arg(until)}
         request |= {"every": format_duration_arg(every), "within": format_duration_arg(within)}
         title = f"quality {family}"
-        return as_result(self._work(operations.quality, title, family=family, request=request))
+        return as_result(
+            self._run_long_operation(operations.quality, title, family=family, request=request)
+        )
 
     def model_health(self, family: str = "") -> Listing[ModelHealth]:
         """Returns the health findings for each champion, least healthy first.
@@ -72,4 +78,4 @@ class MonitoringMethods(OperationClient):
         Args:
             family: The model family to check. Defaults to all families.
         """
-        return Listing(self._do(operations.health, family=family))
+        return Listing(self._run_operation(operations.health, family=family))

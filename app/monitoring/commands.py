@@ -13,9 +13,9 @@ from tondo.app.terminal.output import (
     OutputOption,
     align_columns,
     format_short_time,
-    note,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 from tondo.app.terminal.progress import progress
 
@@ -48,25 +48,25 @@ def check(
     """
     if not acts:
         result = current_client().check_monitor(name, until)
-        show_one(result, output, lambda: _format_check(result))
+        show_result(result, output, lambda: _format_check(result))
         return
     for monitor in also or ():
         try:
             _check_and_act(monitor, until)
         except Exception as error:  # recorded in the monitor's status; continue with the rest
-            note(f"{monitor}: {getattr(error, 'what', error)}")
+            print_note(f"{monitor}: {getattr(error, 'what', error)}")
     data = _check_and_act(name, until)
-    show_one(data, output, lambda: _format_check(data))
+    show_result(data, output, lambda: _format_check(data))
 
 
 def _check_and_act(name: str, until: str | None) -> MonitorCheck:
     """Checks a monitor, records the result and applies its rules, like a scheduled check."""
-    from tondo.app.monitoring.service.acting import check_monitor
+    from tondo.app.monitoring.service.monitor_checks import check_monitor
     from tondo.app.operations.requests import parse_cutoff
 
     end = parse_cutoff(platform().clock, until)
     with progress(f"monitor {name}") as on_progress:
-        full_name = platform().called("Monitor", name)
+        full_name = platform().resolve_name("Monitor", name)
         return check_monitor(platform(), full_name, end, on_progress, acts=True)
 
 
@@ -105,9 +105,9 @@ def quality(
         show_list(scores["versions"], columns, output, none="")
         for version, remark in {r["version"]: r.get("remark") for r in scores["versions"]}.items():
             if remark:
-                note(f"version {version} could not be evaluated: {remark}")
+                print_note(f"version {version} could not be evaluated: {remark}")
     else:
-        show_one(scores, output, str)
+        show_result(scores, output, str)
 
 
 def _metric_getter(name: str) -> Callable[[VersionQuality], float | None]:

@@ -12,14 +12,14 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.drift import MonitorCheck
 from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
 from tondo.app.monitoring.results.served import ConsistencyCheck
-from tondo.app.monitoring.service import acting, served_check
+from tondo.app.monitoring.service import monitor_checks, served_check
 from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.operations.requests import Until, parse_cutoff
-from tondo.app.times import parse_time, read_duration
+from tondo.app.times import parse_duration, parse_time
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -39,7 +39,7 @@ def check_monitor(
     platform: Platform, monitor: str, request: Until, advance: ProgressCallback
 ) -> MonitorCheck:
     """Compares recent data with the champion's training data."""
-    return acting.check_monitor(
+    return monitor_checks.check_monitor(
         platform, monitor, parse_cutoff(platform.clock, request.until), advance
     )
 
@@ -51,15 +51,15 @@ def quality(
     """Evaluates each version's logged predictions against ground truth."""
     with usage():
         start, end = (parse_time(t) if t else None for t in (request.since, request.until))
-        period = EvaluationPeriod(start, end, read_duration(request.every) if request.every else 0)
-        max_label_delay = read_duration(request.within)
+        period = EvaluationPeriod(start, end, parse_duration(request.every) if request.every else 0)
+        max_label_delay = parse_duration(request.within)
     return live_quality(platform, family, period, max_label_delay, advance)
 
 
 @operation("POST", "/services/{service}/check", Role.VIEWER)
 def check(platform: Platform, service: str, advance: ProgressCallback) -> ConsistencyCheck:
     """Compares served feature values with their offline recomputation."""
-    return served_check.check(platform, platform.library(), service, advance)
+    return served_check.check_consistency(platform, platform.library(), service, advance)
 
 
 @operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)

@@ -7,22 +7,22 @@ from typing import Annotated
 from fastapi import Query
 
 from tondo.app.access.roles import Role
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.monitoring.results.drift import RecordedDriftCheck
 from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
-from tondo.app.monitoring.service.acting import results
-from tondo.app.monitoring.service.latest_answers import read_latest_predictions
+from tondo.app.monitoring.service.latest_predictions import read_latest_predictions
+from tondo.app.monitoring.service.monitor_checks import load_monitor_history
 from tondo.app.monitoring.service.served_check import get_prediction_record
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import visible_families
+from tondo.app.operations.permissions import family_visibility_filter
 
-routes = Routes("Observations")
+routes = RouteGroup("Observations")
 
 
 @routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
 def drift(platform: PlatformDep, monitor: str) -> list[RecordedDriftCheck]:
     """Returns a monitor's recent check results, oldest first."""
-    return results(platform.home, monitor)
+    return load_monitor_history(platform.home, monitor)
 
 
 @routes.add("GET", "/record", Role.VIEWER, Scope.CHOSEN)
@@ -33,7 +33,7 @@ def prediction_record(
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
 ) -> PredictionRecord:
     """Returns the model version and feature values that served this ``request_id``."""
-    is_visible = visible_families(platform, who)
+    is_visible = family_visibility_filter(platform, who)
     return get_prediction_record(platform, request, has_recomputed=recompute, is_visible=is_visible)
 
 

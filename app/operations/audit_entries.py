@@ -13,10 +13,10 @@ from tondo.app.catalog.names import STORED
 from tondo.app.catalog.run_status import CANCELLED
 from tondo.app.errors import TondoError
 from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED
-from tondo.app.installation.audit_log.record import PLATFORM
+from tondo.app.installation.audit_log.record import PLATFORM_KIND
 from tondo.app.installation.compose import Platform
 
-_KINDS = {
+_KIND_BY_PARAMETER = {
     "deployment": "Deployment",
     "experiment": "Experiment",
     "key": "Key",
@@ -32,7 +32,7 @@ _PRIVATE_FIELDS = ("code",)
 _MAX_VALUE_LENGTH, _MAX_SUMMARY_LENGTH = 200, 500
 
 
-def subject_of(
+def audit_subject(
     platform: Platform,
     route: str,
     path_params: Mapping[str, str],
@@ -50,25 +50,29 @@ def subject_of(
     """
     area, name = route.split("/")[1], getattr(body, "name", "") or getattr(body, "table", "")
     if kind:
-        return kind, next(iter(path_params.values()), name or (area if kind == PLATFORM else "all"))
+        return kind, next(
+            iter(path_params.values()), name or (area if kind == PLATFORM_KIND else "all")
+        )
     with suppress(TondoError):  # the call itself reports an invalid name
         if "kind" in path_params:
             return parse_kind(path_params["kind"]), path_params["name"]
         if address := getattr(body, "resource", ""):
             kind, _, name = address.partition("/")
-            return parse_kind(kind), platform.called(parse_kind(kind), name)
+            return parse_kind(kind), platform.resolve_name(parse_kind(kind), name)
         if family := getattr(body, "family", ""):
-            return "", platform.called("ModelFamily", family)
+            return "", platform.resolve_name("ModelFamily", family)
     if "alias" in path_params:
         return "", f"{path_params['family']}@{path_params['alias']}"
     if model := path_params.get("reference") or path_params.get("family"):
         return "", model
-    if argument := next((parameter for parameter in path_params if parameter in _KINDS), ""):
-        return _KINDS[argument], path_params[argument]
+    if argument := next(
+        (parameter for parameter in path_params if parameter in _KIND_BY_PARAMETER), ""
+    ):
+        return _KIND_BY_PARAMETER[argument], path_params[argument]
     if area == "keys":
         return "Key", name or "all"
     has_project = platform.project not in ("", STORED)
-    return ("Project", platform.project) if has_project else (PLATFORM, area)
+    return ("Project", platform.project) if has_project else (PLATFORM_KIND, area)
 
 
 def summarize_request(body: BaseModel | None) -> str:

@@ -21,29 +21,29 @@ from urllib.parse import quote
 
 from pydantic import BaseModel, Field, ValidationError
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role, caller
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
-from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, outcome_of
+from tondo.app.installation.audit_log.entries import ACCESS_KIND, REFUSED, failure_outcome
 from tondo.app.installation.audit_log.record import audit_attempt, record_failure
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.audit_entries import call_outcome, subject_of, summarize_request
+from tondo.app.operations.audit_entries import audit_subject, call_outcome, summarize_request
+from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.permissions import (
     missing_role_error,
     require_role,
     require_visible,
     scope_to_caller,
 )
-from tondo.app.operations.project_lookup import ESCAPED_SLASH, SUBJECTS, resolve_path_names
-from tondo.app.operations.reach import required_role_for_kind
+from tondo.app.operations.project_lookup import ESCAPED_SLASH, PROJECT_LOOKUPS, resolve_path_names
 from tondo.app.operations.starting_runs import check_run_recorded
 from tondo.features.system.progress import ProgressCallback
-from tondo.serving.web.problem import status_of
+from tondo.serving.web.problem import error_status
 
-interface: ContextVar[str] = ContextVar("tondo_interface", default="")
+current_interface: ContextVar[str] = ContextVar("tondo_interface", default="")
 """The current call's protocol (such as MCP) for the audit log. Empty for HTTP and Python."""
-_API = "/api/v1"
+_API_PREFIX = "/api/v1"
 NewFile = NewType("NewFile", str)
 """The path of an operation's output file. HTTP clients can download it afterward."""
 P = ParamSpec("P")
@@ -69,13 +69,13 @@ def file_fields(body_model: type[BaseModel]) -> Iterator[str]:
 
 def local_identity(project: str = "") -> Identity:
     """Returns a local user's identity, with the operator role and ``project`` as the default."""
-    return Identity("", {EVERYWHERE: Role.OPERATOR}, project)
+    return Identity("", {ALL_PROJECTS: Role.OPERATOR}, project)
 
 
 class Scope(Enum):
     """The projects in which a caller must have an operation's role.
 
-    ``EVERYWHERE`` requires the role in all projects. ``CHOSEN`` requires it in at least one, and
+    ``ALL_PROJECTS`` requires the role in all projects. ``CHOSEN`` requires it in at least one, and
     the operation must filter its results by project.
     """
 
@@ -125,7 +125,7 @@ class Operation(Generic[P, R]):
         )
 
     @property
-    def is_always_recorded(self) -> bool:
+    def is_always_audited(self) -> bool:
         """Whether every call is audited, rather than only failed calls."""
         return self.changes and (bool(self.noted) or self.is_long_running)
 
@@ -137,12 +137,12 @@ class Operation(Generic[P, R]):
     @property
     def fields(self) -> Collection[str]:
         """The field names of the request body."""
-        body_models = (p.annotation for p in self.parts.values() if is_body(p.annotation))
+        body_models = (p.annotation for p in self.parts.values() if is_body_model(p.annotation))
         return {name for body in body_models for name in body.model_fields}
 
     def accepts_many_files(self, field: str) -> bool:
         """Checks whether a request field accepts multiple files."""
-        body_models = [p.annotation for p in self.parts.values() if is_body(p.annotation)]
+        body_models = [p.annotation for p in self.parts.values() if is_body_model(p.annotation)]
         return any(body.model_fields[field].annotation == list[str] for body in body_models)
 
     @property
@@ -163,7 +163,7 @@ class Operation(Generic[P, R]):
     def named(self, platform: Platform, who: Identity, **arguments: Any) -> dict[str, Any]:
         """Resolves resource names and validates request bodies. Raises BadInput."""
         body_models = {
-            name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)
+            name: p.annotation for name, p in self.parts.items() if is_body_model(p.annotation)
         }
         with self.audit_errors(platform, who, arguments):
             names = resolve_path_names(scope_to_caller(platform, who), self._path_params(arguments))
@@ -202,7 +202,9 @@ class Operation(Generic[P, R]):
             for name, value in arguments.items()
             if name not in path_params and value is not None
         }
-        bodies = [query.pop(name) for name in [*query] if is_body(self.parts[name].annotation)]
+        bodies = [
+            query.pop(name) for name in [*query] if is_body_model(self.parts[name].annotation)
+        ]
         return self.method, path, next(iter(bodies), None), query
 
     @contextmanager
@@ -211,7 +213,7 @@ class Operation(Generic[P, R]):
     ) -> Iterator[None]:
         """Records failed changes and denied reads in the audit log."""
         try:
-            with self._hide_missing(identity):
+            with self._mask_not_found(identity):
                 yield
         except BaseException as error:
             if self.changes:
@@ -224,38 +226,40 @@ class Operation(Generic[P, R]):
         self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> R:
         function: Callable[..., R] = self.function
-        if not self.is_always_recorded:
+        if not self.is_always_audited:
             with self.audit_errors(platform, identity, arguments):
                 return function(**arguments)
         audit_fields = self._audit_entry(platform, identity, arguments)
-        with audit_attempt(platform, *audit_fields) as attempt, self._hide_missing(identity):
+        with audit_attempt(platform, *audit_fields) as attempt, self._mask_not_found(identity):
             result = function(**arguments)
             attempt.outcome, attempt.reason = call_outcome(self.name, _find_body(arguments), result)
         return result
 
-    def _hide_missing(self, identity: Identity) -> AbstractContextManager[None]:
+    def _mask_not_found(self, identity: Identity) -> AbstractContextManager[None]:
         """Returns a context that converts NotFound to Hidden if the path names no resource."""
-        path_names_resource = any(f"{{{name}}}" in self.path for name in SUBJECTS)
+        path_names_resource = any(f"{{{name}}}" in self.path for name in PROJECT_LOOKUPS)
         return nullcontext() if path_names_resource else _treat_missing_as_hidden(identity)
 
     def _record_refusal(
         self, platform: Platform, arguments: Mapping[str, Any], error: BaseException
     ) -> None:
-        if isinstance(error, TondoError) and outcome_of(error) == REFUSED:
-            path = _API + self.path.format_map(defaultdict(str, self._path_params(arguments)))
-            method = " via ".join(filter(None, (self.method, interface.get())))
-            details = f"{method}: {status_of(error)[1]}"
-            record_failure(platform, error, ACCESS, path, "refuse", details)
+        if isinstance(error, TondoError) and failure_outcome(error) == REFUSED:
+            path = _API_PREFIX + self.path.format_map(
+                defaultdict(str, self._path_params(arguments))
+            )
+            method = " via ".join(filter(None, (self.method, current_interface.get())))
+            details = f"{method}: {error_status(error)[1]}"
+            record_failure(platform, error, ACCESS_KIND, path, "refuse", details)
 
     def _audit_entry(
         self, platform: Platform, identity: Identity, arguments: Mapping[str, Any]
     ) -> tuple[str, str, str, str]:
         """Returns a call's kind, name, action and details for the audit log."""
         body, path = _find_body(arguments), self._path_params(arguments)
-        kind, name = subject_of(
+        kind, name = audit_subject(
             scope_to_caller(platform, identity), self.path, path, body, self.noted
         )
-        interface_note = f"via {interface.get()}" if interface.get() else ""
+        interface_note = f"via {current_interface.get()}" if current_interface.get() else ""
         details = ", ".join(filter(None, (summarize_request(body), interface_note)))
         return kind, name, self.name.replace("_", " "), details
 
@@ -279,12 +283,12 @@ def _treat_missing_as_hidden(identity: Identity) -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        if isinstance(error, Hidden) or identity.may(Role.VIEWER, EVERYWHERE):
+        if isinstance(error, Hidden) or identity.may(Role.VIEWER, ALL_PROJECTS):
             raise
         raise Hidden(error.what, error.hint) from error
 
 
-def is_body(annotation: Any) -> bool:
+def is_body_model(annotation: Any) -> bool:
     """Checks whether a parameter type is a request body model."""
     return isinstance(annotation, type) and issubclass(annotation, BaseModel)
 
@@ -313,7 +317,7 @@ def check_caller(
         }
     if "run" in names:
         check_run_recorded(platform, identity, names["run"])
-    if SUBJECTS.keys() & names.keys():
+    if PROJECT_LOOKUPS.keys() & names.keys():
         with _treat_missing_as_hidden(identity):
             projects = require_visible(identity, platform, names)
         for project in projects:
@@ -323,7 +327,7 @@ def check_caller(
                 )  # report the role actually required
             require_role(identity, role, project)
     elif scope is Scope.EVERYWHERE:
-        require_role(identity, role, EVERYWHERE)
+        require_role(identity, role, ALL_PROJECTS)
     elif not identity.has_role_in_any_project(role):
         raise missing_role_error(identity, role, "any project")
     return names

@@ -14,7 +14,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.results import CancelledWork, UploadedFile, WorkState
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
 
@@ -43,7 +43,7 @@ def read_rows(
 ) -> list[dict[str, Any]]:
     """Returns the first rows of an uploaded file or an operation's output file."""
     path = OperationStore(platform.home.work).rows(who.name, file)
-    columns = preview(data_files([path])[0], Format(), None, limit).columns
+    columns = preview(list_data_files([path])[0], Format(), None, limit).columns
     return [
         {column.name: column.values[row] for column in columns}
         for row in range(max((len(column.values) for column in columns), default=0))

@@ -8,25 +8,29 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.project_lookup import projects_by_family, projects_in_path, subject_of
+from tondo.app.operations.project_lookup import (
+    describe_path_subject,
+    projects_by_family,
+    projects_in_path,
+)
 from tondo.app.operations.project_quotas import quota_projects_in_path
 from tondo.serving.errors import Forbidden
 
 Row = TypeVar("Row")
 ANY_PROJECT = "any project"
 _NOT_FOUND_HINT = "Check the name and make sure that you have access to the project."
-_SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
+_SUGGESTION_PATTERN = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
 
 
 def require_role(identity: Identity, role: Role, project: str) -> None:
     """Raises Forbidden unless the caller has at least ``role`` in ``project``."""
     if identity.may(role, project):
         return
-    if project == EVERYWHERE or role is Role.OPERATOR:
+    if project == ALL_PROJECTS or role is Role.OPERATOR:
         raise missing_role_error(identity, role, "all projects")
     if not identity.may(Role.VIEWER, project):
         raise no_access_error(identity, role)
@@ -82,7 +86,7 @@ def mask_not_found(identity: Identity, noun: str, name: str) -> Iterator[None]:
     try:
         yield
     except NotFound:
-        if identity.may(Role.VIEWER, EVERYWHERE):
+        if identity.may(Role.VIEWER, ALL_PROJECTS):
             raise
         raise not_found_error(noun, name) from None
 
@@ -92,7 +96,7 @@ def scope_to_caller(platform: Platform, identity: Identity) -> Platform:
 
     If the caller has a role in only one project, that project is the default.
     """
-    projects = [project for project in identity.roles if project != EVERYWHERE]
+    projects = [project for project in identity.roles if project != ALL_PROJECTS]
     project = identity.project or (projects[0] if len(projects) == 1 else "")
     return replace(platform, project=project, identity=identity)
 
@@ -106,14 +110,14 @@ def require_visible(
     """
     if quota_projects := quota_projects_in_path(platform, identity, path_params):
         return quota_projects
-    with mask_not_found(identity, *subject_of(path_params)):
+    with mask_not_found(identity, *describe_path_subject(path_params)):
         projects = projects_in_path(platform, path_params)
         if not all(identity.may(Role.VIEWER, project) for project in projects):
             raise NotFound("the resource's project is not visible to the caller")
     return projects
 
 
-def visible_families(platform: Platform, identity: Identity) -> Callable[[str], bool]:
+def family_visibility_filter(platform: Platform, identity: Identity) -> Callable[[str], bool]:
     """Returns a predicate that checks whether the caller can see a model family."""
     projects = projects_by_family(platform)
     return lambda family: identity.may(Role.VIEWER, projects.get(family, ""))
@@ -121,7 +125,7 @@ def visible_families(platform: Platform, identity: Identity) -> Callable[[str], 
 
 def strip_suggestions(text: str) -> str:
     """Removes suggestions from a message, since they could name other projects' resources."""
-    return _SUGGESTIONS.sub("", text)
+    return _SUGGESTION_PATTERN.sub("", text)
 
 
 def filter_visible(

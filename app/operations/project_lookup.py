@@ -8,7 +8,7 @@ from functools import cache
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
-from tondo.app.installation.audit_log.record import MLFLOW
+from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import find_stored_run
 from tondo.training.gallery import read_reference
@@ -22,16 +22,18 @@ def projects_in_path(platform: Platform, path_params: Mapping[str, str]) -> froz
     Raises NotFound if a resource does not exist.
     """
     return frozenset(
-        SUBJECTS[name](platform, path_params) for name in path_params if name in SUBJECTS
+        PROJECT_LOOKUPS[name](platform, path_params)
+        for name in path_params
+        if name in PROJECT_LOOKUPS
     )
 
 
-def subject_of(path_params: Mapping[str, str]) -> tuple[str, str]:
+def describe_path_subject(path_params: Mapping[str, str]) -> tuple[str, str]:
     """Returns the kind and name of the resource in a path, for error messages."""
     if "kind" in path_params:
         return parse_kind(path_params["kind"]), path_params["name"]
-    arguments = [name for name in path_params if name in SUBJECTS]
-    nouns = (_NOUNS.get(name, name.capitalize()) for name in arguments)
+    arguments = [name for name in path_params if name in PROJECT_LOOKUPS]
+    nouns = (_NOUN_BY_PARAMETER.get(name, name.capitalize()) for name in arguments)
     return next(nouns, ""), '" or "'.join(dict.fromkeys(path_params[name] for name in arguments))
 
 
@@ -47,7 +49,7 @@ def subject_project_lookup(platform: Platform) -> Callable[[str], str]:
     @cache
     def find_project(subject: str) -> str:
         kind, _, name = subject.partition("/")
-        if kind == MLFLOW:
+        if kind == MLFLOW_KIND:
             return name.partition("/")[0]
         with platform.catalog() as catalog:
             stored_resource = catalog.find(kind, name)
@@ -79,10 +81,10 @@ def _find_project(platform: Platform, resource: Resource) -> str:
 
 
 def _resource_lookup(kind: str, argument: str) -> ProjectLookup:
-    return lambda platform, path: _project_of_resource(platform, kind, path[argument])
+    return lambda platform, path: _find_resource_project(platform, kind, path[argument])
 
 
-def _project_of_resource(platform: Platform, kind: str, name: str) -> str:
+def _find_resource_project(platform: Platform, kind: str, name: str) -> str:
     """Returns a resource's project. Also finds deleted resources, which can be restored."""
     with platform.catalog() as catalog:
         stored_resource, events = catalog.find(kind, name), catalog.events(kind, name)
@@ -95,11 +97,13 @@ def _project_of_resource(platform: Platform, kind: str, name: str) -> str:
     return _find_project(platform, resource)
 
 
-def _project_of_view(platform: Platform, name: str) -> str:
+def _find_view_project(platform: Platform, name: str) -> str:
     """Returns the project that owns the feature view or request view with this name."""
     with platform.catalog() as catalog:
         is_feature_view = catalog.find("RequestView", name) is None
-    return _project_of_resource(platform, "FeatureView" if is_feature_view else "RequestView", name)
+    return _find_resource_project(
+        platform, "FeatureView" if is_feature_view else "RequestView", name
+    )
 
 
 def _family_lookup(argument: str) -> ProjectLookup:
@@ -110,18 +114,20 @@ def _family_lookup(argument: str) -> ProjectLookup:
 def resolve_path_names(platform: Platform, path_params: Mapping[str, str]) -> dict[str, str]:
     """Resolves the resource names in a request path to their globally unique stored names."""
     kinds = (
-        _KINDS if "kind" not in path_params else {**_KINDS, "name": parse_kind(path_params["kind"])}
+        _KIND_BY_PARAMETER
+        if "kind" not in path_params
+        else {**_KIND_BY_PARAMETER, "name": parse_kind(path_params["kind"])}
     )
     path_kinds = {name: kind for name, kind in kinds.items() if name in path_params}
     return {
-        name: platform.called(kind, path_params[name].replace(ESCAPED_SLASH, "/"))
+        name: platform.resolve_name(kind, path_params[name].replace(ESCAPED_SLASH, "/"))
         for name, kind in path_kinds.items()
     }
 
 
 ESCAPED_SLASH = "%2F"
 """The escape for the slash in ``project/name``. It is URL-encoded again in API paths."""
-_KINDS: Mapping[str, str] = {
+_KIND_BY_PARAMETER: Mapping[str, str] = {
     "deployment": "Deployment",
     "experiment": "Experiment",
     "family": "ModelFamily",
@@ -133,14 +139,19 @@ _KINDS: Mapping[str, str] = {
 }
 """The resource kind of each path parameter that names a project resource."""
 
-_NOUNS = {"family": "Model", "other": "Model", "reference": "Model", "service": "Feature service"}
+_NOUN_BY_PARAMETER = {
+    "family": "Model",
+    "other": "Model",
+    "reference": "Model",
+    "service": "Feature service",
+}
 
-SUBJECTS: Mapping[str, ProjectLookup] = {
+PROJECT_LOOKUPS: Mapping[str, ProjectLookup] = {
     "deployment": _resource_lookup("Deployment", "deployment"),
     "experiment": _resource_lookup("Experiment", "experiment"),
     "family": _family_lookup("family"),
     "monitor": _resource_lookup("Monitor", "monitor"),
-    "name": lambda platform, path: _project_of_resource(
+    "name": lambda platform, path: _find_resource_project(
         platform, parse_kind(path["kind"]), path["name"]
     ),
     "other": _family_lookup("other"),
@@ -151,6 +162,6 @@ SUBJECTS: Mapping[str, ProjectLookup] = {
     "schedule": _resource_lookup("Schedule", "schedule"),
     "service": _resource_lookup("FeatureService", "service"),
     "source": _resource_lookup("Source", "source"),
-    "view": lambda platform, path: _project_of_view(platform, path["view"]),
+    "view": lambda platform, path: _find_view_project(platform, path["view"]),
 }
 """The project lookup function for each path parameter that names a resource."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
-from tondo.app.access.roles import EVERYWHERE, Identity
+from tondo.app.access.roles import ALL_PROJECTS, Identity
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 
 def projects_under_quota(identity: Identity, resource: Resource) -> frozenset[str]:
     """Returns the caller's projects covered by a quota; empty if ``resource`` is not a quota."""
-    if resource.kind != "Quota" or EVERYWHERE in identity.roles:
+    if resource.kind != "Quota" or ALL_PROJECTS in identity.roles:
         return frozenset()
     return frozenset(
         project for project in identity.roles if fnmatchcase(project, resource.spec["given"])

@@ -32,7 +32,7 @@ class Written(BaseModel):
 
 OutputType = Literal["parquet", "csv", "arrow"]
 """The supported output file types."""
-Definitions = Annotated[
+DefinitionsField = Annotated[
     list[Any],
     Field(max_length=20_000, description="Overrides the currently applied definitions."),
 ]

@@ -10,7 +10,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.run_lookup import requested_family
 from tondo.app.operations.project_lookup import family_project
 
-_RUN_ID = re.compile(r"\w[\w.-]*")
+_RUN_ID_PATTERN = re.compile(r"\w[\w.-]*")
 
 
 def check_run_recorded(platform: Platform, identity: Identity, run_id: str) -> None:
@@ -19,7 +19,7 @@ def check_run_recorded(platform: Platform, identity: Identity, run_id: str) -> N
     Clients start polling immediately after submitting a run. If the caller has access to the run's
     model family, this 404 is expected and is not audited as an access denial.
     """
-    if not _RUN_ID.fullmatch(run_id):
+    if not _RUN_ID_PATTERN.fullmatch(run_id):
         return
     with platform.catalog() as catalog:
         if catalog.find("Run", run_id) is not None:

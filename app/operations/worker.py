@@ -23,17 +23,17 @@ from pydantic import BaseModel
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import Conflict
-from tondo.app.installation.audit_log.record import current_work
+from tondo.app.installation.audit_log.record import current_operation_id
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
-from tondo.app.installation.jobs.submitters import submitter_for, submitter_variables
-from tondo.app.installation.jobs.work import REQUEST, OperationStore, entry_file_path
+from tondo.app.installation.jobs.submitters import resolve_submitter, submitter_variables
+from tondo.app.installation.jobs.work import REQUEST_FILE, OperationStore, entry_file_path
 from tondo.app.operations.declaring import (
     ROWS_FIELD,
     AnyOperation,
     NewFile,
     file_fields,
-    is_body,
+    is_body_model,
     validate_body,
 )
 from tondo.app.operations.results import StartedWork
@@ -61,7 +61,7 @@ def start_operation(
         "operation": operation.name,
         "arguments": json_arguments,
         "who": asdict(who),
-        "variables": submitter_variables(submitter_for(platform, who, who.project)),
+        "variables": submitter_variables(resolve_submitter(platform, who, who.project)),
     }
     with operation.audit_errors(platform, who, arguments):
         return StartedWork(work=store.begin(who.name, platform.home.root, request))
@@ -91,7 +91,7 @@ def main(folder: Path) -> int:
     """Runs the request stored in ``folder``, and returns the exit code."""
     with suppress(OSError):  # Linux only
         Path("/proc/self/oom_score_adj").write_text("1000")  # OOM-kill this, not a replica
-    request = orjson.loads((folder / REQUEST).read_bytes())
+    request = orjson.loads((folder / REQUEST_FILE).read_bytes())
     os.environ.update(request.pop("variables", {}))  # model code also runs as the caller
     try:
         write_result(folder, _run_request(folder, **request))
@@ -113,7 +113,7 @@ def _run_request(
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)
-    current_work.set(folder.name)
+    current_operation_id.set(folder.name)
     file_type = next(
         (a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), ""
     )
@@ -121,7 +121,7 @@ def _run_request(
         if parameter.annotation is NewFile:
             arguments[name] = str(entry_file_path(folder, f"{operation}.{file_type or 'parquet'}"))
     for name, parameter in target_operation.parts.items():
-        if is_body(parameter.annotation):
+        if is_body_model(parameter.annotation):
             arguments[name] = validate_body(parameter.annotation, arguments[name])
     if target_operation.is_long_running:
         arguments["advance"] = _progress_reporter(folder)

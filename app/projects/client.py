@@ -54,12 +54,16 @@ class ProjectMethods(OperationClient):
     def plan(self, *paths: str | Path) -> ChangeSet:
         """Returns the changes that applying these project directories or files would make."""
         body, warnings = self._build_apply_request(paths)
-        return as_result(_with_warnings(self._do(operations.plan, wanted=body), warnings))
+        return as_result(
+            _with_warnings(self._run_operation(operations.plan, wanted=body), warnings)
+        )
 
     def diff(self, *paths: str | Path) -> ProjectDiff:
         """Compares project directories or files with the applied resources, field by field."""
         body, warnings = self._build_apply_request(paths)
-        return as_result(_with_warnings(self._do(operations.diff, wanted=body), warnings))
+        return as_result(
+            _with_warnings(self._run_operation(operations.diff, wanted=body), warnings)
+        )
 
     def apply(self, *paths: str | Path, reason: str = "") -> ChangeSet:
         """Applies definitions and resources, and returns the changes.
@@ -76,11 +80,11 @@ class ProjectMethods(OperationClient):
         folder_names = " ".join(path.resolve().name for path in project_paths(paths))
         with self._audit_failure("Platform", "resources", "apply", folder_names):
             body, warnings = self._build_apply_request(paths)
-            change_set = self._do(operations.plan, wanted=body)
+            change_set = self._run_operation(operations.plan, wanted=body)
 
         def apply(position: int, reason: str) -> ChangeSet:
             request = {**body, "plannedAt": position, "reason": reason}
-            return _with_warnings(self._do(operations.apply, wanted=request), warnings)
+            return _with_warnings(self._run_operation(operations.apply, wanted=request), warnings)
 
         return PendingChange(_with_warnings(change_set, warnings), apply)
 
@@ -103,12 +107,14 @@ class ProjectMethods(OperationClient):
             dry_run: Return the changes without applying them.
         """
         request = {"to": to, "reason": reason, "dryRun": dry_run}
-        return as_result(self._do(operations.undo, kind=kind, name=name, request=request))
+        return as_result(
+            self._run_operation(operations.undo, kind=kind, name=name, request=request)
+        )
 
     def _build_apply_request(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
         """Loads ``paths`` and returns the request body and any warnings about the files."""
         resources, full_projects, warnings = self._load(paths)
-        return {"resources": self._encode(resources), "whole": full_projects}, warnings
+        return {"resources": self._encode_resources(resources), "whole": full_projects}, warnings
 
 
 def _with_warnings(changes: Changes, warnings: Sequence[str]) -> Changes:

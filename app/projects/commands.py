@@ -16,9 +16,9 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     confirm,
-    note,
-    say,
-    show_one,
+    echo,
+    print_note,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -38,35 +38,35 @@ _ACTION_LABELS = {
     "unchanged": "unchanged",
 }
 
-Paths = Annotated[
+PathsArgument = Annotated[
     list[Path], typer.Argument(help="Project directories, or their Python or YAML files.")
 ]
-Address = Annotated[
+AddressArgument = Annotated[
     list[str], typer.Argument(metavar="KIND/NAME", help="The resource; KIND NAME also works.")
 ]
 YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 
 
-def plan(paths: Paths, output: OutputOption = Output.table) -> None:
+def plan(paths: PathsArgument, output: OutputOption = Output.table) -> None:
     """Preview the changes that tondo apply would make and their consequences."""
     changes = current_client().plan(*paths)
-    show_one(changes, output, lambda: format_plan(changes))
+    show_result(changes, output, lambda: format_plan(changes))
 
 
-def diff(paths: Paths, output: OutputOption = Output.table) -> None:
+def diff(paths: PathsArgument, output: OutputOption = Output.table) -> None:
     """Show a field-level diff between local files and the applied resources.
 
     Exits with 0 if they match, 1 if they differ, and 2 on error.
     """
     with usage(TondoError):  # exit code 1 is reserved for differences
         changes = current_client().diff(*paths)
-    show_one(changes, output, lambda: format_diff(changes["changes"], changes["warnings"]))
+    show_result(changes, output, lambda: format_diff(changes["changes"], changes["warnings"]))
     if changes["changes"]:
         raise typer.Exit(1)
 
 
 def apply(
-    paths: Paths,
+    paths: PathsArgument,
     yes: YesOption = False,
     output: OutputOption = Output.table,
     planned_at: Annotated[
@@ -83,19 +83,19 @@ def apply(
     if change.is_empty:
         lines = [f"! {warning}" for warning in change.planned["warnings"]]
         reason = "there are no changes" if lines else "everything is already applied"
-        show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {reason}"]))
+        show_result(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {reason}"]))
         suggest_next_command()
         return
     if not yes:
-        (say if output is Output.table else note)(format_plan(change.planned))
+        (echo if output is Output.table else print_note)(format_plan(change.planned))
         confirm("Apply this?")
     result = change.apply(planned_at)
-    show_one(result, output, lambda: format_plan(result) if yes else "applied")
+    show_result(result, output, lambda: format_plan(result) if yes else "applied")
     suggest_next_command()
 
 
 def undo(
-    address: Address,
+    address: AddressArgument,
     to: Annotated[
         int | None,
         typer.Option(
@@ -115,15 +115,17 @@ def undo(
     generation = preview["generation"]
     if not preview["fields"]:
         message = f"{kind}/{name} already matches generation {generation}"
-        show_one(preview, output, lambda: message)
+        show_result(preview, output, lambda: message)
         return
-    print_message = say if output is Output.table else note
+    print_message = echo if output is Output.table else print_note
     print_message(format_diff(preview["fields"], preview["warnings"]))
     if not yes:
         confirm(f"Restore generation {generation}?")
     result = current_client().undo(kind, name, generation, reason)
-    show_one(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
-    note("Update the project's files too, or the next tondo apply will overwrite this change.")
+    show_result(result, output, lambda: f"{kind}/{name} restored to generation {generation}")
+    print_note(
+        "Update the project's files too, or the next tondo apply will overwrite this change."
+    )
 
 
 def format_plan(planned: ChangeSet) -> str:
@@ -142,13 +144,13 @@ def format_plan(planned: ChangeSet) -> str:
 
 def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
     """Formats changes field by field, followed by the warnings."""
-    from tondo.app.catalog.differences import difference_lines
+    from tondo.app.catalog.differences import format_differences
 
     lines = []
     for change in changes:
         lines.append(_format_heading(change))
         if change["action"] != "delete":
-            lines += [f"    {line}" for line in difference_lines(change["fields"])]
+            lines += [f"    {line}" for line in format_differences(change["fields"])]
         lines += [f"    through {part}" for part in change["parts"]]
     lines += [f"! {warning}" for warning in warnings]
     return "\n".join(lines) or "no difference"

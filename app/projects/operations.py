@@ -8,7 +8,7 @@ from typing import Annotated, Any, TypeVar
 
 from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler, field_validator
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
@@ -23,11 +23,11 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import strip_suggestions
 from tondo.app.projects.results import ProjectDiff, UndoResult
 from tondo.app.projects.service.applying import (
-    check,
     diff_resources,
     open_change,
     open_undo,
     plan_resources,
+    validate_against_tables,
 )
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
 
@@ -51,13 +51,13 @@ class Wanted(BaseModel):
 
     @field_validator("resources", mode="wrap")
     @classmethod
-    def _keep_loaded(cls, value: Any, validate: ValidatorFunctionWrapHandler) -> Any:
+    def _skip_validation_if_loaded(cls, value: Any, validate: ValidatorFunctionWrapHandler) -> Any:
         """Skips validation, including the size limit, for resources loaded in this process."""
         is_loaded = isinstance(value, list) and all(isinstance(each, Resource) for each in value)
         return value if is_loaded else validate(value)
 
 
-class Application(Wanted):
+class ApplyRequest(Wanted):
     """A request to apply resources."""
 
     planned_at: Annotated[
@@ -106,7 +106,7 @@ def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
-def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
+def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     """Applies resources atomically."""
     resources = _parse_resources(platform, who, wanted)
     with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
@@ -126,7 +126,7 @@ def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
     return [
         to_resource_document(StoredResource(resource, 0, 0, 0, 0))
         for resource in (*replaced_views, *current_definitions)
-        if visibility.includes(resource)
+        if visibility.is_visible(resource)
     ]
 
 
@@ -137,7 +137,7 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
     """
     resources = resolve_resources(platform, caller, request.resources)
     _require_project_resources(request.whole, resources)
-    check(platform, resources)
+    validate_against_tables(platform, resources)
     return resources
 
 
@@ -157,6 +157,6 @@ def _require_project_resources(full_projects: Sequence[str], resources: Sequence
 
 def _redact_warnings(caller: Identity, result: Changes) -> Changes:
     """Strips name suggestions from warnings unless the caller can view all projects."""
-    if caller.may(Role.VIEWER, EVERYWHERE):
+    if caller.may(Role.VIEWER, ALL_PROJECTS):
         return result
     return {**result, "warnings": [strip_suggestions(warning) for warning in result["warnings"]]}

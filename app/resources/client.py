@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import OperationClient
 from tondo.app.client.display import Listing, as_result, in_cli_command
-from tondo.app.terminal.output import note
+from tondo.app.terminal.output import print_note
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
@@ -34,7 +34,9 @@ class ResourceMethods(OperationClient):
         rows: list[ResourceDocument] = []
         while True:
             cursor = str(rows[-1]["metadata"]["name"]) if rows else ""
-            page = self._do(operations.list_resources, kind=kind, after=cursor, limit=_PAGE_SIZE)
+            page = self._run_operation(
+                operations.list_resources, kind=kind, after=cursor, limit=_PAGE_SIZE
+            )
             rows += page
             if len(page) < _PAGE_SIZE:
                 return Listing(rows)
@@ -49,7 +51,7 @@ class ResourceMethods(OperationClient):
         Example:
             phase = store.resource("Deployment", "fraud")["status"]["phase"]
         """
-        return as_result(self._do(operations.show, kind=kind, name=name))
+        return as_result(self._run_operation(operations.show, kind=kind, name=name))
 
     def delete(self, kind: str, name: str) -> None:
         """Deletes a resource from the catalog.
@@ -60,6 +62,6 @@ class ResourceMethods(OperationClient):
             kind: The resource kind, such as ``"Deployment"``.
             name: The resource name.
         """
-        result = as_result(self._do(operations.delete, kind=kind, name=name))
+        result = as_result(self._run_operation(operations.delete, kind=kind, name=name))
         for warning in result.get("warnings", ()) if in_cli_command.get() else ():
-            note(f"warning: {warning}")
+            print_note(f"warning: {warning}")

@@ -11,17 +11,17 @@ import typer
 from tondo.app.catalog.kinds import KINDS, parse_kind
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.projects.commands import Address, YesOption, parse_address
+from tondo.app.projects.commands import AddressArgument, YesOption, parse_address
 from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    as_yaml,
     confirm,
+    echo,
     format_short_time,
-    say,
+    format_yaml,
     show_list,
-    show_one,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from tondo.app.resources.results import ResourceDetails, ResourceExplanation
 
 
-Kind = Annotated[str, typer.Argument(help=f"One of {', '.join(KINDS)}.")]
+KindArgument = Annotated[str, typer.Argument(help=f"One of {', '.join(KINDS)}.")]
 
 
 def get(
-    kind: Kind,
+    kind: KindArgument,
     name: Annotated[str | None, typer.Argument(help="Show only this resource.")] = None,
     output: OutputOption = Output.table,
 ) -> None:
@@ -49,7 +49,7 @@ def get(
         else [_without_events(current_client().resource(canonical_kind, name))]
     )
     if name is not None and output is not Output.table:
-        show_one(documents[0], output, str)
+        show_result(documents[0], output, str)
         return
     columns: Columns[ResourceDocument] = {
         "NAME": lambda d: d["metadata"]["name"],
@@ -76,15 +76,15 @@ _EXTRA_COLUMNS: Mapping[str, Columns[Any]] = {
 }
 
 
-def describe(address: Address, output: OutputOption = Output.table) -> None:
+def describe(address: AddressArgument, output: OutputOption = Output.table) -> None:
     """Show a resource with its status and history."""
     kind, name = parse_address(address)
     resource = current_client().resource(kind, name)
-    show_one(resource, output, lambda: _format_description(resource))
+    show_result(resource, output, lambda: _format_description(resource))
 
 
 def delete(
-    address: Address,
+    address: AddressArgument,
     yes: YesOption = False,
 ) -> None:
     """Remove a resource from the catalog."""
@@ -93,11 +93,11 @@ def delete(
     if not yes:
         confirm(f"Delete {kind}/{name}?")
     current_client().delete(kind, name)
-    say(f"{kind}/{name} is deleted")
+    echo(f"{kind}/{name} is deleted")
 
 
 def wait(
-    address: Address,
+    address: AddressArgument,
     condition: Annotated[
         str,
         typer.Option("--for", metavar="CONDITION", help="A phase or condition: Ready, Deleted, …"),
@@ -105,7 +105,7 @@ def wait(
     timeout: Annotated[float, typer.Option(min=0, help="The timeout in seconds.")] = 60.0,
 ) -> None:
     """Wait until a resource reaches a phase or condition."""
-    from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
+    from tondo.app.resources.service.waiting import DELETED, wait_for_condition, wait_until_deleted
 
     kind, name = parse_address(address)
     fetch_resource = partial(current_client().resource, kind, name)
@@ -113,11 +113,11 @@ def wait(
         fetch_status = current_client().status if kind == "Deployment" else list
         wait_until_deleted(fetch_resource, fetch_status, timeout)
     else:
-        wait_for(fetch_resource, condition, timeout)
-    say(f"{kind}/{name} is {condition}")
+        wait_for_condition(fetch_resource, condition, timeout)
+    echo(f"{kind}/{name} is {condition}")
 
 
-def why(address: Address, output: OutputOption = Output.table) -> None:
+def why(address: AddressArgument, output: OutputOption = Output.table) -> None:
     """Explain the state of a resource."""
     kind, name = parse_address(address)
     resource = current_client().resource(kind, name)
@@ -128,7 +128,7 @@ def why(address: Address, output: OutputOption = Output.table) -> None:
         "status": resource["status"],
         "events": recent_events,
     }
-    show_one(data, output, lambda: _format_explanation(data))
+    show_result(data, output, lambda: _format_explanation(data))
 
 
 def _without_events(resource: ResourceDetails) -> ResourceDocument:
@@ -143,7 +143,7 @@ def _without_events(resource: ResourceDetails) -> ResourceDocument:
 
 
 def _format_description(resource: ResourceDetails) -> str:
-    return f"{as_yaml(_without_events(resource))}\n{_format_history(resource['events'])}"
+    return f"{format_yaml(_without_events(resource))}\n{_format_history(resource['events'])}"
 
 
 def _format_explanation(explanation: ResourceExplanation) -> str:
@@ -174,14 +174,14 @@ def _missing_status_text(kind: str) -> str:
 
 
 def _format_history(events: Sequence[ResourceEvent]) -> str:
-    from tondo.app.catalog.differences import difference_lines
+    from tondo.app.catalog.differences import format_differences
 
     lines = ["history:"]
     for event in events:
         lines.append(
             f"  {format_short_time(event['at'])}  {event['action']}  {_format_event(event)}"
         )
-        lines += [f"      {line}" for line in difference_lines(event.get("fields", ()))]
+        lines += [f"      {line}" for line in format_differences(event.get("fields", ()))]
     return "\n".join(lines)
 
 

@@ -9,30 +9,30 @@ from typing import Annotated
 from pydantic import Field
 
 from tondo.app.access.hints import adapt_hint_to_role
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.catalog.dependents import dependents_of
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.experiment_status import has_stopped
-from tondo.app.catalog.history import history_of
+from tondo.app.catalog.history import resource_history
 from tondo.app.catalog.kinds import parse_kind
 from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.results import (
     ResourceDocument,
     ResourceEvent,
 )
-from tondo.app.catalog.visibility import Visibility, list_dependents
+from tondo.app.catalog.visibility import Visibility, format_dependents
 from tondo.app.control.client import control
 from tondo.app.control.warnings.replaced_sources import retention_warnings
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_role
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.operations.project_quotas import projects_under_quota
-from tondo.app.operations.reach import required_role_for_kind
 from tondo.app.resources.results import DeletedResource, ResourceDetails
-from tondo.app.runs.service.runs import current_state
+from tondo.app.runs.service.runs import refresh_run_state
 from tondo.app.runs.service.training_quota import with_usage
 
 _LOCK_HOLDER = "the control API"
@@ -68,7 +68,7 @@ def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDet
     """Returns a resource with its status and history."""
     with platform.catalog() as catalog:
         stored_resource = catalog.get(parse_kind(kind), name)
-        events = history_of(catalog, stored_resource.resource.kind, name)
+        events = resource_history(catalog, stored_resource.resource.kind, name)
     return {
         **_document_for_caller(platform, who, stored_resource),
         "events": visible_events(who, events),
@@ -84,7 +84,7 @@ def _document_for_caller(
         usage = filter_visible(quota.status.detail["used"], identity, lambda row: row["project"])
         status = replace(quota.status, detail={**quota.status.detail, "used": usage})
         return to_resource_document(replace(quota, status=status))
-    document = to_resource_document(current_state(platform, stored_resource))
+    document = to_resource_document(refresh_run_state(platform, stored_resource))
     for condition in document["status"]["conditions"]:
         if condition["hint"]:
             condition["hint"] = adapt_hint_to_role(
@@ -123,16 +123,18 @@ def _check_hidden_dependents(platform: Platform, identity: Identity, resource: R
 
     This runs before the control plane's own check, whose error would reveal the dependent's name.
     """
-    if identity.may(Role.VIEWER, EVERYWHERE):
+    if identity.may(Role.VIEWER, ALL_PROJECTS):
         return
     with platform.catalog() as catalog:
         active_resources = [stored.resource for stored in catalog.list() if not has_stopped(stored)]
     visibility = Visibility(identity, active_resources)
-    hidden_addresses = {each.address for each in active_resources if not visibility.includes(each)}
-    dependents = dependents_of(resource, active_resources)
+    hidden_addresses = {
+        each.address for each in active_resources if not visibility.is_visible(each)
+    }
+    dependents = find_dependents(resource, active_resources)
     if hidden_addresses.intersection(dependents):
         raise Conflict(
-            f"{resource.address} is needed by {list_dependents(dependents, hidden_addresses)}",
+            f"{resource.address} is needed by {format_dependents(dependents, hidden_addresses)}",
             "Ask an operator which project depends on this resource.",
         )
 

@@ -16,7 +16,7 @@ from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import detect_project
 from tondo.app.terminal.progress import progress
 from tondo.features.system.lazy import lazy_module
-from tondo.features.system.progress import ProgressCallback, no_progress
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 
 if TYPE_CHECKING:
     from tondo.app.catalog.results import ResourceDocument
@@ -26,7 +26,7 @@ else:
     operations = lazy_module("tondo.app.runs.operations")
 
 _log = logging.getLogger("tondo.training")
-_POLL_S = 0.5
+_POLL_INTERVAL_S = 0.5
 
 
 class RunMethods(OperationClient):
@@ -116,28 +116,30 @@ class RunMethods(OperationClient):
         """
         body = {**request, "family": model}
         with self._audit_failure("", model, "train"):
-            if code := self._code(model, request, project):
+            if code := self._resolve_code(model, request, project):
                 body["code"] = code
-        return self._do(operations.train, request=body)["run"]
+        return self._run_operation(operations.train, request=body)["run"]
 
     @abstractmethod
-    def await_training(self, run: str, advance: ProgressCallback = no_progress) -> FinishedRun:
+    def await_training(self, run: str, advance: ProgressCallback = ignore_progress) -> FinishedRun:
         """Waits for a run to finish and returns it. Raises the run's error on failure."""
 
     @abstractmethod
-    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
+    def _resolve_code(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None
+    ) -> str:
         """Returns a local project path or an upload ID, or "" to use the platform's code."""
 
     def _is_job_driver(self) -> bool:
         """Whether this process is a Ray job with direct access to the platform."""
         return False
 
-    def _train_here(
+    def _train_in_process(
         self,
         model: str,
         request: Mapping[str, Any],
         project: str | Path | None = None,
-        advance: ProgressCallback = no_progress,
+        advance: ProgressCallback = ignore_progress,
     ) -> FinishedRun:
         """Trains in this process. ``request`` contains the remaining ``POST /runs`` fields."""
         message = "the data is remote, so the model cannot be trained in this process"
@@ -161,7 +163,11 @@ class RunMethods(OperationClient):
         except TondoError:  # the family is not applied, or training will report this error
             return
         origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
-        if origin and owner == detect_project(Path.cwd()) and self._is_other_code(Path(origin)):
+        if (
+            origin
+            and owner == detect_project(Path.cwd())
+            and self._is_outside_local_project(Path(origin))
+        ):
             _log.warning(
                 "warning: training uses the applied code (%s), not the code in this folder. To "
                 "use this folder, add: --project .",
@@ -172,7 +178,7 @@ class RunMethods(OperationClient):
     def resource(self, kind: str, name: str) -> ResourceDocument:
         """Returns a resource with its status and history."""
 
-    def _is_other_code(self, origin: Path) -> bool:
+    def _is_outside_local_project(self, origin: Path) -> bool:
         """Returns whether the applied model file exists outside the current directory."""
         return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
 
@@ -211,7 +217,7 @@ class RunMethods(OperationClient):
         If Ctrl-C interrupts the wait for a job, ``on_interrupt`` is called with the run ID.
         """
         if is_local:
-            return self._train_here(model, request, project, on_progress)
+            return self._train_in_process(model, request, project, on_progress)
         run_id = self.start_training(model, request, project)
         try:
             return self.await_training(run_id, on_progress)
@@ -219,7 +225,7 @@ class RunMethods(OperationClient):
             on_interrupt(run_id)
             raise
 
-    def _ended(self, run: RunDetails) -> FinishedRun:
+    def _to_finished_run(self, run: RunDetails) -> FinishedRun:
         """Merges a run with its result. Raises the run's error if it failed."""
         from tondo.app.catalog.run_status import CANCELLED, FAILED
         from tondo.app.installation.jobs.files import deserialize_error
@@ -234,22 +240,24 @@ class RunMethods(OperationClient):
 
     def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
         """Lists training runs, newest first."""
-        return Listing(self._do(operations.list_runs, family=family, limit=limit))
+        return Listing(self._run_operation(operations.list_runs, family=family, limit=limit))
 
     def run(self, name: str) -> RunDetails:
         """Returns a run's details. ``name`` is its ID, an ID suffix or its model version."""
-        return as_result(self._do(operations.show_run, run=name))
+        return as_result(self._run_operation(operations.show_run, run=name))
 
-    def follow_run(self, name: str, advance: ProgressCallback = no_progress) -> RunDetails:
+    def follow_run(self, name: str, advance: ProgressCallback = ignore_progress) -> RunDetails:
         """Waits for a run to finish, reporting progress to ``advance``. Returns its details."""
         from tondo.app.catalog.run_status import ACTIVE_PHASES
 
-        while (run := self._look(operations.show_run, run=name))["phase"] in ACTIVE_PHASES:
+        while (run := self._read_with_retry(operations.show_run, run=name))[
+            "phase"
+        ] in ACTIVE_PHASES:
             if run["progress"]:
                 advance(*run["progress"])
-            sleep(_POLL_S)
+            sleep(_POLL_INTERVAL_S)
         return as_result(run)
 
     def cancel_run(self, name: str) -> ListedRun | RunState:
         """Cancels a training run. No model version is registered."""
-        return as_result(self._do(operations.cancel, run=name))
+        return as_result(self._run_operation(operations.cancel, run=name))

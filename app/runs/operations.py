@@ -19,17 +19,17 @@ from tondo.app.operations.permissions import require_role, require_visible, scop
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
+from tondo.app.runs.service.code_uploads import authorize_code_upload, unpack_project
 from tondo.app.runs.service.model_files import (
+    find_project_dir,
     latest_uploaded_project,
-    project_of,
     project_upload_dir,
 )
 from tondo.app.runs.service.request import RunRequest, new_run_id, save_run_request
-from tondo.app.runs.service.request import Search as SearchPlan
+from tondo.app.runs.service.request import TuningOptions as SearchPlan
 from tondo.app.runs.service.run_ids import allocate_run_id
-from tondo.app.runs.service.sent_code import authorize_code_upload, unpack_project
 from tondo.app.runs.service.training_quota import check_training_quota
-from tondo.app.times import read_duration
+from tondo.app.times import parse_duration
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
 
@@ -74,7 +74,7 @@ class Training(BaseModel):
         Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
     ] = False
 
-    def for_family(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
+    def to_run_request(self, family: str, project: Path | None, actor: str = "") -> RunRequest:
         """Converts this request to a RunRequest. Raises Usage for invalid options.
 
         ``family`` is the family's name as stored in the catalog.
@@ -95,13 +95,13 @@ class Training(BaseModel):
                 last=self.last,
                 sample=self.sample,
                 if_new=self.if_new,
-                search=self._search({name: settings[name] for name in search_space}),
+                search=self._build_search_plan({name: settings[name] for name in search_space}),
             )
 
-    def _search(self, space: Mapping[str, str]) -> SearchPlan | None:
+    def _build_search_plan(self, space: Mapping[str, str]) -> SearchPlan | None:
         if (search := self.search) is None:
             return None
-        max_time = None if search.max_time is None else read_duration(search.max_time)
+        max_time = None if search.max_time is None else parse_duration(search.max_time)
         return SearchPlan(
             space, search.trials, search.method, search.asha, max_time, search.max_cost
         )
@@ -121,7 +121,7 @@ def list_runs(
         matches_family = family in ("", run.spec["model"])
         return matches_family and who.may(Role.VIEWER, resource_project(run, family_projects))
 
-    return runs.runs(platform, is_listed, limit)
+    return runs.list_runs(platform, is_listed, limit)
 
 
 @operation("GET", "/runs/{run}", Role.VIEWER)
@@ -164,7 +164,7 @@ def _authorize_training(platform: Platform, caller: Identity, request: Training)
 
     Raises NotFound or Forbidden.
     """
-    name = scope_to_caller(platform, caller).called("ModelFamily", request.family)
+    name = scope_to_caller(platform, caller).resolve_name("ModelFamily", request.family)
     require_visible(caller, platform, {"family": name})
     with platform.catalog() as catalog:
         project = catalog.get("ModelFamily", name).resource.project
@@ -176,7 +176,7 @@ def build_run_request(
     platform: Platform, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
     """Builds a run request and assigns its ID. A resumed search reuses its ID."""
-    run_request = request.for_family(family, project)
+    run_request = request.to_run_request(family, project)
     if request.search is not None and request.search.resume:
         with usage():
             return training.resume_search(platform, run_request)
@@ -204,7 +204,7 @@ def _resolve_project(
             platform.settings, caller, archive, folder, family.project, alternative_hint
         )
     if family.origin:
-        return project_of(Path(family.origin))
+        return find_project_dir(Path(family.origin))
     if latest_upload is not None:
         return latest_upload
     message = f"the code for model {family.name} is not on the server"

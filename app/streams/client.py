@@ -24,7 +24,9 @@ class StreamMethods(OperationClient):
         Args:
             source: The name of a source that reads a Kafka topic.
         """
-        return as_result(self._work(operations.replay_topic, f"replay {source}", source=source))
+        return as_result(
+            self._run_long_operation(operations.replay_topic, f"replay {source}", source=source)
+        )
 
     def resume(self, source: str, start: str = "") -> ResumedTopic:
         """Resumes reading a stopped Kafka topic.
@@ -34,4 +36,4 @@ class StreamMethods(OperationClient):
             start: Where to resume if the stored offsets are no longer valid: ``earliest``,
                 ``latest``, or partition offsets such as ``0:120,1:95``.
         """
-        return as_result(self._do(operations.resume_topic, source=source, start=start))
+        return as_result(self._run_operation(operations.resume_topic, source=source, start=start))

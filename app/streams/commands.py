@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, format_count, show_one
+from tondo.app.terminal.output import Output, OutputOption, format_count, show_result
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that reads a Kafka topic.")]
 
@@ -30,7 +30,7 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
         rejection["messages"] for rejection in result["reasons"]
     ):
         lines.append(f"  {other_count:,}: other reasons")
-    show_one(result, output, lambda: "\n".join(lines))
+    show_result(result, output, lambda: "\n".join(lines))
 
 
 @app.command()
@@ -53,4 +53,4 @@ def resume(
     such as for messages lost to retention.
     """
     result = current_client().resume(source, start)
-    show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")
+    show_result(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

@@ -14,10 +14,10 @@ from tondo.features.system.progress import ProgressCallback
 def replay_topic(platform: Platform, source: str, advance: ProgressCallback) -> ReplayedTopic:
     """Reprocesses a topic's dead letters, and ingests any that are now valid."""
     advance("replay", 0, 1)
-    return topics.replay(platform, source)
+    return topics.replay_dead_letters(platform, source)
 
 
 @operation("POST", "/sources/{source}/resume", Role.DEVELOPER, noted="Source")
 def resume_topic(platform: Platform, source: str, start: str = "") -> ResumedTopic:
     """Resumes consuming a source's Kafka topic after the stream has stopped."""
-    return topics.resume(platform, source, start)
+    return topics.resume_partitions(platform, source, start)

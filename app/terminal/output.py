@@ -11,7 +11,7 @@ from typing import Annotated, Any, TypeVar
 import orjson
 import typer
 
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 
 _MAX_RICH_ROWS = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
@@ -36,42 +36,42 @@ def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, non
     if output is not Output.table:
         _show_data(list(rows), output)
     elif not rows:
-        say(none)
+        echo(none)
     else:
         _show_table(rows, columns)
 
 
-def show_one(data: Any, output: Output, format_text: Callable[[], str]) -> None:
+def show_result(data: Any, output: Output, format_text: Callable[[], str]) -> None:
     """Prints a single result as JSON or YAML, or prints ``text()`` for the table format."""
     if output is Output.table:
-        say(format_text())
+        echo(format_text())
     else:
         _show_data(data, output)
 
 
-def say(text: str) -> None:
+def echo(text: str) -> None:
     """Prints a message to stdout, escaping control characters."""
-    typer.echo(escape_controls(text))
+    typer.echo(escape_control_chars(text))
 
 
-def note(text: str) -> None:
+def print_note(text: str) -> None:
     """Prints a message to stderr, so that it does not mix with machine-readable output."""
-    typer.echo(escape_controls(text), err=True)
+    typer.echo(escape_control_chars(text), err=True)
 
 
 def confirm(question: str) -> None:
     """Prompts for confirmation on stderr. Raises typer.Abort unless the user answers yes."""
-    if not is_confirmed(question):
+    if not prompt_yes_no(question):
         raise typer.Abort
 
 
-def is_confirmed(question: str) -> bool:
+def prompt_yes_no(question: str) -> bool:
     """Prompts on standard error and returns whether the user answered yes."""
-    typer.echo(escape_controls(f"{question} [y/N]: "), err=True, nl=False)
+    typer.echo(escape_control_chars(f"{question} [y/N]: "), err=True, nl=False)
     return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
-def escape_controls(text: str) -> str:
+def escape_control_chars(text: str) -> str:
     """Escapes terminal control characters and bidirectional overrides in a string."""
     return _CONTROL_CHARS.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
@@ -82,7 +82,7 @@ def escape_nested(data: Any) -> Any:
         return {name: escape_nested(value) for name, value in data.items()}
     if isinstance(data, list):
         return [escape_nested(value) for value in data]
-    return escape_controls(data) if isinstance(data, str) else data
+    return escape_control_chars(data) if isinstance(data, str) else data
 
 
 def format_count(number: int, noun: str) -> str:
@@ -90,14 +90,14 @@ def format_count(number: int, noun: str) -> str:
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
-def as_yaml(data: Any) -> str:
+def format_yaml(data: Any) -> str:
     """Formats data as YAML, preserving key order."""
     import yaml
 
     return yaml.safe_dump(to_json_types(data), sort_keys=False, allow_unicode=True).rstrip()
 
 
-def as_json(data: Any) -> str:
+def format_json(data: Any) -> str:
     """Formats data as indented JSON."""
     options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
     text = orjson.dumps(data, option=options, default=str).decode()
@@ -115,18 +115,19 @@ def format_short_time(timestamp: str | None) -> str:
 
 
 def _show_data(data: Any, output: Output) -> None:
-    typer.echo(as_json(data) if output is Output.json else as_yaml(data))
+    typer.echo(format_json(data) if output is Output.json else format_yaml(data))
 
 
 def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
     cells = [
-        [escape_controls(format_cell(getter(row))) for getter in columns.values()] for row in rows
+        [escape_control_chars(format_cell(getter(row))) for getter in columns.values()]
+        for row in rows
     ]
     if sys.stdout.isatty() and len(cells) <= _MAX_RICH_ROWS:
-        _show_rich(list(columns), cells)
+        _show_rich_table(list(columns), cells)
         return
     for line in align_columns([list(columns), *cells]):
-        say(line)
+        echo(line)
 
 
 def align_columns(cells: Sequence[Sequence[str]]) -> list[str]:
@@ -138,7 +139,7 @@ def align_columns(cells: Sequence[Sequence[str]]) -> list[str]:
     ]
 
 
-def _show_rich(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
+def _show_rich_table(headers: Sequence[str], cells: Sequence[Sequence[str]]) -> None:
     from rich import box
     from rich.console import Console
     from rich.table import Table
@@ -157,7 +158,7 @@ def format_cell(value: Any) -> str:
     if value is None:
         return "-"
     if isinstance(value, float):
-        return score_text(value)
+        return format_score(value)
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list | tuple | set | frozenset):

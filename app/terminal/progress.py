@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from tondo.app.terminal.output import escape_controls
-from tondo.features.system.progress import ProgressCallback, no_progress
+from tondo.app.terminal.output import escape_control_chars
+from tondo.features.system.progress import ProgressCallback, ignore_progress
 
 _MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION = 10.0, 0.05
 """The minimum interval between log lines, in seconds and as a fraction of the step's run time."""
@@ -22,7 +22,7 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]
     new step, with periodic updates during long steps.
     """
     if not sys.stderr.isatty():
-        yield ProgressLogger(title) if in_logs else no_progress
+        yield ProgressLogger(title) if in_logs else ignore_progress
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
@@ -36,7 +36,7 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]
 
         def update_bar(message: str, completed_count: int, total: int) -> None:
             eta = estimate_eta(message, completed_count, total)
-            description = escape_controls(f"{title}: {message}")
+            description = escape_control_chars(f"{title}: {message}")
             bar.update(
                 task,
                 description=description,
@@ -57,22 +57,22 @@ class EtaEstimator:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._step, self._measured_from, self._initial_count = "", 0.0, 0
+        self._step, self._measurement_start, self._initial_count = "", 0.0, 0
 
     def __call__(self, message: str, completed_count: int, total: int) -> str:
         """Returns text such as ``25 of 300, 40 s left``, or "" if the total is unknown."""
-        step = _step_of(message)
+        step = _step_name(message)
         if step != self._step:
             self._step, self._initial_count = step, 0
         if not self._initial_count:
-            self._initial_count, self._measured_from = completed_count, self._clock()
+            self._initial_count, self._measurement_start = completed_count, self._clock()
         if not total:
             return ""
         count_text = f"{completed_count:,} of {total:,}"
         if not 0 < self._initial_count < completed_count < total:
             return count_text
         remaining_s = (
-            (self._clock() - self._measured_from)
+            (self._clock() - self._measurement_start)
             / (completed_count - self._initial_count)
             * (total - completed_count)
         )
@@ -92,7 +92,7 @@ class ProgressLogger:
         eta, now, step = (
             self._estimate_eta(message, completed_count, total),
             self._clock(),
-            _step_of(message),
+            _step_name(message),
         )
         update = (message, completed_count, total)
         if step != self._step:
@@ -100,14 +100,14 @@ class ProgressLogger:
         elif update == self._last_update or now < self._printed_at + self._log_interval(now):
             return
         self._printed_at, self._last_update = now, update
-        text = escape_controls(f"{self._title}: {message}{f' ({eta})' if eta else ''}")
+        text = escape_control_chars(f"{self._title}: {message}{f' ({eta})' if eta else ''}")
         print(text, file=sys.stderr, flush=True)
 
     def _log_interval(self, now: float) -> float:
         return max(_MIN_LOG_INTERVAL_S, _LOG_INTERVAL_FRACTION * (now - self._started_at))
 
 
-def _step_of(message: str) -> str:
+def _step_name(message: str) -> str:
     return message.partition(":")[0]
 
 

@@ -99,7 +99,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: More than 1% of the answers are constants, because models or features are not there
+          summary: More than 1% of predictions use the constant fallback because models or features are unavailable
           runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoOverloaded
@@ -109,7 +109,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: More than 5% of the requests are refused under load
+          summary: More than 5% of requests are rejected because of overload
           runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoModelDoesNotLoad
@@ -137,7 +137,7 @@ groups:
         expr: tondo:reconcile_actions:increase15m{action="Failure"} > 20
         labels: {severity: ticket}
         annotations:
-          summary: Actions of the control loop fail again and again
+          summary: Control loop actions are failing repeatedly
           runbook: docs/troubleshooting.md#the-control-plane-does-not-answer
 
       - alert: TondoLanguageModelsFail

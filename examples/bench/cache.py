@@ -13,7 +13,7 @@ import numpy as np
 
 from tondo.app.capacity.service.caches import hit_probability
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
@@ -23,16 +23,16 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import EntityCells, OnlineReads, Version
-from tondo.features.online.tiers import CachedReads, MemoryTier, shared_life
+from tondo.features.online.tiers import CachedReads, MemoryTier, shared_cache_ttl
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 
 SEED = 11
-ENTITIES, EXPONENT = 50_000, 1.1
-REQUESTS = {100: 150_000, 500: 150_000, 2_000: 600_000, 10_000: 150_000}
+ENTITY_COUNT, ZIPF_EXPONENT = 50_000, 1.1
+REQUESTS_BY_RATE = {100: 150_000, 500: 150_000, 2_000: 600_000, 10_000: 150_000}
 """The number of requests to send at each rate (per second). More requests reduce noise."""
-L1_US, SHARED_US = 60 * SECOND, 300 * SECOND
-_START = 1_000_000 * SECOND
+L1_TTL_US, SHARED_TTL_US = 60 * SECOND, 300 * SECOND
+_START_TIME = 1_000_000 * SECOND
 _TICK_US = SECOND // 5
 _ENTITY = Entity("entity", key="entity", type=int)
 _SOURCE = Source("seen", table="lake.seen", event_time="at", schema={"entity": int, "at": "time"})
@@ -57,12 +57,12 @@ class ReadPath:
     """A fully populated online store and two replicas that read it through every cache tier."""
 
     def __init__(self) -> None:
-        self.clock, self.store = ManualClock(_START), CountingStore()
+        self.clock, self.store = ManualClock(_START_TIME), CountingStore()
         view = FeatureView("seen", entity=_ENTITY, source=_SOURCE, features={"n": count()})
         plan = resolve(Library.from_definitions([view, FeatureService("seen", [view])]), "seen")
         version = Version(view_id(view), 1, 0)
         cell = EntityState(ViewAlgebra(view).slots).pack()
-        self.keys = [key_bytes([entity]) or b"" for entity in range(ENTITIES)]
+        self.keys = [key_bytes([entity]) or b"" for entity in range(ENTITY_COUNT)]
         self.store.write_tail(version, ((key, cell) for key in self.keys))
         self.store.publish(version)
         actor_cache, shared_tier = (
@@ -73,7 +73,7 @@ class ReadPath:
             FeatureReader(
                 plan,
                 self._add_cache(actor_cache, "L2", shared_tier),
-                cache_us=L1_US,
+                cache_us=L1_TTL_US,
                 clock=self.clock,
             )
             for _ in range(2)
@@ -83,7 +83,7 @@ class ReadPath:
         self, backend: OnlineReads, name: str, tier: MemoryTier | None = None
     ) -> CachedReads:
         tier = tier or MemoryTier(self.clock)
-        return CachedReads(backend, tier, self.clock, name=name, life_us=SHARED_US)
+        return CachedReads(backend, tier, self.clock, name=name, life_us=SHARED_TTL_US)
 
     def read(self, replica: int, entity: int) -> tuple[str, int]:
         """Sends one request; returns the tier that served it and the value's age (µs)."""
@@ -100,31 +100,33 @@ def run(platform: Platform, size: int | None = None) -> Json:
         0,
     )
     request_counts = {
-        rate: resolve_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
+        rate: resolve_size(size, default, 1_000, "requests")
+        for rate, default in REQUESTS_BY_RATE.items()
     }
-    for rate in REQUESTS:
+    for rate in REQUESTS_BY_RATE:
         hit_rates[rate], age = _measure_hit_rate(weights, rate, request_counts[rate])
         expected_hit_rates[rate] = float(
-            (weights * hit_probability(weights * rate, SHARED_US / SECOND)).sum()
+            (weights * hit_probability(weights * rate, SHARED_TTL_US / SECOND)).sum()
         )
         max_age = max(max_age, age)
-    return report(
+    return build_report(
         "cache",
         seed=SEED,
         baseline="Σ p·λT/(1+λT), the theoretical hit rate of an unbounded cache, T = 300 s",
         values={
-            **{f"hit_rate_{rate}": round(hit_rates[rate], 4) for rate in REQUESTS},
+            **{f"hit_rate_{rate}": round(hit_rates[rate], 4) for rate in REQUESTS_BY_RATE},
             **{
-                f"expected_hit_rate_{rate}": round(expected_hit_rates[rate], 4) for rate in REQUESTS
+                f"expected_hit_rate_{rate}": round(expected_hit_rates[rate], 4)
+                for rate in REQUESTS_BY_RATE
             },
             "max_age_s": round(max_age / SECOND, 3),
             "requests": sum(request_counts.values()),
-            "entities": ENTITIES,
+            "entities": ENTITY_COUNT,
             "started_from": "the theoretical steady state",
         },
         ratios={
             f"hit_rate_vs_formula_{rate}": hit_rates[rate] / expected_hit_rates[rate]
-            for rate in REQUESTS
+            for rate in REQUESTS_BY_RATE
         },
         packages=("numpy",),
     )
@@ -132,7 +134,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def _zipf_weights() -> Array:
     """Returns each entity's fraction of the requests under Zipf's law."""
-    weights = np.arange(1, ENTITIES + 1) ** -EXPONENT
+    weights = np.arange(1, ENTITY_COUNT + 1) ** -ZIPF_EXPONENT
     fractions: Array = weights / weights.sum()
     return fractions
 
@@ -142,8 +144,10 @@ def _measure_hit_rate(weights: Array, rate: int, request_count: int) -> tuple[fl
     rng, read_path = np.random.default_rng([SEED, rate]), ReadPath()
     _warm_caches(read_path, rng, weights, rate)
     read_path.store.reads = 0
-    entities = rng.choice(ENTITIES, request_count, p=weights).tolist()
-    timestamps = _START + (rng.exponential(SECOND / rate, request_count).cumsum()).astype(np.int64)
+    entities = rng.choice(ENTITY_COUNT, request_count, p=weights).tolist()
+    timestamps = _START_TIME + (rng.exponential(SECOND / rate, request_count).cumsum()).astype(
+        np.int64
+    )
     replicas, max_age = rng.integers(0, 2, request_count).tolist(), 0
     for now, replica, entity in zip(timestamps.tolist(), replicas, entities, strict=True):
         read_path.clock.set(now)
@@ -153,10 +157,10 @@ def _measure_hit_rate(weights: Array, rate: int, request_count: int) -> tuple[fl
 
 def _warm_caches(read_path: ReadPath, rng: np.random.Generator, weights: Array, rate: int) -> None:
     """Warms the caches to their steady state, with a random age for each entry."""
-    ttls = np.array([shared_life(SHARED_US, key) for key in read_path.keys])
-    is_cached = rng.random(ENTITIES) < hit_probability(weights * rate, ttls / SECOND)
-    ages = (rng.random(ENTITIES) * ttls / _TICK_US).astype(np.int64) * _TICK_US
+    ttls = np.array([shared_cache_ttl(SHARED_TTL_US, key) for key in read_path.keys])
+    is_cached = rng.random(ENTITY_COUNT) < hit_probability(weights * rate, ttls / SECOND)
+    ages = (rng.random(ENTITY_COUNT) * ttls / _TICK_US).astype(np.int64) * _TICK_US
     for age in np.unique(ages)[::-1].tolist():
-        read_path.clock.set(_START - age)
+        read_path.clock.set(_START_TIME - age)
         rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_cached).tolist()]
         read_path.replicas[age // _TICK_US % 2].read(rows, [read_path.clock.now()] * len(rows))

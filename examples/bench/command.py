@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import platform
 from tondo.app.errors import BadInput
-from tondo.app.terminal.output import as_json, note, say
+from tondo.app.terminal.output import echo, format_json, print_note
 
 
 def bench(
@@ -31,12 +31,12 @@ def bench(
     ] = False,
 ) -> None:
     """Run benchmarks against their baselines and print the ratios."""
-    results = [_profile(name)] if profile else [*_run_benchmarks(name, size)]
+    results = [_profile_benchmark(name)] if profile else [*_run_benchmarks(name, size)]
     if json is not None:
-        json.write_text(as_json(results[0] if name else results) + "\n")
+        json.write_text(format_json(results[0] if name else results) + "\n")
 
 
-def _profile(name: str | None) -> dict[str, Any]:
+def _profile_benchmark(name: str | None) -> dict[str, Any]:
     if name != "serving":
         raise BadInput(
             "only the serving benchmark supports --profile", "Run: tondo bench serving --profile"
@@ -44,15 +44,15 @@ def _profile(name: str | None) -> dict[str, Any]:
     from tondo.examples.bench.serving import run_profile
 
     result = run_profile(platform())
-    say(as_json(result))
+    echo(format_json(result))
     return result
 
 
 def _run_benchmarks(name: str | None, size: int | None) -> Iterator[dict[str, Any]]:
-    from tondo.examples.bench.registry import BASELINES, baseline, run_bench
+    from tondo.examples.bench.registry import BASELINES, describe_baseline, run_bench
 
     for benchmark in [name] if name else BASELINES:
-        note(f"bench {benchmark}: baseline {baseline(benchmark)}")
+        print_note(f"bench {benchmark}: baseline {describe_baseline(benchmark)}")
         result = run_bench(platform(), benchmark, size)
-        say(as_json(result))
+        echo(format_json(result))
         yield result

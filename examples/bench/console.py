@@ -26,18 +26,18 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.examples.bench.cpu import cpu_s, measure_cpu, serving_processes
+from tondo.examples.bench.cpu import measure_cpu, serving_processes, total_cpu_seconds
 from tondo.examples.bench.deployed import deployed_target
-from tondo.examples.bench.load import OpenLoop, build_client, open_loop
+from tondo.examples.bench.load import OpenLoopLoad, build_client, run_open_loop
 from tondo.examples.bench.processes import HOST
-from tondo.examples.bench.report import Json, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
 from tondo.training.gallery import Metric, ModelVersion
 
-MODELS, FEATURES_PER_VIEW, _MODELS_PER_VIEW = 5_000, 20, 5
+MODEL_COUNT, FEATURES_PER_VIEW, _MODELS_PER_VIEW = 5_000, 20, 5
 _REPEATS, _MIN_REPEATS = 20, 2
 """The number of loads per page. Runs with fewer models use fewer loads."""
-_HOME = "/api/console"
+_CONSOLE_PATH = "/api/console"
 _PAGES = {
     "home": "",
     "deployments": "/deployments",
@@ -53,18 +53,18 @@ _PAGES = {
     "changes": "/changes",
 }
 _FIRST_PAINT_JS = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
-_LOAD = OpenLoop(rate=100.0, requests=1_500)
-_ROUNDS, _VIEWERS, _REFRESH_S = 3, 5, 5.0
+_LOAD = OpenLoopLoad(rate=100.0, requests=1_500)
+_ROUNDS, _VIEWER_COUNT, _REFRESH_INTERVAL_S = 3, 5, 5.0
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Compares page load times for ``size`` models against a baseline with one model."""
-    model_count = resolve_size(size, MODELS, 1, "models")
-    repeats = max(_MIN_REPEATS, _REPEATS * model_count // MODELS)
+    model_count = resolve_size(size, MODEL_COUNT, 1, "models")
+    repeats = max(_MIN_REPEATS, _REPEATS * model_count // MODEL_COUNT)
     full_results, baseline_results = (_measure_pages(count, repeats) for count in (model_count, 1))
     cluster = platform.cluster()
     viewer_overhead = None if cluster is None else _measure_viewer_overhead(platform, cluster)
-    return report(
+    return build_report(
         "console",
         seed=0,
         baseline="the same pages with one model",
@@ -85,10 +85,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def fill(platform: Platform, model_count: int) -> None:
+def populate_platform(platform: Platform, model_count: int) -> None:
     """Creates models, each with a version, a deployment and four features."""
     with platform.catalog_writer("bench console") as catalog:
-        catalog.write([Put(resource, 0) for resource in _resources(model_count)], "bench")
+        catalog.write([Put(resource, 0) for resource in _generate_resources(model_count)], "bench")
     with platform.gallery_writer("bench console") as gallery:
         for number in range(model_count):
             name = f"bench.model_{number}"
@@ -99,7 +99,7 @@ def fill(platform: Platform, model_count: int) -> None:
             gallery.move_alias(name, "champion", 1, None, actor="bench")
 
 
-def _resources(model_count: int) -> Iterator[Resource]:
+def _generate_resources(model_count: int) -> Iterator[Resource]:
     view_count, card = max(1, model_count // _MODELS_PER_VIEW), Entity("card", key="card")
     schema = {"card": str, "amount": float, "at": "time"}
     source = Source("payments", table="lake.payments", event_time="at", schema=schema)
@@ -121,9 +121,9 @@ def _resources(model_count: int) -> Iterator[Resource]:
 def _measure_pages(model_count: int, repeats: int) -> Json:
     with tempfile.TemporaryDirectory() as folder:
         platform = platform_at(Path(folder))
-        fill(platform, model_count)
+        populate_platform(platform, model_count)
         key = platform.keys().create("bench", role="operator")
-        with _run_api(platform) as (url, process), _client(url, key) as client:
+        with _run_api(platform) as (url, process), _create_client(url, key) as client:
             pages = {
                 name: _time_page(client, path, process, repeats) for name, path in _PAGES.items()
             }
@@ -132,7 +132,7 @@ def _measure_pages(model_count: int, repeats: int) -> Json:
     return {"pages": pages, "first_paint_ms": first_paint_ms, "memory_mb": memory_mb}
 
 
-def _client(url: str, key: str) -> httpx.Client:
+def _create_client(url: str, key: str) -> httpx.Client:
     headers = {"Authorization": f"Bearer {key}"}
     return httpx.Client(base_url=url, headers=headers, timeout=120, trust_env=False)
 
@@ -142,16 +142,16 @@ def _time_page(client: httpx.Client, path: str, server: psutil.Process, repeats:
 
     Other load on the machine hardly affects the server's CPU time.
     """
-    client.get(f"{_HOME}{path}").raise_for_status()
-    times_ms, cpu_before = [], cpu_s([server])
+    client.get(f"{_CONSOLE_PATH}{path}").raise_for_status()
+    times_ms, cpu_before = [], total_cpu_seconds([server])
     for _ in range(repeats):
         start_time = time.perf_counter()
-        client.get(f"{_HOME}{path}").raise_for_status()
+        client.get(f"{_CONSOLE_PATH}{path}").raise_for_status()
         times_ms.append(1_000 * (time.perf_counter() - start_time))
     return {
         "median_ms": round(float(np.median(times_ms)), 1),
         "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
-        "cpu_ms": round(1_000 * (cpu_s([server]) - cpu_before) / repeats, 1),
+        "cpu_ms": round(1_000 * (total_cpu_seconds([server]) - cpu_before) / repeats, 1),
     }
 
 
@@ -171,7 +171,7 @@ def _time_first_paint(url: str, key: str, repeats: int) -> Json | None:
         for name, path in _PAGES.items():
             times_ms = []
             for _ in range(repeats):
-                page.goto(f"{_HOME}{path}")
+                page.goto(f"{_CONSOLE_PATH}{path}")
                 times_ms.append(page.wait_for_function(_FIRST_PAINT_JS).json_value())
             medians[name] = round(float(np.median(times_ms)), 1)
         browser.close()
@@ -211,7 +211,7 @@ def _measure_viewer_overhead(platform: Platform, cluster: Cluster) -> Json:
         client = build_client(Path(folder))
         for has_viewers in (False, True) * _ROUNDS:
             with _simulate_viewers(cluster.http, target.key) if has_viewers else nullcontext():
-                usage = measure_cpu(lambda: open_loop(client, target, _LOAD), groups)
+                usage = measure_cpu(lambda: run_open_loop(client, target, _LOAD), groups)
             times_us[has_viewers].append(sum(usage.us_per_request(group) for group in groups))
     baseline_us, viewers_us = (round(float(np.median(times)), 1) for times in times_us.values())
     return {
@@ -227,12 +227,12 @@ def _simulate_viewers(url: str, key: str) -> Iterator[None]:
     stop_event = threading.Event()
 
     def poll_home_page() -> None:
-        with _client(url, key) as client:
+        with _create_client(url, key) as client:
             while not stop_event.is_set():
-                client.get(_HOME).raise_for_status()
-                stop_event.wait(_REFRESH_S)
+                client.get(_CONSOLE_PATH).raise_for_status()
+                stop_event.wait(_REFRESH_INTERVAL_S)
 
-    threads = [threading.Thread(target=poll_home_page) for _ in range(_VIEWERS)]
+    threads = [threading.Thread(target=poll_home_page) for _ in range(_VIEWER_COUNT)]
     for thread in threads:
         thread.start()
     try:

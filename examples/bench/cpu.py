@@ -11,11 +11,11 @@ from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.installation.cluster import Cluster
 from tondo.examples.bench.report import Json
 
-Group = Sequence[psutil.Process]
+ProcessGroup = Sequence[psutil.Process]
 
 
 @dataclass(frozen=True, slots=True)
-class Cost:
+class CpuMeasurement:
     """A load test's results and the CPU seconds used by each process group."""
 
     measured: Json
@@ -27,20 +27,22 @@ class Cost:
         return round(1e6 * self.cpu_s[group] / max(1, request_count), 1)
 
 
-def measure_cpu(run_load: Callable[[], Json], groups: Mapping[str, Group]) -> Cost:
+def measure_cpu(run_load: Callable[[], Json], groups: Mapping[str, ProcessGroup]) -> CpuMeasurement:
     """Runs a load test and measures the CPU time used by each process group."""
-    cpu_before = {name: cpu_s(group) for name, group in groups.items()}
+    cpu_before = {name: total_cpu_seconds(group) for name, group in groups.items()}
     results = run_load()
-    return Cost(results, {name: cpu_s(groups[name]) - cpu_before[name] for name in groups})
+    return CpuMeasurement(
+        results, {name: total_cpu_seconds(groups[name]) - cpu_before[name] for name in groups}
+    )
 
 
-def cpu_s(group: Group) -> float:
+def total_cpu_seconds(group: ProcessGroup) -> float:
     """Returns the total CPU seconds that the processes have used."""
     times = [process.cpu_times() for process in group]
     return sum(cpu_time.user + cpu_time.system for cpu_time in times)
 
 
-def serving_processes(cluster: Cluster) -> dict[str, Group]:
+def serving_processes(cluster: Cluster) -> dict[str, ProcessGroup]:
     """Returns the local serving processes, grouped into ``replicas`` and ``haproxy``."""
     processes = cluster_processes(cluster)
     proxies = [process for process in processes if process.name() == "haproxy"]
@@ -51,7 +53,7 @@ def serving_processes(cluster: Cluster) -> dict[str, Group]:
     }
 
 
-def replica_processes(processes: Group, application: str = "") -> Group:
+def replica_processes(processes: ProcessGroup, application: str = "") -> ProcessGroup:
     """Returns the Ray Serve replica processes, optionally for one application."""
     title = f"ray::ServeReplica:{application}"
     return [process for process in processes if "".join(process.cmdline()[:1]).startswith(title)]

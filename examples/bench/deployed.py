@@ -14,18 +14,18 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.models.service.versions import move_alias
-from tondo.examples.bench.load import Target
+from tondo.examples.bench.load import LoadTarget
 from tondo.examples.bench.report import Json
 from tondo.examples.demo.replay import first_requests, next_period
 from tondo.examples.demo.stage import FAMILY, DemoContext
-from tondo.examples.demo.traffic import BackgroundTraffic, Body, open_model
+from tondo.examples.demo.traffic import BackgroundTraffic, Body, open_prediction_client
 
-_PATH = f"/v1/models/{FAMILY}/predict"
+_PREDICT_PATH = f"/v1/models/{FAMILY}/predict"
 _ROUNDS, _TIMEOUT_S, _PAUSE_S = 5, 60.0, 0.005
 _ACTOR = "tondo bench gallery"
 
 
-def running_cluster(platform: Platform) -> Cluster:
+def require_cluster(platform: Platform) -> Cluster:
     """Returns the platform's cluster. Raises Unavailable if it is down."""
     cluster = platform.cluster()
     if cluster is None:
@@ -35,11 +35,11 @@ def running_cluster(platform: Platform) -> Cluster:
     return cluster
 
 
-def deployed_target(platform: Platform) -> Target:
+def deployed_target(platform: Platform) -> LoadTarget:
     """Returns a load test target for the deployed model, with 256 request bodies."""
     key = platform.home.operator_key
-    return Target(
-        f"{running_cluster(platform).http}{_PATH}",
+    return LoadTarget(
+        f"{require_cluster(platform).http}{_PREDICT_PATH}",
         [orjson.dumps(body) for body in next_requests(platform, 256)],
         key.read_text().strip() if key.exists() else "",
     )
@@ -50,7 +50,7 @@ def next_requests(platform: Platform, count: int) -> list[Body]:
     context = DemoContext(platform, 1, lambda label, done, total: None)
     period = next_period(context)
     (request,) = first_requests(context, period, 1, period.start)
-    response = post_to_service(platform, f"{_PATH}?explain=1", request)
+    response = post_to_service(platform, f"{_PREDICT_PATH}?explain=1", request)
     # Feature lookups fail for timestamps before the online version's cut.
     positions = [view["position"] for row in response["provenance"] for view in row.values()]
     cutoffs = [position["cut"] for position in positions if position]
@@ -64,7 +64,7 @@ def measure_rollouts(platform: Platform) -> Json:
     version. The first deployment includes validation and is reported separately. Raises Unavailable
     or NotFound if no model is deployed or it has only one version.
     """
-    running_cluster(platform)
+    require_cluster(platform)
     with platform.gallery() as gallery:
         champion = gallery.get(FAMILY, CHAMPION).version
         candidates = [
@@ -75,7 +75,7 @@ def measure_rollouts(platform: Platform) -> Json:
     if not candidates:
         raise NotFound(f"model family {FAMILY} has only one version", "Run tondo demo.")
     deploy_times, rollback_times = [], []
-    with open_model(platform, FAMILY) as predict:
+    with open_prediction_client(platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, next_requests(platform, 100), _PAUSE_S).start()
         try:
             for _ in range(_ROUNDS):

@@ -19,14 +19,14 @@ import pyarrow.parquet as pq
 
 from tondo.app.projects.service.loading.paths import load_library
 from tondo.examples.bench.report import Json, measure
-from tondo.examples.demo.stage import PROJECT, SOURCES
+from tondo.examples.demo.stage import PROJECT_DIR, SOURCES
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.values.dtypes import as_dtype
 
-_REFS = (
+_FEATURE_REFS = (
     "carrier_delay:*,origin_congestion:*,route_delay:*,tail_history:last_delay,"
     "tail_history:minutes_since_landing,tail_history:landings_24h,tail_history:delay_mean_24h,"
     "airport_weather:*"
@@ -34,8 +34,17 @@ _REFS = (
 _MINUTE, _HOUR = 60_000_000, 3_600_000_000
 _REPORT_LAG = 5 * _MINUTE
 """The delay between a departure or landing and the arrival of its event (µs)."""
-_LAST_LANDING = ("arr_delay", "landed_at")
-_WEATHER = ("temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib")
+_LAST_LANDING_COLUMNS = ("arr_delay", "landed_at")
+_WEATHER_COLUMNS = (
+    "temp",
+    "dewp",
+    "humid",
+    "wind_speed",
+    "wind_gust",
+    "precip",
+    "pressure",
+    "visib",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +78,7 @@ _WINDOWED_VIEWS = (
         24: ("landings_24h", "delay_mean_24h", ""),
     }),
 )  # fmt: skip
-_TIME_AND_DELAY = {
+_TIME_AND_DELAY_COLUMNS = {
     "landings": ("landed_at", "arr_delay"),
     "departures": ("departed_at", "dep_delay"),
 }
@@ -80,7 +89,7 @@ def join_flights() -> tuple[Json, float]:
 
     Returns the values for the report, and the ratio of our time to DuckDB's.
     """
-    plan = resolve(load_library(PROJECT), _REFS)
+    plan = resolve(load_library(PROJECT_DIR), _FEATURE_REFS)
     with tempfile.TemporaryDirectory() as folder:
         files = write_sources(Path(folder))
         tables = {name: pq.read_table(files[name]) for name in SOURCES}
@@ -90,7 +99,7 @@ def join_flights() -> tuple[Json, float]:
     values = {
         "flights_rows": spine.num_rows,
         "flights_features": len(plan.outputs),
-        "flights_values_compared": _compare(plan, joined_table, expected_columns),
+        "flights_values_compared": _assert_values_match(plan, joined_table, expected_columns),
         "flights_mismatches": 0,
         "flights_rows_per_s": round(spine.num_rows / tondo_usage.seconds),
         "flights_duckdb_rows_per_s": round(spine.num_rows / seconds),
@@ -107,9 +116,9 @@ def _join_in_sql(
     seconds = 0.0
     with duckdb.connect() as connection:
         for name, table in tables.items():
-            _load(connection, name, table)
-        _load(connection, "spine", spine.append_column("n", pa.array(range(spine.num_rows))))
-        for view, sql in _statements():
+            _load_table(connection, name, table)
+        _load_table(connection, "spine", spine.append_column("n", pa.array(range(spine.num_rows))))
+        for view, sql in _view_queries():
             result, usage = measure(connection.sql(sql).to_arrow_table)
             seconds += usage.seconds
             result = result.sort_by("n").drop_columns(["n"])
@@ -118,7 +127,7 @@ def _join_in_sql(
     return columns, seconds
 
 
-def _load(connection: Any, name: str, table: pa.Table) -> None:
+def _load_table(connection: Any, name: str, table: pa.Table) -> None:
     """Copies a table into DuckDB, converting timestamps to µs. This step is not timed."""
     columns = {
         field.name: as_dtype(table.column(field.name), "time").cast(pa.int64())
@@ -131,10 +140,12 @@ def _load(connection: Any, name: str, table: pa.Table) -> None:
     connection.unregister("source")
 
 
-def _statements() -> list[tuple[str, str]]:
+def _view_queries() -> list[tuple[str, str]]:
     """Returns (view name, SQL) pairs. Each query also selects the spine row number, ``n``."""
-    landings_sql = _latest_sql("landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING)
-    weather_sql = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
+    landings_sql = _latest_sql(
+        "landings", "tailnum", "landed_at", _REPORT_LAG, 168, _LAST_LANDING_COLUMNS
+    )
+    weather_sql = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER_COLUMNS)
     return [
         *((view.name, _windows_sql(view)) for view in _WINDOWED_VIEWS),
         ("tail_history", landings_sql),
@@ -143,7 +154,7 @@ def _statements() -> list[tuple[str, str]]:
 
 
 def _windows_sql(view: _WindowedView) -> str:
-    keys, (time, delay) = ", ".join(view.keys), _TIME_AND_DELAY[view.events]
+    keys, (time, delay) = ", ".join(view.keys), _TIME_AND_DELAY_COLUMNS[view.events]
     running_totals_sql = f"""
         select {keys}, t, sum(c) over w as c, sum(cx) over w as cx, sum(x) over w as x,
                sum(late) over w as late
@@ -152,11 +163,14 @@ def _windows_sql(view: _WindowedView) -> str:
                      count(*) filter (where {delay} > 15) as late
               from {view.events} group by all)
         window w as (partition by {keys} order by t rows unbounded preceding)"""
-    columns, joins = ["s.n"], [_asof("u", view.keys, f"s.departed_at > u.t + {_REPORT_LAG}")]
+    columns, joins = (
+        ["s.n"],
+        [_asof_join_sql("u", view.keys, f"s.departed_at > u.t + {_REPORT_LAG}")],
+    )
     for hours, names in view.columns.items():
         hop = _HOUR if hours >= 24 else 5 * _MINUTE
         start = f"(s.departed_at - {hours * _HOUR}) // {hop} * {hop}"
-        joins.append(_asof(f"l{hours}", view.keys, f"{start} > l{hours}.t"))
+        joins.append(_asof_join_sql(f"l{hours}", view.keys, f"{start} > l{hours}.t"))
         columns += _window_columns(names, f"l{hours}", view.keys)
     if view.name == "carrier_delay":
         columns.append("delay_mean_3h - delay_mean_24h as trend")
@@ -164,7 +178,7 @@ def _windows_sql(view: _WindowedView) -> str:
     return f"with running as materialized ({running_totals_sql}) {query}"
 
 
-def _asof(name: str, keys: tuple[str, ...], time_condition: str) -> str:
+def _asof_join_sql(name: str, keys: tuple[str, ...], time_condition: str) -> str:
     key_condition = " and ".join(f"s.{key} = {name}.{key}" for key in keys)
     return f"asof left join running {name} on {key_condition} and {time_condition}"
 
@@ -203,13 +217,13 @@ def _latest_sql(
     return f"select {', '.join(selects)} from spine s {' '.join(joins)}"
 
 
-def _compare(
+def _assert_values_match(
     plan: ServicePlan, joined_table: pa.Table, expected_columns: Mapping[str, pa.Array]
 ) -> int:
     """Asserts that all values match exactly and returns the number of values compared."""
     for output in plan.outputs:
-        actual = _floats(joined_table.column(output.column).combine_chunks())
-        reference = _floats(expected_columns[output.column])
+        actual = _to_float_array(joined_table.column(output.column).combine_chunks())
+        reference = _to_float_array(expected_columns[output.column])
         mismatches = ~((actual == reference) | (np.isnan(actual) & np.isnan(reference)))
         if mismatches.any():
             row = int(np.argmax(mismatches))
@@ -220,5 +234,5 @@ def _compare(
     return len(plan.outputs) * len(joined_table)
 
 
-def _floats(column: pa.Array) -> np.ndarray[Any, np.dtype[np.float64]]:
+def _to_float_array(column: pa.Array) -> np.ndarray[Any, np.dtype[np.float64]]:
     return np.asarray(column.cast(pa.float64()).to_numpy(zero_copy_only=False))

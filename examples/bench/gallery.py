@@ -28,7 +28,7 @@ from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.deployed import measure_rollouts
 from tondo.examples.bench.processes import run_engine
-from tondo.examples.bench.report import Json, measure, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, measure, resolve_size
 from tondo.features.system.clock import SystemClock
 from tondo.serving.models.desired import DesiredState
 from tondo.training.artifacts import LocalArtifacts
@@ -46,12 +46,12 @@ from tondo.training.gallery.database_file import SqliteFile
 from tondo.training.gallery.sql import SqlGallery
 
 SEED = 5
-VERSIONS, PER_FAMILY, CREATORS = 200_000, 40, 64
-PAGE = 50
-_TEAMS, _TABLES, _LABEL_EVERY = 20, 25, 50
-_SEARCHES, _BASELINE_INSERTS, _MLFLOW_VERSIONS = 200, 1_000, 1_000
-_MLFLOW = Path(__file__).parent / "arms" / "mlflow_registry.py"
-_NO_MLFLOW = "not measured: set bench.mlflow_python to an interpreter with mlflow"
+VERSION_COUNT, VERSIONS_PER_FAMILY, WRITER_COUNT = 200_000, 40, 64
+PAGE_SIZE = 50
+_TEAM_COUNT, _TABLE_COUNT, _LABEL_INTERVAL = 20, 25, 50
+_SEARCH_COUNT, _BASELINE_INSERTS, _MLFLOW_VERSIONS = 200, 1_000, 1_000
+_MLFLOW_SCRIPT = Path(__file__).parent / "arms" / "mlflow_registry.py"
+_NO_MLFLOW_MESSAGE = "not measured: set bench.mlflow_python to an interpreter with mlflow"
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -60,7 +60,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The MLflow ratios are null unless ``bench.mlflow_python`` is set. If the example model is being
     served, its deployments and rollbacks are also timed.
     """
-    version_count = resolve_size(size, VERSIONS, 1_000, "versions")
+    version_count = resolve_size(size, VERSION_COUNT, 1_000, "versions")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
         creation_stats = create_versions(
@@ -70,9 +70,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
         with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
             times_ms, usage = measure(lambda: _measure_searches(gallery, version_count))
         file_size = gallery_file.stat().st_size
-        resync_s = _time_resync(Path(folder) / "loop", version_count // PER_FAMILY)
+        resync_s = _time_resync(Path(folder) / "loop", version_count // VERSIONS_PER_FAMILY)
     mlflow_python = platform.settings.bench.mlflow_python
-    command = [mlflow_python, str(_MLFLOW), str(_MLFLOW_VERSIONS), str(CREATORS)]
+    command = [mlflow_python, str(_MLFLOW_SCRIPT), str(_MLFLOW_VERSIONS), str(WRITER_COUNT)]
     mlflow_stats = run_engine("MLflow", command) if mlflow_python else {}
     try:
         rollouts: Json | str = measure_rollouts(platform)
@@ -82,20 +82,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
     def ratio_to_mlflow(tondo_value: float, name: str) -> float | None:
         return tondo_value / mlflow_stats[name] if mlflow_stats else None
 
-    return report(
+    return build_report(
         "gallery",
         seed=SEED,
         baseline="a bare SQLite table with one commit per version; MLflow with 1,000 versions",
         values={
             "versions": version_count,
-            "creators": CREATORS,
+            "creators": WRITER_COUNT,
             **creation_stats,
             "bare_creations_per_s": round(baseline_rate),
             **{name: round(ms, 2) for name, ms in times_ms.items()},
             "search_memory_bytes": usage.added_memory_bytes,
             "bytes_per_version": file_size // version_count,
-            "mlflow": mlflow_stats or _NO_MLFLOW,
-            "resync_deployments": version_count // PER_FAMILY,
+            "mlflow": mlflow_stats or _NO_MLFLOW_MESSAGE,
+            "resync_deployments": version_count // VERSIONS_PER_FAMILY,
             "resync_s": round(resync_s, 2),
             "switching": rollouts,
         },
@@ -112,14 +112,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def create_versions(catalog_db: Database, registry_db: Database, version_count: int) -> Json:
     """Creates model versions concurrently through the control plane and returns statistics."""
-    clock, family_count = SystemClock(), version_count // PER_FAMILY
+    clock, family_count = SystemClock(), version_count // VERSIONS_PER_FAMILY
     with Catalog(catalog_db, clock) as catalog, SqlGallery(registry_db, clock) as gallery:
         service = ControlService(catalog, gallery, dict)
 
         start_time = time.perf_counter()
-        with ThreadPoolExecutor(CREATORS) as pool:
+        with ThreadPoolExecutor(WRITER_COUNT) as pool:
             results = list(
-                pool.map(lambda n: _create(service, n, family_count), range(version_count))
+                pool.map(lambda n: _create_version(service, n, family_count), range(version_count))
             )
         seconds = time.perf_counter() - start_time
     names = {name for name in results if name is not None}
@@ -131,22 +131,24 @@ def create_versions(catalog_db: Database, registry_db: Database, version_count: 
     }
 
 
-def _create(service: ControlService, number: int, family_count: int) -> tuple[str, int] | None:
+def _create_version(
+    service: ControlService, number: int, family_count: int
+) -> tuple[str, int] | None:
     """Creates and sometimes labels a version; returns (family, number), or None on failure."""
     try:
         created_version = service.ask(
-            "create_version", {"draft": to_data(_draft(number, family_count))}
+            "create_version", {"draft": to_data(_build_version(number, family_count))}
         )
         name = {"family": created_version["family"], "version": created_version["version"]}
-        if number % _LABEL_EVERY == 0:
-            labels = {"team": f"team{number // _LABEL_EVERY % _TEAMS}"}
+        if number % _LABEL_INTERVAL == 0:
+            labels = {"team": f"team{number // _LABEL_INTERVAL % _TEAM_COUNT}"}
             service.ask("label_version", {**name, "labels": labels})
     except TondoError:
         return None
     return created_version["family"], created_version["version"]
 
 
-def _draft(number: int, family_count: int) -> ModelVersion:
+def _build_version(number: int, family_count: int) -> ModelVersion:
     """Builds a version with typical metrics, parameters and lineage."""
     rng, family = random.Random(number), number % family_count
     metrics = (Metric(name, rng.random()) for name in ("auc", "logloss", "accuracy", "recall"))
@@ -156,20 +158,20 @@ def _draft(number: int, family_count: int) -> ModelVersion:
         code_digest=f"{rng.getrandbits(128):032x}",
         parameters={"max_depth": rng.randint(3, 9), "eta": rng.random(), "rounds": 100},
         training_set=f"set-{number}",
-        snapshots={f"lake.table{family % _TABLES}": rng.getrandbits(62)},
-        features={f"view{family % _TABLES}": f"{family:012x}"},
+        snapshots={f"lake.table{family % _TABLE_COUNT}": rng.getrandbits(62)},
+        features={f"view{family % _TABLE_COUNT}": f"{family:012x}"},
         parents=(parent,) if parent else (),
     )
     return ModelVersion(
         family=family_name(family),
         digest=f"{rng.getrandbits(256):064x}",
-        service=f"service{family % _TABLES}",
+        service=f"service{family % _TABLE_COUNT}",
         metrics=tuple(metrics),
         primary_metric="auc",
         lineage=lineage,
         framework="xgboost",
         inputs={"features": [f"feature{n}" for n in range(30)]},
-        owner=f"owner{family % _TEAMS}",
+        owner=f"owner{family % _TEAM_COUNT}",
     )
 
 
@@ -198,10 +200,10 @@ def _measure_searches(gallery: SqliteGallery, version_count: int) -> dict[str, f
 
     Also reports CPU time, which is less sensitive to other load on the machine.
     """
-    family_count, rng = version_count // PER_FAMILY, random.Random(SEED)
+    family_count, rng = version_count // VERSIONS_PER_FAMILY, random.Random(SEED)
 
     def search_by(name: str, value: str) -> Search:
-        return Search((Condition(name, "=", value),), limit=PAGE)
+        return Search((Condition(name, "=", value),), limit=PAGE_SIZE)
 
     def random_family() -> str:
         return family_name(rng.randrange(family_count))
@@ -210,22 +212,24 @@ def _measure_searches(gallery: SqliteGallery, version_count: int) -> dict[str, f
         return Condition("auc", ">", rng.uniform(0, 0.95))
 
     search_factories: dict[str, Callable[[], Search]] = {
-        "page": lambda: Search(limit=PAGE, after=(random_family(), rng.randint(2, PER_FAMILY))),
+        "page": lambda: Search(
+            limit=PAGE_SIZE, after=(random_family(), rng.randint(2, VERSIONS_PER_FAMILY))
+        ),
         "family": lambda: search_by("family", random_family()),
-        "label": lambda: search_by("team", f"team{rng.randrange(_TEAMS)}"),
-        "metric": lambda: Search((min_auc_condition(),), "auc", limit=PAGE),
-        "newest_by_metric": lambda: Search((min_auc_condition(),), limit=PAGE),
-        "table": lambda: search_by("table", f"lake.table{rng.randrange(_TABLES)}"),
+        "label": lambda: search_by("team", f"team{rng.randrange(_TEAM_COUNT)}"),
+        "metric": lambda: Search((min_auc_condition(),), "auc", limit=PAGE_SIZE),
+        "newest_by_metric": lambda: Search((min_auc_condition(),), limit=PAGE_SIZE),
+        "table": lambda: search_by("table", f"lake.table{rng.randrange(_TABLE_COUNT)}"),
         "fingerprint": lambda: search_by("fingerprint", f"{rng.randrange(family_count):012x}"),
         "run": lambda: search_by("run", f"run-{rng.randrange(version_count)}"),
         "parent": lambda: search_by(
-            "parent", f"{random_family()}:{rng.randint(1, PER_FAMILY - 1)}"
+            "parent", f"{random_family()}:{rng.randint(1, VERSIONS_PER_FAMILY - 1)}"
         ),
     }
     times_ms: dict[str, float] = {}
     for name, build_search in search_factories.items():
         wall_s, cpu_s = np.percentile(
-            [_time_search(gallery, build_search()) for _ in range(_SEARCHES)], 99, axis=0
+            [_time_search(gallery, build_search()) for _ in range(_SEARCH_COUNT)], 99, axis=0
         )
         times_ms |= {
             f"{name}_p99_ms": float(wall_s) * 1e3,
@@ -280,7 +284,7 @@ def _time_resync(folder: Path, deployment_count: int) -> float:
             state_file=folder / "serving.json",
         )
         control_plane.step()
-        runtime.forget()
+        runtime.simulate_restart()
         start_time = time.perf_counter()
         control_plane.step()
     replicas = runtime.replicas() or ()

@@ -18,29 +18,29 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.arms.gateway import KEY, MODELS, echo_and_gateway
-from tondo.examples.bench.cpu import Group, cpu_s, replica_processes
+from tondo.examples.bench.arms.gateway import API_KEY, MODEL_PATHS, run_echo_and_gateway
+from tondo.examples.bench.cpu import ProcessGroup, replica_processes, total_cpu_seconds
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
-    OpenLoop,
-    Target,
+    LoadTarget,
+    OpenLoopLoad,
     build_client,
-    closed_loop,
-    open_loop,
+    run_closed_loop,
+    run_open_loop,
 )
 from tondo.examples.bench.processes import HOST, process_tree, run_server
-from tondo.examples.bench.report import Json, report, resolve_size
-from tondo.genai_gateway.on_ray import APP
+from tondo.examples.bench.report import Json, build_report, resolve_size
+from tondo.genai_gateway.on_ray import APP_NAME
 
 CONCURRENCY = 128
-STREAMS = 10_000
+STREAM_COUNT = 10_000
 _ROUNDS = 5
-_SECONDS = 10.0
-_SPREAD_S = 0.2
-_CHAT = "/chat/completions"
-_NO_LITELLM = "not measured: set bench.litellm_python to an interpreter with litellm[proxy]"
+_DURATION_S = 10.0
+_RAMP_UP_S = 0.2
+_CHAT_PATH = "/chat/completions"
+_NO_LITELLM_MESSAGE = "not measured: set bench.litellm_python to an interpreter with litellm[proxy]"
 _PROMPT = "Please tell me about the weather in Paris in spring, and what one should wear in April."
 _MESSAGES = [
     {"role": "system", "content": "You are a helpful assistant that answers briefly."},
@@ -49,16 +49,16 @@ _MESSAGES = [
 
 
 @dataclass(frozen=True, slots=True)
-class Arm:
+class ServerUnderTest:
     """The URL and processes of one server under test."""
 
     url: str
-    processes: Group = ()
+    processes: ProcessGroup = ()
 
-    def target(self, model: str = "m", *, stream: bool = False) -> Target:
+    def target(self, model: str = "m", *, stream: bool = False) -> LoadTarget:
         """Returns a load test target for a chat completion, optionally streamed."""
         request = {"model": model, "max_tokens": 100, "messages": _MESSAGES, "stream": stream}
-        return Target(self.url, [json.dumps(request).encode()], KEY)
+        return LoadTarget(self.url, [json.dumps(request).encode()], API_KEY)
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -66,7 +66,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     The LiteLLM ratios are null unless ``bench.litellm_python`` is set.
     """
-    stream_count = resolve_size(size, STREAMS, 2 * CONCURRENCY, "streams")
+    stream_count = resolve_size(size, STREAM_COUNT, 2 * CONCURRENCY, "streams")
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
         client = build_client(folder)
@@ -77,29 +77,31 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 **_added_latency(request_stats),
                 **_measure_streaming(client, arms),
                 **_measure_memory(client, arms["ours"], stream_count),
-                "litellm": "measured" if "litellm" in arms else _NO_LITELLM,
+                "litellm": "measured" if "litellm" in arms else _NO_LITELLM_MESSAGE,
             }
-    return report(
+    return build_report(
         "gateway",
         seed=0,
         baseline="a Ray Serve echo app; the LiteLLM proxy",
         values=values,
-        ratios=_ratios(request_stats),
+        ratios=_baseline_ratios(request_stats),
         packages=("ray",),
     )
 
 
 @contextmanager
-def _run_arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
+def _run_arms(folder: Path, litellm_python: str) -> Iterator[dict[str, ServerUnderTest]]:
     """Starts all servers under test and yields them by name."""
     with ExitStack() as stack:
-        upstream = stack.enter_context(model_server())
-        serve_url = stack.enter_context(echo_and_gateway(folder, upstream))
+        upstream = stack.enter_context(run_model_server())
+        serve_url = stack.enter_context(run_echo_and_gateway(folder, upstream))
         processes = process_tree(psutil.Process())
         arms = {
-            "direct": Arm(f"{upstream}{MODELS['m']}{_CHAT}"),
-            "echo": Arm(f"{serve_url}/echo", replica_processes(processes, "echo")),
-            "ours": Arm(f"{serve_url}/llm/v1{_CHAT}", replica_processes(processes, APP)),
+            "direct": ServerUnderTest(f"{upstream}{MODEL_PATHS['m']}{_CHAT_PATH}"),
+            "echo": ServerUnderTest(f"{serve_url}/echo", replica_processes(processes, "echo")),
+            "ours": ServerUnderTest(
+                f"{serve_url}/llm/v1{_CHAT_PATH}", replica_processes(processes, APP_NAME)
+            ),
         }
         if litellm_python:
             arms["litellm"] = stack.enter_context(_run_litellm(litellm_python, upstream, folder))
@@ -107,23 +109,23 @@ def _run_arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
 
 
 @contextmanager
-def model_server() -> Iterator[str]:
+def run_model_server() -> Iterator[str]:
     """Runs the stub LLM server in a subprocess and yields its URL."""
-    port = free_port()
+    port = find_free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.model_server", str(port)]
-    with run_server(command, f"{url}/0/0{_CHAT}"):
+    with run_server(command, f"{url}/0/0{_CHAT_PATH}"):
         yield url
 
 
 @contextmanager
-def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
+def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[ServerUnderTest]:
     """Runs the LiteLLM proxy in a separate Python environment, with API key authentication."""
-    port, config = free_port(), folder / "litellm.yaml"
-    server = {"model": "openai/bench", "api_base": upstream + MODELS["m"], "api_key": "none"}
+    port, config = find_free_port(), folder / "litellm.yaml"
+    server = {"model": "openai/bench", "api_base": upstream + MODEL_PATHS["m"], "api_key": "none"}
     settings = {
         "model_list": [{"model_name": "m", "litellm_params": server}],
-        "general_settings": {"master_key": KEY},
+        "general_settings": {"master_key": API_KEY},
         "litellm_settings": {"telemetry": False},
     }
     config.write_text(json.dumps(settings))
@@ -131,10 +133,10 @@ def _run_litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
     command += ["--host", HOST, "--port", str(port)]
     url, env = f"http://{HOST}:{port}", {"LITELLM_LOCAL_MODEL_COST_MAP": "True"}
     with run_server(command, f"{url}/", LITELLM_LOG="ERROR", **env) as process:
-        yield Arm(f"{url}/v1{_CHAT}", process_tree(process))
+        yield ServerUnderTest(f"{url}/v1{_CHAT_PATH}", process_tree(process))
 
 
-def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
+def _measure_arms(client: Path, arms: Mapping[str, ServerUnderTest]) -> dict[str, Json]:
     """Returns each server's median results over several rounds.
 
     The rounds are interleaved so that background load affects all servers equally.
@@ -151,17 +153,22 @@ def _measure_arms(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
     }
 
 
-def _measure_arm(client: Path, arm: Arm) -> dict[str, float]:
+def _measure_arm(client: Path, arm: ServerUnderTest) -> dict[str, float]:
     """Load-tests one server with a single connection, then with concurrent connections."""
-    target, seconds = arm.target(), _SECONDS / _ROUNDS
-    closed_loop(client, target, MAX_CONNECTIONS, 0.2)
-    serial_stats, cpu_before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
-    parallel_stats = closed_loop(client, target, MAX_CONNECTIONS, seconds)
+    target, seconds = arm.target(), _DURATION_S / _ROUNDS
+    run_closed_loop(client, target, MAX_CONNECTIONS, 0.2)
+    serial_stats, cpu_before = (
+        run_closed_loop(client, target, 1, seconds),
+        total_cpu_seconds(arm.processes),
+    )
+    parallel_stats = run_closed_loop(client, target, MAX_CONNECTIONS, seconds)
     return {
         "p50_us": serial_stats["p50_us"],
         "p99_us": serial_stats["p99_us"],
         "requests_per_s": parallel_stats["requests_per_s"],
-        "cpu_us": (cpu_s(arm.processes) - cpu_before) / max(1, parallel_stats["requests"]) * 1e6,
+        "cpu_us": (total_cpu_seconds(arm.processes) - cpu_before)
+        / max(1, parallel_stats["requests"])
+        * 1e6,
         "errors": serial_stats["errors"] + parallel_stats["errors"],
     }
 
@@ -177,17 +184,17 @@ def _added_latency(request_stats: Mapping[str, Json]) -> Json:
     }
 
 
-def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
+def _measure_streaming(client: Path, arms: Mapping[str, ServerUnderTest]) -> Json:
     """Measures completion and added latency of concurrent streams (64 words, 20 ms apart)."""
     stream_stats = {
-        name: read_streams(client, arm, "m", 2 * CONCURRENCY)
+        name: measure_streams(client, arm, "m", 2 * CONCURRENCY)
         for name, arm in arms.items()
         if name != "echo"
     }
     gateway_stats, direct_stats = stream_stats["ours"], stream_stats["direct"]
     stats_by_length = {
-        "8 words": read_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
-        "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
+        "8 words": measure_streams(client, arms["ours"], "short", CONCURRENCY, at_once=8, words=8),
+        "64 words": measure_streams(client, arms["ours"], "m", 16, at_once=8),
     }
     return {
         "streams": CONCURRENCY if gateway_stats["whole"] == gateway_stats["requests"] else 0,
@@ -202,9 +209,9 @@ def _measure_streaming(client: Path, arms: Mapping[str, Arm]) -> Json:
     }
 
 
-def read_streams(
+def measure_streams(
     client: Path,
-    arm: Arm,
+    arm: ServerUnderTest,
     model: str,
     stream_count: int,
     at_once: int = CONCURRENCY,
@@ -214,15 +221,15 @@ def read_streams(
 
     Streams start at random times, so that their words do not arrive all at once.
     """
-    load = OpenLoop(at_once / _SPREAD_S, stream_count, at_once, words)
-    return open_loop(client, arm.target(model, stream=True), load)
+    load = OpenLoopLoad(at_once / _RAMP_UP_S, stream_count, at_once, words)
+    return run_open_loop(client, arm.target(model, stream=True), load)
 
 
-def _measure_memory(client: Path, gateway: Arm, stream_count: int) -> Json:
+def _measure_memory(client: Path, gateway: ServerUnderTest, stream_count: int) -> Json:
     """Measures the gateway's memory growth between 20% and 100% of the streams."""
     warmup_count, rss_samples = stream_count // 5, []
     for count in (warmup_count, stream_count - warmup_count):
-        stats = read_streams(client, gateway, "burst", count)
+        stats = measure_streams(client, gateway, "burst", count)
         if stats["whole"] < count:
             return {"memory_mb": f"{count - stats['whole']} of {count} streams were incomplete"}
         rss_samples.append(sum(process.memory_info().rss for process in gateway.processes))
@@ -234,7 +241,7 @@ def _measure_memory(client: Path, gateway: Arm, stream_count: int) -> Json:
     }
 
 
-def _ratios(request_stats: Mapping[str, Json]) -> dict[str, float | None]:
+def _baseline_ratios(request_stats: Mapping[str, Json]) -> dict[str, float | None]:
     """Returns the gateway's throughput and CPU time relative to the baselines."""
     gateway, litellm = request_stats["ours"], request_stats.get("litellm")
     return {

@@ -20,18 +20,24 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
+from tondo.examples.bench.report import (
+    Json,
+    build_report,
+    measure,
+    resolve_size,
+    run_in_new_process,
+)
 from tondo.features import Source
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import RowValidator, ingest
-from tondo.features.reading.files import data_files
-from tondo.features.reading.piece import PIECE_ROWS
+from tondo.features.reading.files import list_data_files
+from tondo.features.reading.piece import BATCH_ROWS
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import SystemClock
 
 SEED = 2013
-ROWS, MILLION = 10_000_000, 1_000_000
-ROUNDS, PROCESSES = 7, 3
+ROW_COUNT, MILLION = 10_000_000, 1_000_000
+ROUNDS, PROCESS_COUNT = 7, 3
 """The number of timing runs and memory runs. The report contains the medians."""
 _PART_ROWS = 250_000
 _SECOND = 1_000_000
@@ -56,7 +62,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The memory ratio is null unless ``size`` exceeds one million. Raises BadInput if ``size`` is
     less than 1,000.
     """
-    rows = resolve_size(size, ROWS, 1_000, "rows")
+    rows = resolve_size(size, ROW_COUNT, 1_000, "rows")
     small_rows = min(rows, MILLION)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         file = write_payments(Path(folder, "few.parquet"), small_rows)
@@ -73,7 +79,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     check_fractions = [
         (timings["checked"] - timings["read"]) / timings["ingest"] for timings in rounds
     ]
-    return report(
+    return build_report(
         "ingest",
         seed=SEED,
         baseline="reading and rewriting the same file with pyarrow",
@@ -108,7 +114,7 @@ def write_payments(path: Path, rows: int) -> Path:
         _generate_payments(rng, start, min(_PART_ROWS, rows - start))
         for start in range(0, rows, _PART_ROWS)
     )
-    return _write(path, parts)
+    return _write_parquet(path, parts)
 
 
 def _generate_payments(rng: np.random.Generator, start: int, rows: int) -> pa.Table:
@@ -127,7 +133,7 @@ def _generate_payments(rng: np.random.Generator, start: int, rows: int) -> pa.Ta
     )
 
 
-def _write(path: Path, parts: Iterator[pa.Table]) -> Path:
+def _write_parquet(path: Path, parts: Iterator[pa.Table]) -> Path:
     first_part = next(parts)
     with pq.ParquetWriter(path, first_part.schema, compression="zstd") as file:
         for part in chain([first_part], parts):
@@ -153,7 +159,12 @@ def _convert_to_ndjson(file: Path) -> Path:
 
 def _run_round(file: Path) -> dict[str, float]:
     """Times each part once. Interleaving the parts spreads background load evenly."""
-    steps = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
+    steps = {
+        "ingest": _ingest,
+        "pyarrow": _copy_with_pyarrow,
+        "checked": _read_and_validate,
+        "read": _read_file,
+    }
     return {name: _seconds(step, file) for name, step in steps.items()}
 
 
@@ -166,18 +177,18 @@ def _ingest(file: Path) -> None:
         ingest(IcebergLake(folder), _SOURCE, [file])
 
 
-def _copy(file: Path) -> None:
+def _copy_with_pyarrow(file: Path) -> None:
     with tempfile.TemporaryDirectory(dir=file.parent) as folder:
-        _write(Path(folder, file.name), _read_batches(file))
+        _write_parquet(Path(folder, file.name), _read_batches(file))
 
 
-def _check(file: Path) -> None:
-    (data,), validator = data_files([file]), RowValidator(_SOURCE, SystemClock().now())
-    for rows in TypedRows.of(data, _SOURCE.columns, _SOURCE.format).tables():
+def _read_and_validate(file: Path) -> None:
+    (data,), validator = list_data_files([file]), RowValidator(_SOURCE, SystemClock().now())
+    for rows in TypedRows.from_file(data, _SOURCE.columns, _SOURCE.format).tables():
         validator.accept(rows, file.name)
 
 
-def _read(file: Path) -> None:
+def _read_file(file: Path) -> None:
     for _ in _read_batches(file):
         pass
 
@@ -185,13 +196,13 @@ def _read(file: Path) -> None:
 def _read_batches(file: Path) -> Iterator[pa.Table]:
     """Reads the file with plain pyarrow, using ingestion's batch size and options."""
     with pq.ParquetFile(file, pre_buffer=False) as reader:
-        for batch in reader.iter_batches(PIECE_ROWS):
+        for batch in reader.iter_batches(BATCH_ROWS):
             yield pa.Table.from_batches([batch])
 
 
 def _peak_memory(file: Path) -> float:
     """Returns the median memory growth (bytes) from ingesting a file in a fresh process."""
-    return median(in_new_process(_measure_memory_growth, file) for _ in range(PROCESSES))
+    return median(run_in_new_process(_measure_memory_growth, file) for _ in range(PROCESS_COUNT))
 
 
 def _measure_memory_growth(file: Path) -> int:

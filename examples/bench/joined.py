@@ -18,53 +18,61 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.point_in_time import compare
+from tondo.examples.bench.point_in_time import assert_values_close
 from tondo.examples.bench.report import (
     Json,
     ResourceUsage,
-    in_new_process,
+    build_report,
     measure,
-    report,
     resolve_size,
+    run_in_new_process,
 )
-from tondo.examples.bench.stream import RATE, BenchWorker, JoinedSourceData
-from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, Payments
+from tondo.examples.bench.stream import EVENTS_PER_S, BenchWorker, JoinedSourceData
+from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, PaymentGenerator
 from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.system.clock import SystemClock
 
-EVENTS = 2_000_000
-_STREAM_DIVISOR, _ENTITIES = 10, 1_000
-_SPAN = 30 * 86_400_000_000
+EVENT_COUNT = 2_000_000
+_STREAM_DIVISOR, _ENTITY_COUNT = 10, 1_000
+_TIME_SPAN_US = 30 * 86_400_000_000
 
 ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user", type=int)
-CHANGES = Source("changes", table="lake.changes", event_time="t", bucket_by="item",
+PRICE_CHANGES = Source("changes", table="lake.changes", event_time="t", bucket_by="item",
                  schema={"item": int, "t": "time", "price": float})  # fmt: skip
-PRICES = FeatureView("prices", entity=ITEM, source=CHANGES, features={"price": last(col("price"))})
-ITEM_VIEWS = Source("seen", table="lake.seen", event_time="t", bucket_by="user", joins=[PRICES],
-              schema={"user": int, "item": int, "t": "time"})  # fmt: skip
+PRICES_VIEW = FeatureView(
+    "prices", entity=ITEM, source=PRICE_CHANGES, features={"price": last(col("price"))}
+)
+ITEM_VIEWS = Source(
+    "seen",
+    table="lake.seen",
+    event_time="t",
+    bucket_by="user",
+    joins=[PRICES_VIEW],
+    schema={"user": int, "item": int, "t": "time"},
+)
 LAST_PRICE_VIEW = FeatureView("taste", entity=USER, source=ITEM_VIEWS,
                     features={"price": last(col("prices__price"))})  # fmt: skip
 
-LIMITS = Source("limits", table="lake.limits", stream="limits", event_time="at",
+LIMITS_SOURCE = Source("limits", table="lake.limits", stream="limits", event_time="at",
                 schema={"card": str, "limit": float, "at": "time"})  # fmt: skip
-LIMIT = FeatureView("limits", entity=VIEW.entity, source=LIMITS,
+LIMITS_VIEW = FeatureView("limits", entity=VIEW.entity, source=LIMITS_SOURCE,
                     features={"limit": last(col("limit"))})  # fmt: skip
 JOINED_VIEW = replace(
     VIEW,
-    source=replace(SOURCE, joins=[LIMIT]),
+    source=replace(SOURCE, joins=[LIMITS_VIEW]),
     features={**VIEW.features, "last": last(col("limits__limit"))},
 )
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the batch and streaming benchmarks. ``size`` is the batch event count (min. 20,000)."""
-    events = resolve_size(size, EVENTS, 20_000)
+    events = resolve_size(size, EVENT_COUNT, 20_000)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         batch = _measure_batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
@@ -74,7 +82,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         join_usage, delays_ms = _measure_stream(
             Path(folder, "joined"), events // _STREAM_DIVISOR, pause_s, JOINED_VIEW
         )
-    return report(
+    return build_report(
         "joined",
         seed=SEED,
         baseline="DuckDB with two ASOF joins; the same stream without a join",
@@ -84,7 +92,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "batch_duckdb_seconds": round(batch["duckdb"].seconds, 3),
             "events_per_s": round(events // _STREAM_DIVISOR / join_usage.seconds),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
-            "freshness_events_per_s": RATE,
+            "freshness_events_per_s": EVENTS_PER_S,
         },
         ratios={
             "batch_time_vs_duckdb": batch["tondo"].seconds / batch["duckdb"].seconds,
@@ -99,7 +107,7 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     rng = np.random.default_rng(SEED)
 
     def random_table(rows: int, **keys: int) -> pa.Table:
-        times = pa.array(rng.integers(0, _SPAN, rows), pa.timestamp("us", tz="UTC"))
+        times = pa.array(rng.integers(0, _TIME_SPAN_US, rows), pa.timestamp("us", tz="UTC"))
         return pa.table(
             {n: rng.integers(0, bound, rows) for n, bound in keys.items()} | {"t": times}
         )
@@ -109,15 +117,15 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
     changes = changes.append_column("price", pa.array(rng.gamma(2.0, 20.0, len(changes))))
     lake = IcebergLake(folder / "lake")
     for source, rows in (
-        (CHANGES, changes),
+        (PRICE_CHANGES, changes),
         (ITEM_VIEWS, random_table(events, user=user_count, item=item_count)),
     ):
         pq.write_table(rows, folder / f"{source.name}.parquet")
         ingest(lake, source, [folder / f"{source.name}.parquet"])
     pq.write_table(random_table(events // 10, user=user_count), folder / "spine.parquet")
     usage_by_engine = {
-        "tondo": in_new_process(_join, folder),
-        "duckdb": in_new_process(_join_in_sql, folder),
+        "tondo": run_in_new_process(_join_in_tondo, folder),
+        "duckdb": run_in_new_process(_join_in_sql, folder),
     }
     tondo_result, duckdb_result = (
         pq.read_table(folder / f"{engine}.parquet").sort_by(
@@ -125,13 +133,13 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
         )
         for engine in usage_by_engine
     )
-    compare(
+    assert_values_close(
         "price", tondo_result.column("taste__price"), duckdb_result.column("price"), allowed=1e-4
     )
     return usage_by_engine
 
 
-def _join(folder: Path) -> ResourceUsage:
+def _join_in_tondo(folder: Path) -> ResourceUsage:
     plan, lake = (
         resolve(Library.from_definitions([LAST_PRICE_VIEW]), "taste:*"),
         IcebergLake(folder / "lake"),
@@ -159,8 +167,8 @@ def _measure_stream(
 ) -> tuple[ResourceUsage, list[float]]:
     """Returns the time to catch up on a backlog, and freshness (ms) under open-loop load."""
     clock, lake = SystemClock(), MemoryLake()
-    payments = Payments(clock, _ENTITIES)
-    lake.create(source_table(LIMITS))
+    payments = PaymentGenerator(clock, _ENTITY_COUNT)
+    lake.create(source_table_spec(LIMITS_SOURCE))
     with (
         EmbeddedLog(folder / "taps", 1, clock) as log,
         EmbeddedLog(folder / "limits", 1, clock) as limits_log,
@@ -168,13 +176,13 @@ def _measure_stream(
         worker = BenchWorker(
             folder / "worker", log, payments, pause_s, view, JoinedSourceData(lake, limits_log)
         )
-        limits_log.append(0, _limit_changes(payments, events // 10))
+        limits_log.append(0, _generate_limit_changes(payments, events // 10))
         catch_up_usage = worker.catch_up(payments.rows(events))
-        delays_ms = worker.freshness(payments, min(events, 3 * RATE))
+        delays_ms = worker.freshness(payments, min(events, 3 * EVENTS_PER_S))
         worker.close()
     return catch_up_usage, delays_ms
 
 
-def _limit_changes(payments: Payments, count: int) -> list[Mapping[str, object]]:
+def _generate_limit_changes(payments: PaymentGenerator, count: int) -> list[Mapping[str, object]]:
     rows = payments.rows(count)
     return [{"card": row["card"], "limit": row["amount"], "at": row["at"]} for row in rows]

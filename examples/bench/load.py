@@ -20,11 +20,11 @@ SEED = 5
 MAX_CONNECTIONS = 8
 """The number of closed-loop connections needed to saturate a server."""
 _UNLIMITED_RATE = 1e6
-_IDLE_PRIORITY = ("chrt", "-i", "0")
+_IDLE_PRIORITY_PREFIX = ("chrt", "-i", "0")
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class LoadTarget:
     """A server URL and the request bodies to cycle through."""
 
     url: str
@@ -35,7 +35,7 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True)
-class OpenLoop:
+class OpenLoopLoad:
     """A load that sends requests at random times without waiting for responses.
 
     ``rate`` is the mean requests per second. ``words`` is the length of a complete stream.
@@ -64,7 +64,7 @@ def build_client(folder: Path) -> Path:
     return client
 
 
-def _request_bytes(target: Target, body: bytes) -> bytes:
+def _request_bytes(target: LoadTarget, body: bytes) -> bytes:
     """Serializes an HTTP POST request."""
     parts = urlsplit(target.url)
     lines = [
@@ -78,36 +78,42 @@ def _request_bytes(target: Target, body: bytes) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode() + body
 
 
-def closed_loop(client: Path, target: Target, connections: int, seconds: float) -> Json:
+def run_closed_loop(client: Path, target: LoadTarget, connections: int, seconds: float) -> Json:
     """Runs a closed-loop load test: each connection waits for a response before sending again."""
     with _run_generator(client, target, (connections, seconds)) as process:
         return _read_result(process)
 
 
-def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json]:
+def run_closed_loops(client: Path, target: LoadTarget, seconds: float) -> dict[int, Json]:
     """Warms up the server, then measures it with one connection and with several."""
-    closed_loop(client, target, MAX_CONNECTIONS, 0.5)
-    return {count: closed_loop(client, target, count, seconds) for count in (1, MAX_CONNECTIONS)}
+    run_closed_loop(client, target, MAX_CONNECTIONS, 0.5)
+    return {
+        count: run_closed_loop(client, target, count, seconds) for count in (1, MAX_CONNECTIONS)
+    }
 
 
-def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
+def run_open_loop(client: Path, target: LoadTarget, load: OpenLoopLoad) -> Json:
     """Measures latency from each request's scheduled time. A missing response is an error."""
     with _run_generator(client, target, load.numbers) as process:
         return _read_result(process)
 
 
-def saturate(client: Path, target: Target, requests: int, connections: int) -> Json:
+def measure_peak_throughput(
+    client: Path, target: LoadTarget, requests: int, connections: int
+) -> Json:
     """Measures peak throughput by scheduling all requests at once. Ignore the latencies."""
-    return open_loop(client, target, OpenLoop(_UNLIMITED_RATE, requests, connections))
+    return run_open_loop(client, target, OpenLoopLoad(_UNLIMITED_RATE, requests, connections))
 
 
 @contextmanager
-def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callable[[], Json]]:
+def background_load(
+    client: Path, target: LoadTarget, load: OpenLoopLoad
+) -> Iterator[Callable[[], Json]]:
     """Runs a load in the background; the yielded function stops it and returns its results.
 
     The generator simulates remote clients, so it runs at idle CPU priority.
     """
-    with _run_generator(client, target, load.numbers, _IDLE_PRIORITY) as process:
+    with _run_generator(client, target, load.numbers, _IDLE_PRIORITY_PREFIX) as process:
         assert process.stdout is not None
         process.stdout.readline()  # wait until connected; stopping earlier gives no results
 
@@ -120,7 +126,7 @@ def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callabl
 
 @contextmanager
 def _run_generator(
-    client: Path, target: Target, arguments: Sequence[float], prefix: Sequence[str] = ()
+    client: Path, target: LoadTarget, arguments: Sequence[float], prefix: Sequence[str] = ()
 ) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the load generator until the end of the block."""
     parts = urlsplit(target.url)

@@ -22,9 +22,15 @@ import orjson
 
 from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.arms.replica import NoExporter
-from tondo.examples.bench.report import Json, in_new_process, report, resident_bytes, resolve_size
-from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
+from tondo.examples.bench.arms.replica import NullExporter
+from tondo.examples.bench.report import (
+    Json,
+    build_report,
+    resident_bytes,
+    resolve_size,
+    run_in_new_process,
+)
+from tondo.examples.bench.synthetic_features import flights_plan, populate_store, request_rows
 from tondo.examples.bench.synthetic_replicas import write_model
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.system.clock import SystemClock
@@ -32,7 +38,7 @@ from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import BatchedMetrics
-from tondo.serving.prediction_logs.buffer import NoLog
+from tondo.serving.prediction_logs.buffer import NullPredictionLog
 from tondo.serving.predictor import PredictionLog, Predictor
 from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.access import OpenAccess
@@ -41,11 +47,11 @@ from tondo.training.package import validate_in_child
 from tondo.training.package.memory import release_memory
 
 SEED = 28
-MODELS, EXPONENT, OVERCOMMIT = 5_000, 1.1, 4
-_REQUESTS, _SCAN = 2, 0.1
+MODEL_COUNT, ZIPF_EXPONENT, OVERCOMMIT_FACTOR = 5_000, 1.1, 4
+_REQUESTS_PER_MODEL, _SCAN_FRACTION = 2, 0.1
 """The mean requests per model in the Zipf phase and in the scan phase."""
 _RATE, _SCAN_RATE = 200.0, 20.0
-_EVENTS, _TTL_US = 20_000, 3_600_000_000
+_EVENT_COUNT, _TTL_US = 20_000, 3_600_000_000
 _HOT_MODEL = "model-0"
 Floats = np.ndarray[Any, np.dtype[np.float64]]
 
@@ -64,15 +70,15 @@ class MultiModelReplica:
     def __init__(self, folder: Path, count: int, log: PredictionLog | None = None) -> None:
         clock, plan = SystemClock(), flights_plan()
         store = LmdbStore(folder / "online")
-        fill(store, plan, _EVENTS, clock.now())
+        populate_store(store, plan, _EVENT_COUNT, clock.now())
         package = write_model(folder / "package", plan)
         size = validate_in_child(package.path, package.digest).resident_bytes
-        self.budget = size * count // OVERCOMMIT
+        self.budget = size * count // OVERCOMMIT_FACTOR
         self.bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 1_000)]
         loader = ReplicaLoader(store, store, clock, cache_us=_TTL_US, shared_us=_TTL_US)
         self.cache = ModelCache(loader.model, self.budget, clock, released=release_memory)
-        metrics = BatchedMetrics(NoExporter())
-        predictor = Predictor(clock, log or NoLog(), metrics, self.cache)
+        metrics = BatchedMetrics(NullExporter())
+        predictor = Predictor(clock, log or NullPredictionLog(), metrics, self.cache)
         self.slots = ModelSlots(predictor, self.cache, loader.service)
         self.app = PredictionApp(predictor, OpenAccess(), metrics)
         self.models = [
@@ -105,7 +111,7 @@ class MultiModelReplica:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` models. Raises BadInput for fewer than 100."""
-    return in_new_process(measure_models, resolve_size(size, MODELS, 100, "models"))
+    return run_in_new_process(measure_models, resolve_size(size, MODEL_COUNT, 100, "models"))
 
 
 def measure_models(count: int) -> Json:
@@ -116,24 +122,28 @@ def measure_models(count: int) -> Json:
         memory_before = resident_bytes()
         startup_s = replica.start()
         tune_interpreter()
-        result = _measure(replica, memory_before, startup_s)
+        result = _measure_replica(replica, memory_before, startup_s)
         replica.slots.close()
         return result
 
 
-def _measure(replica: MultiModelReplica, memory_before: int, startup_s: float) -> Json:
+def _measure_replica(replica: MultiModelReplica, memory_before: int, startup_s: float) -> Json:
     rng = np.random.default_rng(SEED)
     count = len(replica.models)
-    weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
-    choices = rng.choice(count, _REQUESTS * count, p=weights / weights.sum())
-    overall_latencies = asyncio.run(_open_loop(replica, _arrivals(rng, _RATE, choices.tolist())))
+    weights = 1.0 / np.arange(1, count + 1) ** ZIPF_EXPONENT
+    choices = rng.choice(count, _REQUESTS_PER_MODEL * count, p=weights / weights.sum())
+    overall_latencies = asyncio.run(
+        _run_open_loop(replica, _generate_arrivals(rng, _RATE, choices.tolist()))
+    )
     memory, counts = resident_bytes() - memory_before, replica.cache.counts()
-    scanned_models = rng.permutation(count)[: int(_SCAN * count)].tolist()
-    hot_arrivals = _arrivals(rng, _RATE, [0] * int(len(scanned_models) * _RATE / _SCAN_RATE))
-    isolated_latencies = asyncio.run(_open_loop(replica, hot_arrivals))
-    mixed_arrivals = sorted([*hot_arrivals, *_arrivals(rng, _SCAN_RATE, scanned_models)])
-    scan_latencies = asyncio.run(_open_loop(replica, mixed_arrivals, only_model=_HOT_MODEL))
-    return report(
+    scanned_models = rng.permutation(count)[: int(_SCAN_FRACTION * count)].tolist()
+    hot_arrivals = _generate_arrivals(
+        rng, _RATE, [0] * int(len(scanned_models) * _RATE / _SCAN_RATE)
+    )
+    isolated_latencies = asyncio.run(_run_open_loop(replica, hot_arrivals))
+    mixed_arrivals = sorted([*hot_arrivals, *_generate_arrivals(rng, _SCAN_RATE, scanned_models)])
+    scan_latencies = asyncio.run(_run_open_loop(replica, mixed_arrivals, only_model=_HOT_MODEL))
+    return build_report(
         "models",
         seed=SEED,
         baseline="the most requested model, served in isolation",
@@ -166,7 +176,7 @@ def _measure(replica: MultiModelReplica, memory_before: int, startup_s: float) -
     )
 
 
-async def _open_loop(
+async def _run_open_loop(
     replica: MultiModelReplica, arrivals: Sequence[tuple[float, int]], only_model: str = ""
 ) -> Latencies:
     """Sends each request at its scheduled time (seconds) without waiting for earlier responses.
@@ -190,7 +200,7 @@ async def _open_loop(
     return Latencies(np.array(latencies), np.array(cold_start_flags))
 
 
-def _arrivals(
+def _generate_arrivals(
     rng: np.random.Generator, rate: float, models: Sequence[int]
 ) -> list[tuple[float, int]]:
     return list(zip(np.cumsum(rng.exponential(1 / rate, len(models))), models, strict=True))

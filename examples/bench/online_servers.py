@@ -19,9 +19,14 @@ import psutil
 
 from tondo.app.installation.compose import cassandra_database
 from tondo.app.installation.settings import OnlineSettings
-from tondo.examples.bench.cpu import cpu_s
+from tondo.examples.bench.cpu import total_cpu_seconds
 from tondo.examples.bench.report import Json
-from tondo.examples.bench.synthetic_features import fill, head_cells, random_events, request_rows
+from tondo.examples.bench.synthetic_features import (
+    head_cells,
+    populate_store,
+    random_events,
+    request_rows,
+)
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
@@ -30,18 +35,18 @@ from tondo.features.online.store import Head, OnlineReads, OnlineStore
 from tondo.features.online.tiers import CachedReads
 from tondo.features.system.clock import SystemClock
 
-_ENTITIES, _READS, _REWRITES = 1_000, 5_000, 10
-_RATE, _SECONDS = 200, 10.0
+_ENTITY_COUNT, _READ_COUNT, _REWRITE_COUNT = 1_000, 5_000, 10
+_RATE, _DURATION_S = 200, 10.0
 _WARM_UP_S = 15.0
 """Time for a newly started Cassandra to JIT-compile its hot code."""
 _DROP_TIMEOUT_S = 60.0
 _SAMPLE_KEYS = 200
 _TTL_US = 3_600_000_000
-_NO_CASSANDRA = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
-_NO_REDIS = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_REDIS_URL)"
+_NO_CASSANDRA_MESSAGE = "not measured: Cassandra is not configured (TONDO_ONLINE_STORE=cassandra)"
+_NO_REDIS_MESSAGE = "not measured: no shared cache is configured (TONDO_ONLINE_CACHE_REDIS_URL)"
 Plans = Mapping[str, ServicePlan]
 """Service plans by name. Two sizes separate the per-request cost from the per-view cost."""
-ServerTime = Callable[[], float | None]
+ServerCpuTimer = Callable[[], float | None]
 """Returns a server's cumulative CPU seconds, or None if unavailable."""
 
 
@@ -52,7 +57,7 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
     Cassandra is not configured.
     """
     if settings.store != "cassandra":
-        return {"cassandra_p95_ms": None, "cassandra": _NO_CASSANDRA}
+        return {"cassandra_p95_ms": None, "cassandra": _NO_CASSANDRA_MESSAGE}
     from tondo.features.online.cassandra import CassandraStore
 
     keyspace = f"tondo_bench_{uuid4().hex[:8]}"
@@ -60,9 +65,9 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
     try:
         store = CassandraStore(database, clock=SystemClock())
         plan = next(iter(plans.values()))
-        fill(store, plan, events, SystemClock().now())
-        _open_loop(plan, store, _WARM_UP_S)
-        latencies_ms = _open_loop(plan, store, _SECONDS)
+        populate_store(store, plan, events, SystemClock().now())
+        _run_open_loop(plan, store, _WARM_UP_S)
+        latencies_ms = _run_open_loop(plan, store, _DURATION_S)
         values = {
             "cassandra": f"{_RATE} requests/s, open loop",
             "cassandra_p50_ms": round(float(np.percentile(latencies_ms, 50)), 2),
@@ -77,9 +82,9 @@ def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Js
         database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_TIMEOUT_S)
 
 
-def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[float]:
+def _run_open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[float]:
     """Returns each request's latency (ms), measured from its scheduled time."""
-    clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
+    clock, rows = SystemClock(), request_rows(plan, _ENTITY_COUNT)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     start_time = time.perf_counter() + 0.05
 
@@ -100,7 +105,7 @@ def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
             sockets: Sequence[Any] = process.net_connections("tcp")
             ports = {socket.laddr.port for socket in sockets if socket.status == "LISTEN"}
             if settings.cassandra_port in ports:
-                return cpu_s([process])
+                return total_cpu_seconds([process])
         except psutil.Error:
             continue
     return None
@@ -109,7 +114,7 @@ def _cassandra_cpu_s(settings: OnlineSettings) -> float | None:
 def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     """Measures reads from the shared Redis cache, or reports that it is not configured."""
     if not settings.cache_redis_url:
-        return {"redis_cache": _NO_REDIS}
+        return {"redis_cache": _NO_REDIS_MESSAGE}
     from tondo.features.online.redis import RedisOptions, RedisTier, connect
 
     password_file = settings.cache_redis_password_file
@@ -122,7 +127,7 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
     values: Json = {"redis_cache": "cache hits only"}
     for name, plan in plans.items():
         store, clock = MemoryStore(), SystemClock()
-        fill(store, plan, events, clock.now())
+        populate_store(store, plan, events, clock.now())
         prefix = f"tondo-bench-{uuid4().hex[:8]}"
         tier = RedisTier(client, prefix=prefix)
         try:
@@ -137,22 +142,22 @@ def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
 
 
 def _measure_reads(
-    name: str, plan: ServicePlan, store: OnlineReads, get_server_cpu_s: ServerTime
+    name: str, plan: ServicePlan, store: OnlineReads, get_server_cpu_s: ServerCpuTimer
 ) -> Json:
     """Measures the CPU cost of sequential reads with the in-process cache disabled."""
-    clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
+    clock, rows = SystemClock(), request_rows(plan, _ENTITY_COUNT)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
 
     def read(count: int) -> None:
         for number in range(count):
-            reader.read([rows[number % _ENTITIES]], [clock.now()])
+            reader.read([rows[number % _ENTITY_COUNT]], [clock.now()])
 
-    read(_ENTITIES)
-    return _measure_cpu(name, lambda: read(_READS), _READS, get_server_cpu_s)
+    read(_ENTITY_COUNT)
+    return _measure_cpu(name, lambda: read(_READ_COUNT), _READ_COUNT, get_server_cpu_s)
 
 
 def _measure_writes(
-    plan: ServicePlan, store: OnlineStore, get_server_cpu_s: ServerTime, events: int
+    plan: ServicePlan, store: OnlineStore, get_server_cpu_s: ServerCpuTimer, events: int
 ) -> Json:
     """Measures the CPU cost per cell of repeatedly writing stream updates."""
     now = SystemClock().now()
@@ -161,17 +166,17 @@ def _measure_writes(
     versions = [store.versions(view_id(view))[0] for view in views]
 
     def write() -> None:
-        for offset in range(events + 1, events + 1 + _REWRITES):
+        for offset in range(events + 1, events + 1 + _REWRITE_COUNT):
             for version, batch in zip(versions, cells, strict=True):
                 store.write_head(version, 0, batch, Head(offset, now, now))
 
     return _measure_cpu(
-        "cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), get_server_cpu_s
+        "cassandra_cell_written", write, _REWRITE_COUNT * sum(map(len, cells)), get_server_cpu_s
     )
 
 
 def _measure_cpu(
-    name: str, operation: Callable[[], None], count: int, get_server_cpu_s: ServerTime
+    name: str, operation: Callable[[], None], count: int, get_server_cpu_s: ServerCpuTimer
 ) -> Json:
     """Returns client and server CPU time per operation, in microseconds."""
     client_cpu_s, server_cpu_before = time.process_time(), get_server_cpu_s()

@@ -20,17 +20,17 @@ import numpy as np
 import numpy.typing as npt
 import orjson
 
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, closed_loops
+from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, build_client, run_closed_loops
 from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
 from tondo.examples.bench.processes import HOST, run_server
-from tondo.examples.bench.report import Json, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.synthetic_features import (
     card_features_plan,
-    fill,
     flights_plan,
+    populate_store,
     request_rows,
 )
 from tondo.examples.bench.synthetic_payments import SEED
@@ -45,8 +45,8 @@ from tondo.features.system.clock import SystemClock
 from tondo.features.values.keys import key_bytes
 from tondo.serving.models.desired import DesiredState, save_state
 
-EVENTS = 20_000
-REQUESTS = 10_000
+EVENT_COUNT = 20_000
+REQUEST_COUNT = 10_000
 _BATCH_SIZE = 100
 _TTL_US = 60_000_000
 Rows = Sequence[dict[str, Any]]
@@ -54,16 +54,17 @@ Rows = Sequence[dict[str, Any]]
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` events per view. Raises BadInput for fewer than 1,000."""
-    events = resolve_size(size, EVENTS, 1_000)
+    events = resolve_size(size, EVENT_COUNT, 1_000)
     five_view_plan, card_plan, request_count = (
         flights_plan(),
         card_features_plan(),
-        min(REQUESTS, events),
+        min(REQUEST_COUNT, events),
     )
     with tempfile.TemporaryDirectory() as folder:
         store = LmdbStore(Home(Path(folder)).online)
         cell_count = sum(
-            fill(store, plan, events, SystemClock().now()) for plan in (five_view_plan, card_plan)
+            populate_store(store, plan, events, SystemClock().now())
+            for plan in (five_view_plan, card_plan)
         )
         rows = request_rows(five_view_plan, min(2_000, request_count))
         gc.collect()
@@ -84,7 +85,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         {"5_views": five_view_plan, "1_view": flights_plan(1)},
         platform.settings.online,
     )
-    return report(
+    return build_report(
         "online-store",
         seed=SEED,
         baseline="raw LMDB reads of the same cells; an HTTP server with a constant response",
@@ -114,7 +115,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 
 @dataclass(frozen=True, slots=True)
-class Latencies:
+class ReadLatencies:
     """Per-request latencies and the mean CPU time per request, in microseconds."""
 
     each: npt.NDArray[np.float64]
@@ -132,7 +133,7 @@ def _measure_latencies(
     request_count: int,
     ttl_us: int,
     batch_size: int = 1,
-) -> Latencies:
+) -> ReadLatencies:
     """Measures sequential requests for ``batch_size`` rows each."""
     clock = SystemClock()
     reader = FeatureReader(plan, store, cache_us=ttl_us, clock=clock)
@@ -144,7 +145,7 @@ def _measure_latencies(
 
 def _time_raw_lmdb(
     folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, request_count: int
-) -> Latencies:
+) -> ReadLatencies:
     """Times the baseline, which fetches the same cells directly from one LMDB file."""
     keys, cells, now = [], dict[bytes, bytes](), SystemClock().now()
     for row in rows:
@@ -165,7 +166,7 @@ def _time_raw_lmdb(
 
 def _time_reads(
     read: Callable[[Any], object], inputs: Sequence[Any], request_count: int
-) -> Latencies:
+) -> ReadLatencies:
     """Warms up on all inputs, then times ``request_count`` calls that cycle through them."""
     for item in inputs:
         read(item)
@@ -175,7 +176,9 @@ def _time_reads(
         start_ns = time.perf_counter_ns()
         read(inputs[number % len(inputs)])
         times_us[number] = (time.perf_counter_ns() - start_ns) / 1_000
-    return Latencies(times_us, round(1e6 * (time.process_time() - cpu_start) / request_count, 1))
+    return ReadLatencies(
+        times_us, round(1e6 * (time.process_time() - cpu_start) / request_count, 1)
+    )
 
 
 def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
@@ -184,10 +187,10 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
     save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))
     with run_replica(folder) as url:
-        replica_stats = closed_loops(
-            client, Target(f"{url}/v1/features/{plan.name}", bodies), seconds
+        replica_stats = run_closed_loops(
+            client, LoadTarget(f"{url}/v1/features/{plan.name}", bodies), seconds
         )
-    port = free_port()
+    port = find_free_port()
     command = [
         sys.executable,
         "-m",
@@ -197,7 +200,7 @@ def _measure_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json
     ]
     url = f"http://{HOST}:{port}/"
     with run_server([*command, "--no-access-log", "--log-level=warning"], url):
-        echo_stats = closed_loops(client, Target(url, bodies), seconds)
+        echo_stats = run_closed_loops(client, LoadTarget(url, bodies), seconds)
     values = {
         "http": "a replica's handler under uvicorn, without Ray Serve and HAProxy",
         "http_req_per_s": replica_stats[MAX_CONNECTIONS]["requests_per_s"],

@@ -19,13 +19,13 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.examples.bench.arms import nothing
-from tondo.examples.bench.load import MAX_CONNECTIONS, Target, build_client, closed_loops
+from tondo.examples.bench.load import MAX_CONNECTIONS, LoadTarget, build_client, run_closed_loops
 from tondo.examples.bench.processes import HOST, run_server
-from tondo.examples.bench.report import Json, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.synthetic_replicas import run_replica
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -35,33 +35,33 @@ from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.training import fit_sklearn, steps
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
 from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.xgboost import LocalTrainer
 
 SEED = 7
-_ROWS, _SECONDS = 5_000, 5.0
+_ROW_COUNT, _DURATION_S = 5_000, 5.0
 _NUMERIC_COLUMNS = [f"x{number}" for number in range(8)]
 _REGIONS = ("north", "south", "east", "west")
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Benchmarks the pipeline and the class; ``size`` is the number of training rows."""
-    count = resolve_size(size, _ROWS, 1_000, "rows")
+    count = resolve_size(size, _ROW_COUNT, 1_000, "rows")
     with TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
         dataset = _generate_dataset(folder / "rows.parquet", count)
         pipeline = _build_pipeline()
         models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _noop_model(dataset)}
-        _install(folder / "home", dataset, models)
-        client, rows = build_client(folder), _requests(dataset)
+        _install_models(folder / "home", dataset, models)
+        client, rows = build_client(folder), _request_payloads(dataset)
         bodies = [orjson.dumps({"request": row}) for row in rows]
         with run_replica(folder / "home") as url:
             tondo_results = {
-                name: closed_loops(
-                    client, Target(f"{url}/v1/models/{name}/predict", bodies), _SECONDS
+                name: run_closed_loops(
+                    client, LoadTarget(f"{url}/v1/models/{name}/predict", bodies), _DURATION_S
                 )
                 for name in models
             }
@@ -75,7 +75,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         name: load_results[MAX_CONNECTIONS]["requests_per_s"]
         for name, load_results in tondo_results.items()
     }
-    return report(
+    return build_report(
         "pipelines",
         seed=SEED,
         baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
@@ -156,21 +156,27 @@ def _build_pipeline() -> Any:
     return make_pipeline(columns, LogisticRegression())
 
 
-def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) -> None:
+def _install_models(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) -> None:
     """Creates a home directory whose serving state includes the given models."""
     desired_models = []
     for number, (name, fitted_model) in enumerate(models.items(), 1):
         frame, path = TrainingFrame(dataset.plan, (), {}), folder / name
         path.mkdir(parents=True)
         context = RunContext(
-            _build_model(range(4)), frame, name, path, LocalTrainer(), SystemClock(), silent
+            _build_model(range(4)),
+            frame,
+            name,
+            path,
+            LocalTrainer(),
+            SystemClock(),
+            ignore_progress,
         )
         package = steps.assemble(context, dataset, fitted_model)
         desired_models.append(DesiredModel(name, number, str(package.path), package.digest))
     save_state(Home(folder).serving_state, DesiredState(tuple(desired_models), (), 1))
 
 
-def _requests(dataset: Dataset) -> list[dict[str, Any]]:
+def _request_payloads(dataset: Dataset) -> list[dict[str, Any]]:
     """Returns request payloads for the first 500 test rows."""
     table = dataset.test.table.select([f"asked__{name}" for name in (*_NUMERIC_COLUMNS, "place")])
     fields = table.rename_columns([name.removeprefix("asked__") for name in table.column_names])
@@ -188,16 +194,16 @@ def _measure_fastapi(
     bodies = [
         orjson.dumps({f"asked__{name}": value for name, value in row.items()}) for row in rows
     ]
-    port = free_port()
+    port = find_free_port()
     url = f"http://{HOST}:{port}"
     command = [sys.executable, "-m", "tondo.examples.bench.arms.own_server", str(file), str(port)]
     with run_server(command, f"{url}/docs"):
-        return closed_loops(client, Target(f"{url}/predict", bodies), _SECONDS)
+        return run_closed_loops(client, LoadTarget(f"{url}/predict", bodies), _DURATION_S)
 
 
 def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
     """Returns MLServer's requests per second for the no-op model, run in a worker process."""
-    ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
+    ports = {f"{name}_port": find_free_port() for name in ("http", "grpc", "metrics")}
     files = {
         "settings.json": {"host": HOST, "debug": False, **ports},
         "model-settings.json": {"name": "model", "implementation": "nothing_mlserver.Nothing"},
@@ -208,8 +214,8 @@ def _measure_mlserver(client: Path, python: str, folder: Path) -> float:
     shutil.copy(Path(nothing.__file__).with_name("nothing_mlserver.py"), folder)
     tensor = {"name": "row", "datatype": "FP32", "shape": [1, 9], "data": [0.5] * 9}
     url = f"http://{HOST}:{ports['http_port']}/v2"
-    target = Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
+    target = LoadTarget(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
     command = [str(Path(python).with_name("mlserver")), "start", str(folder)]
     with run_server(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
-        load_results = closed_loops(client, target, _SECONDS)
+        load_results = run_closed_loops(client, target, _DURATION_S)
     return float(load_results[MAX_CONNECTIONS]["requests_per_s"])

@@ -19,7 +19,13 @@ import pyarrow.parquet as pq
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.flights_join import join_flights
 from tondo.examples.bench.processes import run_engine
-from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
+from tondo.examples.bench.report import (
+    Json,
+    build_report,
+    measure,
+    resolve_size,
+    run_in_new_process,
+)
 from tondo.examples.bench.synthetic_events import (
     COLUMNS,
     SEED,
@@ -30,15 +36,17 @@ from tondo.examples.bench.synthetic_events import (
 )
 from tondo.features.offline.join import join_local
 
-EVENTS = 10_000_000
+EVENT_COUNT = 10_000_000
 """The event count. Spines have a fifth as many rows (latest values) or a tenth (windows)."""
-_FEW_PER_KEY, _MANY_PER_KEY = 10, 100
+_SPARSE_EVENTS_PER_KEY, _DENSE_EVENTS_PER_KEY = 10, 100
 """Events per key. Feast gets the lower count because it joins each row to all earlier events."""
 _TOLERANCE = 1e-12
 _MAX_TIE_FRACTION = 1e-4
 """The fraction of rows whose latest values may differ: SQL does not order simultaneous events."""
-_FEAST = Path(__file__).parent / "arms" / "feast_join.py"
-_NO_FEAST = "not measured: set bench.feast_python to an interpreter with feast[duckdb] installed"
+_FEAST_SCRIPT = Path(__file__).parent / "arms" / "feast_join.py"
+_NO_FEAST_MESSAGE = (
+    "not measured: set bench.feast_python to an interpreter with feast[duckdb] installed"
+)
 _SQL_FUNCTIONS = {
     "count": "count", "sum": "sum", "mean": "avg", "min": "min", "stddev": "stddev_samp",
 }  # fmt: skip
@@ -50,17 +58,20 @@ def run(platform: Platform, size: int | None = None) -> Json:
     The Feast ratios are null unless ``bench.feast_python`` is set. Raises BadInput
     below 1,000 events, Unavailable if an engine fails.
     """
-    events, feast_python = resolve_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
+    events, feast_python = (
+        resolve_size(size, EVENT_COUNT, 1_000),
+        platform.settings.bench.feast_python,
+    )
     flights_values, flights_ratio = join_flights()
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         small_results = _measure_latest(Path(folder, "small"), events // 5, 10, feast_python)
         large_results = _measure_latest(Path(folder, "large"), events, 5, feast_python)
         windowed_input = write_input(
-            Path(folder, "windowed"), events, events // 10, keys=events // _MANY_PER_KEY
+            Path(folder, "windowed"), events, events // 10, keys=events // _DENSE_EVENTS_PER_KEY
         )
         windowed_results = _compare_with_duckdb(windowed_input, "windowed")
     tondo_stats = large_results["tondo"]
-    return report(
+    return build_report(
         "point-in-time",
         seed=SEED,
         baseline="equivalent SQL in DuckDB; Feast's historical feature retrieval",
@@ -77,15 +88,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **_seconds("", large_results),
             **_seconds("small_", small_results),
             **_seconds("windowed_", windowed_results),
-            "feast": "measured" if feast_python else _NO_FEAST,
+            "feast": "measured" if feast_python else _NO_FEAST_MESSAGE,
         },
         ratios={
             "flights_time_vs_duckdb": flights_ratio,
-            "time_vs_duckdb": _ratio(large_results, "duckdb"),
-            "time_vs_feast": _ratio(large_results, "feast"),
-            "small_time_vs_duckdb": _ratio(small_results, "duckdb"),
-            "small_time_vs_feast": _ratio(small_results, "feast"),
-            "windowed_time_vs_duckdb": _ratio(windowed_results, "duckdb"),
+            "time_vs_duckdb": _time_ratio(large_results, "duckdb"),
+            "time_vs_feast": _time_ratio(large_results, "feast"),
+            "small_time_vs_duckdb": _time_ratio(small_results, "duckdb"),
+            "small_time_vs_feast": _time_ratio(small_results, "feast"),
+            "windowed_time_vs_duckdb": _time_ratio(windowed_results, "duckdb"),
         },
         packages=("duckdb", "numpy", "pyarrow"),
     )
@@ -95,10 +106,12 @@ def _measure_latest(
     folder: Path, events: int, events_per_row: int, feast_python: str
 ) -> dict[str, Json]:
     """Benchmarks a latest-value join on five columns, with few events per key."""
-    data = write_input(folder, events, events // events_per_row, keys=events // _FEW_PER_KEY)
+    data = write_input(
+        folder, events, events // events_per_row, keys=events // _SPARSE_EVENTS_PER_KEY
+    )
     results = _compare_with_duckdb(data, "latest", max_mismatch_rate=_MAX_TIE_FRACTION)
     if feast_python:
-        command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
+        command = [feast_python, str(_FEAST_SCRIPT), str(folder), str(folder / "feast.parquet")]
         results["feast"] = run_engine("Feast", command)
     return results
 
@@ -108,18 +121,20 @@ def _compare_with_duckdb(
 ) -> dict[str, Json]:
     """Joins with both engines and compares all values; returns the time and memory of each."""
     results, files = {}, {}
-    for engine, join in {"tondo": _join, "duckdb": _join_in_sql}.items():
+    for engine, join in {"tondo": _join_in_tondo, "duckdb": _join_in_sql}.items():
         files[engine] = data.folder / f"{engine}.parquet"
-        results[engine] = in_new_process(join, data, task, files[engine])
+        results[engine] = run_in_new_process(join, data, task, files[engine])
     names = [output.column for output in plan_for_task(task).outputs]
     tondo_table = pq.read_table(files["tondo"], columns=names)
     duckdb_table = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
     for name in names:
-        compare(name, tondo_table.column(name), duckdb_table.column(name), max_mismatch_rate)
+        assert_values_close(
+            name, tondo_table.column(name), duckdb_table.column(name), max_mismatch_rate
+        )
     return results
 
 
-def _join(data: JoinInput, task: str, output_path: Path) -> Json:
+def _join_in_tondo(data: JoinInput, task: str, output_path: Path) -> Json:
     """Runs Tondo's join locally, like ``tondo features join`` without a cluster."""
     plan = plan_for_task(task)
     return _measure_join(
@@ -177,11 +192,11 @@ def _seconds(prefix: str, results: dict[str, Json]) -> Json:
     }
 
 
-def _ratio(results: dict[str, Json], engine: str) -> float | None:
+def _time_ratio(results: dict[str, Json], engine: str) -> float | None:
     return results["tondo"]["seconds"] / results[engine]["seconds"] if engine in results else None
 
 
-def compare(name: str, actual: Any, expected: Any, allowed: float = 0.0) -> None:
+def assert_values_close(name: str, actual: Any, expected: Any, allowed: float = 0.0) -> None:
     """Asserts that values are equal to 12 digits, except for an allowed fraction of rows."""
     left, right = (column.cast(pa.float64()).to_numpy() for column in (actual, expected))
     scale = np.maximum(np.abs(right), 1.0)

@@ -22,21 +22,27 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tondo.app.errors import Unavailable
-from tondo.examples.bench.cpu import Group, measure_cpu
-from tondo.examples.bench.load import MAX_CONNECTIONS, OpenLoop, Target, open_loop, saturate
+from tondo.examples.bench.cpu import ProcessGroup, measure_cpu
+from tondo.examples.bench.load import (
+    MAX_CONNECTIONS,
+    LoadTarget,
+    OpenLoopLoad,
+    measure_peak_throughput,
+    run_open_loop,
+)
 from tondo.examples.bench.report import Json
-from tondo.serving.capacity.busy import BUSY
+from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.body import parse_json, read_request
 from tondo.serving.inputs.call import Call
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.web.shell import PredictionApp
 
-_SECONDS = 10
-_RATE = 200
+_DURATION_S = 10
+_SAMPLE_RATE_HZ = 200
 """Samples per second for each process."""
 _ROUNDS = 15
 
-_COMPONENTS: Mapping[str, str] = {
+_COMPONENTS_BY_PATH: Mapping[str, str] = {
     "serving/web/response_buffering.py": "send the response",
     "serving/web/short_requests.py": "HTTP",
     "uvicorn/": "HTTP",
@@ -56,16 +62,18 @@ _COMPONENTS: Mapping[str, str] = {
 _OTHER_COMPONENT = "event loop, network, Ray"
 
 
-def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
+def profile_predictions(
+    client: Path, target: LoadTarget, groups: Mapping[str, ProcessGroup]
+) -> Json:
     """Returns CPU time per prediction (µs) by component, measured at half of peak load."""
-    rate = saturate(client, target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
+    rate = measure_peak_throughput(client, target, 6_000, MAX_CONNECTIONS)["requests_per_s"] / 2
     # Run the load longer than the profile to allow for py-spy's startup time.
-    load = OpenLoop(rate, round(1.3 * rate * _SECONDS))
+    load = OpenLoopLoad(rate, round(1.3 * rate * _DURATION_S))
     replicas = groups["replicas"]
     with tempfile.TemporaryDirectory(prefix="tondo-profile-") as folder:
         files = {process.pid: Path(folder, str(process.pid)) for process in replicas}
         profilers = [_start_profiler(pid, file) for pid, file in files.items()]
-        usage = measure_cpu(lambda: open_loop(client, target, load), groups)
+        usage = measure_cpu(lambda: run_open_loop(client, target, load), groups)
         for profiler in profilers:
             profiler.wait()
         profiles = [file.read_text() for file in files.values() if file.exists()]
@@ -101,7 +109,7 @@ def split_by_component(stacks: Iterable[str], total: float) -> dict[str, float]:
 def _find_component(frames: list[str]) -> str:
     """Returns the component of the innermost frame that matches a known path."""
     for frame in reversed(frames):
-        for path, component in _COMPONENTS.items():
+        for path, component in _COMPONENTS_BY_PATH.items():
             if path in frame:
                 return component
     return _OTHER_COMPONENT
@@ -113,18 +121,22 @@ def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
     if program is None:
         raise Unavailable("profiling requires py-spy", "Run: pip install py-spy")
     command = [program, "record", "--pid", str(pid), "--output", str(file), "--format", "raw"]
-    command += ["--duration", str(_SECONDS), "--rate", str(_RATE), "--nolineno"]
+    command += ["--duration", str(_DURATION_S), "--rate", str(_SAMPLE_RATE_HZ), "--nolineno"]
     # If py-spy paused threads to sample them, they would all appear active.
     command.append("--nonblocking")
     return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
 
-def time_handler_steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+def time_handler_steps(
+    app: PredictionApp, model: LoadedModel, target: LoadTarget
+) -> dict[str, float]:
     """Returns the microseconds per request for each step; ``handler`` is the total."""
     return asyncio.run(_time_steps(app, model, target))  # the handler requires an event loop
 
 
-async def _time_steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+async def _time_steps(
+    app: PredictionApp, model: LoadedModel, target: LoadTarget
+) -> dict[str, float]:
     now, plan = time.time_ns() // 1_000, model.plan
 
     def prepare(rows: Sequence[Any]) -> Any:
@@ -157,14 +169,14 @@ async def _time_step(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float
     best_times_ns = [1 << 63] * len(inputs)
     for _ in range(_ROUNDS):
         for index, item in enumerate(inputs):
-            await BUSY.turn()
+            await BUSY_LOOP.wait_until_unblocked()
             start_ns = time.perf_counter_ns()
             step(item)
             best_times_ns[index] = min(best_times_ns[index], time.perf_counter_ns() - start_ns)
     return sum(best_times_ns) / len(best_times_ns) / 1_000
 
 
-def _call_handler(app: PredictionApp, target: Target, body: bytes) -> None:
+def _call_handler(app: PredictionApp, target: LoadTarget, body: bytes) -> None:
     headers = {
         b"host": b"localhost",
         b"authorization": f"Bearer {target.key}".encode(),

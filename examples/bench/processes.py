@@ -18,7 +18,7 @@ from tondo.examples.bench.report import Json
 
 HOST = "127.0.0.1"
 _START_TIMEOUT_S = 120.0
-_NOT_READY = (404, 503)
+_NOT_READY_STATUSES = (404, 503)
 """Statuses returned while Ray Serve is starting or a replica is loading models."""
 
 
@@ -54,7 +54,7 @@ def _is_ready(url: str) -> bool:
     try:
         urllib.request.urlopen(url, timeout=2).close()
     except urllib.error.HTTPError as error:
-        return error.code not in _NOT_READY
+        return error.code not in _NOT_READY_STATUSES
     except OSError:
         return False
     return True

@@ -31,7 +31,7 @@ BASELINES = {
 """Each benchmark's baseline. The module with the same name defines ``run``."""
 
 
-def baseline(name: str) -> str:
+def describe_baseline(name: str) -> str:
     """Describes a benchmark's baseline. Raises NotFound for an unknown benchmark."""
     if name not in BASELINES:
         raise NotFound(f"benchmark {name!r} not found", did_you_mean(name, BASELINES, "benchmarks"))

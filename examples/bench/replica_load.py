@@ -14,12 +14,18 @@ import orjson
 import psutil
 
 from tondo.examples.bench.cpu import measure_cpu
-from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturate, under_load
+from tondo.examples.bench.load import (
+    LoadTarget,
+    OpenLoopLoad,
+    background_load,
+    measure_peak_throughput,
+    run_open_loop,
+)
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_replicas import run_replica, write_installation
 
 _OVERLOAD_FACTOR = 10
-_BATCHES = 5
+_BATCH_COUNT = 5
 _ROUNDS = 5
 """The number of rounds. Several are needed because one stall can double a round's p99."""
 _MAX_FLOOD_S = 600.0
@@ -33,8 +39,8 @@ _UTILIZATION = 0.15
 class TierTargets:
     """Load test targets: single rows for tier 1 and batches for tier 4."""
 
-    first: Target
-    fourth: Target
+    first: LoadTarget
+    fourth: LoadTarget
 
 
 @contextmanager
@@ -48,8 +54,8 @@ def run_two_tiers(folder: Path, rows: int) -> Iterator[TierTargets]:
     batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
     with run_replica(folder) as tier1_url, run_replica(folder, "nice", "-n", "10") as tier4_url:
         yield TierTargets(
-            Target(f"{tier1_url}/v1/models/tier-1/predict", single_row_bodies),
-            Target(f"{tier4_url}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
+            LoadTarget(f"{tier1_url}/v1/models/tier-1/predict", single_row_bodies),
+            LoadTarget(f"{tier4_url}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
         )
 
 
@@ -59,17 +65,23 @@ def measure_flood(client: Path, tiers: TierTargets, requests: int) -> Json:
     Tier 1 receives single-row requests at half its capacity. In alternate runs, tier 4 also
     receives batches at ten times its capacity.
     """
-    batch_capacity = saturate(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
-    capacity = saturate(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
-    load, rate = OpenLoop(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
+    batch_capacity = measure_peak_throughput(client, tiers.fourth, _BATCH_COUNT, 1)[
+        "requests_per_s"
+    ]
+    capacity = measure_peak_throughput(client, tiers.first, max(8, requests // 4), 8)[
+        "requests_per_s"
+    ]
+    load, rate = OpenLoopLoad(capacity / 2, requests), _OVERLOAD_FACTOR * batch_capacity
     baseline_rounds, flood_rounds, completed_batches = [], [], 0
     for _ in range(_ROUNDS):
-        baseline_rounds.append(open_loop(client, tiers.first, load))
-        with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _MAX_FLOOD_S))) as stop:
-            flood_rounds.append(open_loop(client, tiers.first, load))
+        baseline_rounds.append(run_open_loop(client, tiers.first, load))
+        with background_load(
+            client, tiers.fourth, OpenLoopLoad(rate, round(rate * _MAX_FLOOD_S))
+        ) as stop:
+            flood_rounds.append(run_open_loop(client, tiers.first, load))
             flood_stats = stop()
         completed_batches += flood_stats["requests"] - flood_stats["errors"]
-        saturate(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
+        measure_peak_throughput(client, tiers.fourth, 1, 1)  # wait for the backlog to drain
     return {
         "tier1_requests": requests * _ROUNDS,
         "tier1_errors": sum(stats["errors"] for stats in (*baseline_rounds, *flood_rounds)),
@@ -93,21 +105,23 @@ def measure_replica_scaling(client: Path, folder: Path, requests: int) -> Json:
     """
     bodies = [orjson.dumps({"entities": row}) for row in write_installation(folder)]
     values: dict[str, float] = {}
-    load: OpenLoop | None = None
+    load: OpenLoopLoad | None = None
     for count in _REPLICA_COUNTS:
         with ExitStack() as stack:
             urls = [stack.enter_context(run_replica(folder)) for _ in range(count)]
             group = psutil.Process().children(recursive=True)
-            targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
-            warmup_stats = [saturate(client, target, requests // 4, 8) for target in targets]
-            load = load or OpenLoop(_UTILIZATION * warmup_stats[0]["requests_per_s"], requests)
-            usage = measure_cpu(partial(_load_all, client, targets, load), {"replicas": group})
+            targets = [LoadTarget(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
+            warmup_stats = [
+                measure_peak_throughput(client, target, requests // 4, 8) for target in targets
+            ]
+            load = load or OpenLoopLoad(_UTILIZATION * warmup_stats[0]["requests_per_s"], requests)
+            usage = measure_cpu(partial(_load_test_all, client, targets, load), {"replicas": group})
         values[f"cpu_us_with_{count}_replicas"] = usage.us_per_request("replicas")
     return values
 
 
-def _load_all(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
+def _load_test_all(client: Path, targets: Sequence[LoadTarget], load: OpenLoopLoad) -> Json:
     """Load-tests all targets concurrently and returns the total request and error counts."""
     with ThreadPoolExecutor(len(targets)) as pool:
-        results = list(pool.map(lambda target: open_loop(client, target, load), targets))
+        results = list(pool.map(lambda target: run_open_loop(client, target, load), targets))
     return {key: sum(stats[key] for stats in results) for key in ("requests", "errors")}

@@ -39,7 +39,7 @@ def resolve_size(size: int | None, default: int, minimum: int, unit: str = "even
     return count
 
 
-def report(
+def build_report(
     name: str,
     *,
     seed: int,
@@ -56,7 +56,7 @@ def report(
         "name": name,
         "seed": seed,
         "baseline": baseline,
-        "environment": environment(packages),
+        "environment": describe_environment(packages),
         "values": dict(values),
         "ratios": {
             key: None if ratio is None else round(ratio, 4) for key, ratio in ratios.items()
@@ -64,7 +64,7 @@ def report(
     }
 
 
-def environment(packages: tuple[str, ...] = ()) -> Json:
+def describe_environment(packages: tuple[str, ...] = ()) -> Json:
     """Describes the machine and package versions, to put absolute numbers in context."""
     return {
         "machine": platform.machine(),
@@ -111,7 +111,7 @@ def measure(
     return result, ResourceUsage(seconds, cpu_seconds, peak_memory, peak_memory - memory_before)
 
 
-def in_new_process(function: Callable[..., Result], *arguments: Any) -> Result:
+def run_in_new_process(function: Callable[..., Result], *arguments: Any) -> Result:
     """Runs a function in a fresh interpreter, so earlier work cannot skew its memory use.
 
     Raises Unavailable if it fails, for example because the machine has too little memory.

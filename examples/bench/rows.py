@@ -16,24 +16,26 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.examples.bench.cpu import Group, measure_cpu
-from tondo.examples.bench.load import Target, saturate
+from tondo.examples.bench.cpu import ProcessGroup, measure_cpu
+from tondo.examples.bench.load import LoadTarget, measure_peak_throughput
 from tondo.examples.bench.report import Json
 
-ROWS = 256
+ROWS_PER_REQUEST = 256
 _TICK_S = 0.01
-_ARROW = "application/vnd.apache.arrow.stream"
+_ARROW_MEDIA_TYPE = "application/vnd.apache.arrow.stream"
 
 
 def measure_formats(
-    client: Path, targets: Mapping[str, Target], group: Group, requests: int = 300
+    client: Path, targets: Mapping[str, LoadTarget], group: ProcessGroup, requests: int = 300
 ) -> Json:
     """Returns rows per CPU second for each format, plus the number of failed requests."""
     values: Json = {"rows_errors": 0}
     for name, target in targets.items():
-        usage = measure_cpu(partial(saturate, client, target, requests, 1), {"server": group})
+        usage = measure_cpu(
+            partial(measure_peak_throughput, client, target, requests, 1), {"server": group}
+        )
         errors = usage.measured["errors"]
-        rows = ROWS * (usage.measured["requests"] - errors)
+        rows = ROWS_PER_REQUEST * (usage.measured["requests"] - errors)
         values[f"rows_per_s_{name}"] = round(rows / max(usage.cpu_s["server"], _TICK_S))
         values["rows_errors"] += errors
     return values
@@ -41,12 +43,12 @@ def measure_formats(
 
 def repeat_rows(rows: Sequence[Any]) -> list[Any]:
     """Repeats or truncates the rows to fill one request."""
-    return list(islice(cycle(rows), ROWS))
+    return list(islice(cycle(rows), ROWS_PER_REQUEST))
 
 
 def infer_targets(
     url: str, key: str, columns: Sequence[str], matrix: np.ndarray[Any, np.dtype[np.float32]]
-) -> dict[str, Target]:
+) -> dict[str, LoadTarget]:
     """Builds ``/infer`` targets in three formats. NaN becomes 0, since JSON has no NaN."""
     rows = np.nan_to_num(np.array(repeat_rows(list(matrix)), dtype=np.float32))
     tensor = {"name": "features", "datatype": "FP32", "shape": list(rows.shape)}
@@ -58,15 +60,17 @@ def infer_targets(
     table = pa.table(dict(zip(columns, rows.T, strict=True)))
     length_header = f"Inference-Header-Content-Length: {len(json_header)}"
     return {
-        "json": Target(url, [text], key),
-        "tensors": Target(
+        "json": LoadTarget(url, [text], key),
+        "tensors": LoadTarget(
             url, [json_header + rows.tobytes()], key, "application/octet-stream", [length_header]
         ),
-        "arrow": Target(url, [_to_arrow_ipc(table)], key, _ARROW),
+        "arrow": LoadTarget(url, [_to_arrow_ipc(table)], key, _ARROW_MEDIA_TYPE),
     }
 
 
-def predict_targets(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
+def predict_targets(
+    url: str, key: str, requests: Sequence[Mapping[str, Any]]
+) -> dict[str, LoadTarget]:
     """Builds ``/predict`` targets in two formats, using the first request's timestamp."""
     rows = repeat_rows(
         [
@@ -77,9 +81,9 @@ def predict_targets(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -
     time_field = {"at": requests[0]["at"]} if "at" in requests[0] else {}
     table = pa.Table.from_pylist([row["entities"] | row["request"] for row in rows])
     return {
-        "predict_json": Target(url, [orjson.dumps({"rows": rows, **time_field})], key),
-        "predict_arrow": Target(
-            url, [_to_arrow_ipc(table.replace_schema_metadata(time_field))], key, _ARROW
+        "predict_json": LoadTarget(url, [orjson.dumps({"rows": rows, **time_field})], key),
+        "predict_arrow": LoadTarget(
+            url, [_to_arrow_ipc(table.replace_schema_metadata(time_field))], key, _ARROW_MEDIA_TYPE
         ),
     }
 

@@ -20,12 +20,18 @@ import numpy as np
 import psutil
 import pyarrow as pa
 
-from tondo.app.installation.cluster import LOOPBACK_ONLY
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.app.installation.settings import StateSettings
 from tondo.examples.bench import gallery
-from tondo.examples.bench.report import Json, in_new_process, measure, report, resolve_size
+from tondo.examples.bench.report import (
+    Json,
+    build_report,
+    measure,
+    resolve_size,
+    run_in_new_process,
+)
 from tondo.examples.bench.synthetic_events import (
     SEED,
     SOURCE,
@@ -37,7 +43,7 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_place import LakeLocation
+from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 from tondo.features.system.child_process import with_tondo_on_path
@@ -45,14 +51,14 @@ from tondo.features.system.clock import SystemClock
 from tondo.features.system.storage import open_storage
 from tondo.training.gallery.sql import SqlGallery
 
-EVENTS = 10_000_000
+EVENT_COUNT = 10_000_000
 _EVENTS_PER_KEY = 10
-_WORKERS = (1, 2, 4)
+_WORKER_COUNTS = (1, 2, 4)
 _SNAPSHOT_COUNTS = (10, 1_000)
 _TIMED_COMMITS = 10
 _TABLE = TableSpec("lake.landed", pa.schema([("k", pa.string())]), "k", 4, ("k",))
 _OBJECT_STORE_BYTES = 200_000_000
-_VERSIONS, _READS, _ROUNDS = 2_000, 1_000, 3
+_VERSION_COUNT, _READ_COUNT, _ROUNDS = 2_000, 1_000, 3
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -60,24 +66,25 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     Raises BadInput below 10,000 events, Unavailable if a process fails.
     """
-    events, settings = resolve_size(size, EVENTS, 10_000), platform.settings
-    worker_counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
+    events, settings = resolve_size(size, EVENT_COUNT, 10_000), platform.settings
+    worker_counts = [count for count in _WORKER_COUNTS if count <= (os.cpu_count() or 1)]
     server_stats: Json = {}
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
         large_input, small_input = (
             _create_input(Path(folder, str(count)), count) for count in (events, events // 10)
         )
         stats_by_workers = {
-            count: in_new_process(_measure_on_ray, large_input, count) for count in worker_counts
+            count: run_in_new_process(_measure_on_ray, large_input, count)
+            for count in worker_counts
         }
-        small_results = in_new_process(_measure_on_ray, small_input, worker_counts[-1])
+        small_results = run_in_new_process(_measure_on_ray, small_input, worker_counts[-1])
         if settings.storage.url:
             server_stats |= _time_storage_join(settings.storage.url, small_input)
         if settings.state.url:
             server_stats |= _measure_postgres_registry(settings.state)
         commit_stats = _measure_commits(
             Path(folder, "lake"),
-            max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENTS),
+            max(_SNAPSHOT_COUNTS[0] + 1, _SNAPSHOT_COUNTS[1] * events // EVENT_COUNT),
         )
     serial_stats, parallel_stats = stats_by_workers[1], stats_by_workers[worker_counts[-1]]
     ratios = {
@@ -95,7 +102,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         )
         for metric in (f"{task}_seconds", f"{task}_memory_bytes"):
             ratios[f"{metric}_vs_tenth"] = parallel_stats[metric] / small_results[metric]
-    return report(
+    return build_report(
         "scale",
         seed=SEED,
         baseline="one worker process; a tenth of the rows; few retained snapshots",
@@ -124,7 +131,7 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
 
     Returns the duration and peak worker memory of each task.
     """
-    os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY)
+    os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY_ENV)
     import ray
 
     from tondo.features.on_ray import join_on_ray
@@ -209,17 +216,19 @@ def _measure_postgres_registry(settings: StateSettings) -> Json:
         PostgresSchema(settings.url, f"tondo_bench_{name}", settings.password_file)
         for name in ("catalog", "gallery")
     )
-    _drop(catalog_db, registry_db)  # a killed benchmark may have left them
+    _drop_schemas(catalog_db, registry_db)  # a killed benchmark may have left them
     try:
-        creation_stats = gallery.create_versions(catalog_db, registry_db, _VERSIONS)
+        creation_stats = gallery.create_versions(catalog_db, registry_db, _VERSION_COUNT)
         with SqlGallery(registry_db, SystemClock(), read_only=True) as versions:
             rng, times = random.Random(SEED), []
-            for _ in range(_READS):
-                family = gallery.family_name(rng.randrange(_VERSIONS // gallery.PER_FAMILY))
-                number = rng.randint(1, gallery.PER_FAMILY)
+            for _ in range(_READ_COUNT):
+                family = gallery.family_name(
+                    rng.randrange(_VERSION_COUNT // gallery.VERSIONS_PER_FAMILY)
+                )
+                number = rng.randint(1, gallery.VERSIONS_PER_FAMILY)
                 times.append(1_000 * _seconds(partial(versions.get, family, number)))
     finally:
-        _drop(catalog_db, registry_db)
+        _drop_schemas(catalog_db, registry_db)
     return {
         "registry_errors": creation_stats["errors"],
         "registry_creations_per_s": creation_stats["creations_per_s"],
@@ -227,7 +236,7 @@ def _measure_postgres_registry(settings: StateSettings) -> Json:
     }
 
 
-def _drop(*schemas: PostgresSchema) -> None:
+def _drop_schemas(*schemas: PostgresSchema) -> None:
     for schema in schemas:
         with closing(schema.connect()) as connection:
             connection.execute(f"DROP SCHEMA IF EXISTS {schema.name} CASCADE".encode())

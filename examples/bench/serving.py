@@ -20,39 +20,45 @@ import orjson
 import psutil
 
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.arms.replica import NoExporter
-from tondo.examples.bench.cpu import Group, measure_cpu, serving_processes
-from tondo.examples.bench.deployed import deployed_target, running_cluster
+from tondo.examples.bench.arms.replica import NullExporter
+from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes
+from tondo.examples.bench.deployed import deployed_target, require_cluster
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
     SEED,
-    OpenLoop,
-    Target,
+    LoadTarget,
+    OpenLoopLoad,
     build_client,
-    closed_loops,
-    open_loop,
-    saturate,
+    measure_peak_throughput,
+    run_closed_loops,
+    run_open_loop,
 )
 from tondo.examples.bench.models import measure_models
-from tondo.examples.bench.prediction_parts import profile, time_handler_steps
+from tondo.examples.bench.prediction_parts import profile_predictions, time_handler_steps
 from tondo.examples.bench.processes import HOST, process_tree, run_server
 from tondo.examples.bench.replica_load import measure_flood, measure_replica_scaling, run_two_tiers
-from tondo.examples.bench.report import Json, environment, in_new_process, report, resolve_size
+from tondo.examples.bench.report import (
+    Json,
+    build_report,
+    describe_environment,
+    resolve_size,
+    run_in_new_process,
+)
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
 from tondo.examples.demo.stage import FAMILY
 from tondo.serving.models.desired import load_state
 from tondo.training.package import Package, input_names, load_package
 from tondo.training.package.runtimes import FILES
 
-REQUESTS = 270_336
+REQUEST_COUNT = 270_336
 """The default request count, which is large enough for a stable p99."""
-_SECONDS = 3.0
-_BATCH = 10_000
-_MODELS = 2_500
+_DURATION_S = 3.0
+_BATCH_SIZE = 10_000
+_MODEL_COUNT = 2_500
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -61,19 +67,19 @@ def run(platform: Platform, size: int | None = None) -> Json:
     ``size`` is the number of open-loop requests, and also scales down the other long phases. Raises
     BadInput if it is less than 1,000.
     """
-    request_count = resolve_size(size, REQUESTS, 1_000, "requests")
-    scale = min(1.0, request_count / REQUESTS)
+    request_count = resolve_size(size, REQUEST_COUNT, 1_000, "requests")
+    scale = min(1.0, request_count / REQUEST_COUNT)
     p99_requests = max(2_000, round(scale * 5_000))
-    cluster = running_cluster(platform)
+    cluster = require_cluster(platform)
     package, tondo_target = _load_champion(platform), deployed_target(platform)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as temp_dir:
         folder = Path(temp_dir)
         client = build_client(folder)
         baselines = _configure_baselines(package, folder, platform.settings.bench.mlserver_python)
-        load_results, values = {"ours": closed_loops(client, tondo_target, _SECONDS)}, Json()
+        load_results, values = {"ours": run_closed_loops(client, tondo_target, _DURATION_S)}, Json()
         for name, baseline in baselines.items():
             with run_server(baseline.command, baseline.ready) as process:
-                load_results[name] = closed_loops(client, baseline.target, _SECONDS)
+                load_results[name] = run_closed_loops(client, baseline.target, _DURATION_S)
                 values |= _measure_baseline(
                     client, name, baseline.target, process, load_results[name]
                 )
@@ -82,12 +88,14 @@ def run(platform: Platform, size: int | None = None) -> Json:
         rss_sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(rss_sizes)
         values |= measure_formats(client, _batch_targets(package, tondo_target), groups["replicas"])
-        with run_two_tiers(folder / "tiers", _BATCH) as tiers:
+        with run_two_tiers(folder / "tiers", _BATCH_SIZE) as tiers:
             values |= measure_flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
-    multi_model_stats = in_new_process(measure_models, max(100, round(scale * _MODELS)))["values"]
+    multi_model_stats = run_in_new_process(measure_models, max(100, round(scale * _MODEL_COUNT)))[
+        "values"
+    ]
     tondo_runs = load_results["ours"].values()
-    return report(
+    return build_report(
         "serving",
         seed=SEED,
         baseline="uvicorn with ONNX Runtime, and stock Ray Serve, without feature lookups",
@@ -107,7 +115,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "steps_us": _time_steps(platform, tondo_target),
         },
         ratios={
-            **_ratios(load_results),
+            **_baseline_ratios(load_results),
             "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
             / values["tier1_p99_alone_ms"],
             "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]
@@ -119,10 +127,10 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def run_profile(platform: Platform) -> Json:
     """Profiles the deployed model's CPU time. Raises Unavailable if the platform is down."""
-    groups = serving_processes(running_cluster(platform))
+    groups = serving_processes(require_cluster(platform))
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        values = profile(build_client(Path(folder)), deployed_target(platform), groups)
-    return {"name": "serving", "environment": environment(("ray",)), "values": values}
+        values = profile_predictions(build_client(Path(folder)), deployed_target(platform), groups)
+    return {"name": "serving", "environment": describe_environment(("ray",)), "values": values}
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +139,7 @@ class _Baseline:
 
     command: Sequence[str]
     ready: str
-    target: Target
+    target: LoadTarget
 
 
 def _configure_baselines(
@@ -156,15 +164,15 @@ def _configure_baselines(
 
 
 def _configure_baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
-    port = free_port()
+    port = find_free_port()
     command = [sys.executable, "-m", f"tondo.examples.bench.arms.{module}", str(model), str(port)]
     url = f"http://{HOST}:{port}/"
-    return _Baseline(command, url, Target(f"{url}predict", [orjson.dumps({"features": row})]))
+    return _Baseline(command, url, LoadTarget(f"{url}predict", [orjson.dumps({"features": row})]))
 
 
 def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
     """Configures MLServer to serve one model from a separate Python environment."""
-    ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
+    ports = {f"{name}_port": find_free_port() for name in ("http", "grpc", "metrics")}
     implementation = "mlserver_xgboost.XGBoostModel"
     parameters = {"uri": str(model)}
     settings = {
@@ -181,19 +189,19 @@ def _configure_mlserver(python: str, model: Path, row: Sequence[float], folder: 
     return _Baseline(
         [str(Path(python).with_name("mlserver")), "start", str(folder)],
         f"{url}/health/ready",
-        Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})]),
+        LoadTarget(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})]),
     )
 
 
 def _measure_baseline(
     client: Path,
     name: str,
-    target: Target,
+    target: LoadTarget,
     process: psutil.Process,
     load_results: Mapping[int, Json],
 ) -> Json:
     """Measures a baseline server's CPU time and tail latency under load."""
-    request_count = round(load_results[MAX_CONNECTIONS]["requests_per_s"] * _SECONDS)
+    request_count = round(load_results[MAX_CONNECTIONS]["requests_per_s"] * _DURATION_S)
     load_stats = measure_sustained_load(
         client, target, {"server": process_tree(process)}, request_count, peak_divisor=1
     )
@@ -202,13 +210,17 @@ def _measure_baseline(
     if name == "bare":
         (body,) = target.bodies
         rows = orjson.dumps({"features": repeat_rows([orjson.loads(body)["features"]])})
-        batch_stats = measure_formats(client, {name: Target(target.url, [rows])}, [process])
+        batch_stats = measure_formats(client, {name: LoadTarget(target.url, [rows])}, [process])
         values["rows_per_s_bare"] = batch_stats["rows_per_s_bare"]
     return values
 
 
 def measure_sustained_load(
-    client: Path, target: Target, groups: Mapping[str, Group], requests: int, peak_divisor: int = 20
+    client: Path,
+    target: LoadTarget,
+    groups: Mapping[str, ProcessGroup],
+    requests: int,
+    peak_divisor: int = 20,
 ) -> Json:
     """Measures CPU time at peak throughput and latency at half of that rate.
 
@@ -216,11 +228,12 @@ def measure_sustained_load(
     processes.
     """
     peak_load = measure_cpu(
-        lambda: saturate(client, target, requests // peak_divisor, MAX_CONNECTIONS), groups
+        lambda: measure_peak_throughput(client, target, requests // peak_divisor, MAX_CONNECTIONS),
+        groups,
     )
     rate = peak_load.measured["requests_per_s"] / 2
     steal_s = _steal_time_s()
-    half_load = open_loop(client, target, OpenLoop(rate, requests))
+    half_load = run_open_loop(client, target, OpenLoopLoad(rate, requests))
     steal_s = _steal_time_s() - steal_s
     cpu_us = {name: peak_load.us_per_request(name) for name in groups}
     return {
@@ -245,7 +258,7 @@ def _steal_time_s() -> float:
     return float(getattr(psutil.cpu_times(), "steal", 0.0))
 
 
-def _ratios(load_results: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
+def _baseline_ratios(load_results: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
     """Returns Tondo's throughput and latency relative to the baselines."""
     tondo_stats, bare_stats = load_results["ours"], load_results["bare"]
     return {
@@ -261,7 +274,7 @@ def _ratios(load_results: Mapping[str, Mapping[int, Json]]) -> dict[str, float |
     }
 
 
-def _batch_targets(package: Package, tondo_target: Target) -> dict[str, Target]:
+def _batch_targets(package: Package, tondo_target: LoadTarget) -> dict[str, LoadTarget]:
     """Returns a multi-row load test target for each wire format."""
     columns = list(input_names(package.manifest.columns))
     matrix: Any = package.prepare_table(package.samples())
@@ -272,9 +285,9 @@ def _batch_targets(package: Package, tondo_target: Target) -> dict[str, Target]:
     )
 
 
-def _time_steps(platform: Platform, target: Target) -> Json:
+def _time_steps(platform: Platform, target: LoadTarget) -> Json:
     """Times each step of request handling, using an in-process replica."""
-    replica = create_replica(platform, NoExporter())  # not started: it writes no log
+    replica = create_replica(platform, NullExporter())  # not started: it writes no log
     state = load_state(replica.state_file)
     if state is None:
         raise Unavailable("the replicas have no models to serve", "Run tondo status.")

@@ -30,12 +30,19 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.errors import Unavailable
-from tondo.app.installation.compose import Platform, kafka_log
-from tondo.examples.bench.report import Json, ResourceUsage, measure, report, resolve_size
-from tondo.examples.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
+from tondo.app.installation.compose import Platform, open_kafka_log
+from tondo.examples.bench.report import Json, ResourceUsage, build_report, measure, resolve_size
+from tondo.examples.bench.synthetic_payments import (
+    SEED,
+    SOURCE,
+    TOPIC_SOURCE,
+    VIEW,
+    PaymentGenerator,
+    Rows,
+)
 from tondo.examples.bench.synthetic_topic import MemoryTopicReader, PaymentsRegistry, encoders
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.memory import MemoryLake
@@ -44,10 +51,10 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
-from tondo.features.stream.generation import Generation, GenerationProgress, space_of
+from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle
+from tondo.features.stream.generation import Generation, GenerationProgress, checkpoint_space
 from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.pace import JOIN_DELAY, FlushThrottle
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import decoder
@@ -55,18 +62,18 @@ from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
 from tondo.features.system.clock import SystemClock
 
-EVENTS = 200_000
-ENTITIES = 1_000
-RATE = 10_000
+EVENT_COUNT = 200_000
+ENTITY_COUNT = 1_000
+EVENTS_PER_S = 10_000
 """Events/s for the freshness measurement: half of a worker's target of 20,000."""
-_BATCH_S, _START_TIMEOUT_S = 0.02, 300
-OpenLog = Callable[[], Any]
+_BATCH_INTERVAL_S, _START_TIMEOUT_S = 0.02, 300
+LogFactory = Callable[[], Any]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the benchmark with ``size`` events. Raises BadInput for fewer than 1,000."""
-    events = resolve_size(size, EVENTS, 1_000)
-    payments = Payments(SystemClock(), min(ENTITIES, events // 10))
+    events = resolve_size(size, EVENT_COUNT, 1_000)
+    payments = PaymentGenerator(SystemClock(), min(ENTITY_COUNT, events // 10))
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
         log_kind, log, open_log = stack.enter_context(_temporary_log(platform, root))
@@ -76,12 +83,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
             name: worker.follow(payments.rows(events), name, open_log).seconds
             for name in encoders()
         }
-        delays_ms = worker.freshness(payments, min(events, 5 * RATE))
-        cell_bytes, state_bytes = worker.sizes()
+        delays_ms = worker.freshness(payments, min(events, 5 * EVENTS_PER_S))
+        cell_bytes, state_bytes = worker.bytes_per_entity()
         worker.close()
         arrow_usage = _measure_arrow(root / "arrow", payments, events, pause_s)
         baseline_usage, avro_s = _measure_baseline(payments.rows(events)), topic_timings.get("avro")
-    return report(
+    return build_report(
         "stream",
         seed=SEED,
         baseline="a loop over the same JSON with five running aggregates per entity, without "
@@ -98,7 +105,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "events_per_cpu_s_arrow": round(events / arrow_usage.cpu_s),
             "freshness_p50_ms": round(float(np.percentile(delays_ms, 50)), 1),
             "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
-            "freshness_events_per_s": RATE,
+            "freshness_events_per_s": EVENTS_PER_S,
             "state_bytes_per_key": state_bytes,
             "online_bytes_per_key": cell_bytes,
         },
@@ -127,16 +134,16 @@ class BenchWorker:
         self,
         folder: Path,
         log: EventLog,
-        payments: Payments,
+        payments: PaymentGenerator,
         pause_s: float,
         view: FeatureView = VIEW,
         joined_source: JoinedSourceData | None = None,
     ) -> None:
         self._log, self._store = log, _create_store(folder / "online", payments.version(view))
-        self._pause_s, self._thresholds = pause_s, gc.get_threshold()
+        self._pause_s, self._gc_thresholds = pause_s, gc.get_threshold()
         gc.set_threshold(GC_THRESHOLD)
         self._checkpoint = Checkpoint(folder / "checkpoint")
-        self._settling_us = 0 if joined_source is None else JOIN_DELAY
+        self._join_delay_us = 0 if joined_source is None else JOIN_DELAY
         self._processor = StreamProcessor(
             view.source, [view], 0, log=log, checkpoint=self._checkpoint, store=self._store,
             lake=MemoryLake() if joined_source is None else joined_source.lake,
@@ -150,14 +157,14 @@ class BenchWorker:
             self._log.append(0, rows[start : start + BLOCK])
         return measure(self._read_all)[1]
 
-    def follow(self, rows: Rows, format: str, open_log: OpenLog) -> ResourceUsage:
+    def follow(self, rows: Rows, format: str, open_log: LogFactory) -> ResourceUsage:
         """Measures the time to process topic messages while a subprocess copies them to the log."""
         log: Any = self._log
         end, context = log.end(0) + len(rows), get_context("spawn")
         log.close()  # so that the other process can append
         start_barrier = context.Barrier(2, timeout=_START_TIMEOUT_S)
         copier = context.Process(
-            target=_copy, args=(rows, format, open_log, start_barrier), daemon=True
+            target=_copy_topic_messages, args=(rows, format, open_log, start_barrier), daemon=True
         )
         copier.start()
         start_barrier.wait()
@@ -174,23 +181,23 @@ class BenchWorker:
         self._read_all()
         return result
 
-    def freshness(self, payments: Payments, events: int) -> list[float]:
+    def freshness(self, payments: PaymentGenerator, events: int) -> list[float]:
         """Returns the delay (ms) until each batch is readable, under open-loop load."""
-        batch_count = int(events / (RATE * _BATCH_S))
-        rows = [payments.rows(int(RATE * _BATCH_S)) for _ in range(batch_count)]
+        batch_count = int(events / (EVENTS_PER_S * _BATCH_INTERVAL_S))
+        rows = [payments.rows(int(EVENTS_PER_S * _BATCH_INTERVAL_S)) for _ in range(batch_count)]
         appended_batches: list[tuple[int, float]] = []
 
         def produce() -> None:
             start_time = time.perf_counter()
             for number, batch in enumerate(rows):
-                scheduled_time = start_time + number * _BATCH_S
+                scheduled_time = start_time + number * _BATCH_INTERVAL_S
                 time.sleep(max(0.0, scheduled_time - time.perf_counter()))
                 appended_batches.append((self._log.append(0, batch), scheduled_time))
 
         threading.Thread(target=produce, daemon=True).start()
         delays_ms, throttle = list[float](), FlushThrottle(self._pause_s / 2)
         while len(delays_ms) < batch_count:
-            cutoff = SystemClock().now() - self._settling_us
+            cutoff = SystemClock().now() - self._join_delay_us
             is_behind = self._processor.step(before=cutoff) > 0
             if not throttle.is_due(is_behind):
                 continue
@@ -206,10 +213,10 @@ class BenchWorker:
                 time.sleep(self._pause_s)
         return delays_ms
 
-    def sizes(self) -> tuple[int, int]:
+    def bytes_per_entity(self) -> tuple[int, int]:
         """Returns the mean bytes per entity in the online store and in the checkpoint."""
         (version,) = self._store.versions(view_id(VIEW))
-        states = dict(self._checkpoint.scan(space_of(version)))
+        states = dict(self._checkpoint.scan(checkpoint_space(version)))
         entities = self._store.read([(version.view, key) for key in states], SystemClock().now())
         cell_sizes = [len(cell) for entity in entities for cell in entity.heads if cell is not None]
         return sum(cell_sizes) // len(cell_sizes), sum(map(len, states.values())) // len(states)
@@ -217,7 +224,7 @@ class BenchWorker:
     def close(self) -> None:
         """Releases the partition."""
         self._processor.close()
-        gc.set_threshold(*self._thresholds)
+        gc.set_threshold(*self._gc_thresholds)
 
     def _read_all(self) -> None:
         is_behind, throttle = True, FlushThrottle(self._pause_s / 2)
@@ -227,13 +234,15 @@ class BenchWorker:
                 self._processor.flush()
 
 
-def _copy(rows: Rows, format: str, open_log: OpenLog, start_barrier: Barrier) -> None:
+def _copy_topic_messages(
+    rows: Rows, format: str, open_log: LogFactory, start_barrier: Barrier
+) -> None:
     """Encodes rows as topic messages and copies them to the log, like TopicCopier."""
     messages, log = MemoryTopicReader(rows, encoders()[format]), open_log()
-    convert = MessageConverter(TOPIC, decoder(PaymentsRegistry()))
+    convert = MessageConverter(TOPIC_SOURCE, decoder(PaymentsRegistry()))
     convert(MemoryTopicReader(rows[:1], encoders()[format]).read(1, 0))  # triggers lazy imports
     log.append(0, rows[:1])  # hides the position of an earlier run
-    history = TopicHistory(TOPIC, 0, MemoryLake(), SystemClock())
+    history = TopicHistory(TOPIC_SOURCE, 0, MemoryLake(), SystemClock())
     gc.set_threshold(GC_THRESHOLD)
     with closing(TopicFeed(log, 0, messages, convert, history)) as feed:
         feed.settle()  # indexes the existing log, which a copier does only when it starts
@@ -242,7 +251,9 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, start_barrier: Barrier) ->
             feed.step()
 
 
-def _measure_arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> ResourceUsage:
+def _measure_arrow(
+    folder: Path, payments: PaymentGenerator, events: int, pause_s: float
+) -> ResourceUsage:
     """Times the processing of Arrow blocks into the online store and the checkpoint."""
     version, algebra = payments.version(), ViewAlgebra(VIEW)
     store = _create_store(folder / "online", version)
@@ -258,15 +269,15 @@ def _measure_arrow(folder: Path, payments: Payments, events: int, pause_s: float
                 cells, changes = generation.settled()
                 store.write_head(version, 0, cells, generation.head(offset))
                 checkpoint.save(offset, changes)
-                generation.saved()
+                generation.mark_saved()
 
-        history = _blocks(payments.history())
+        history = _to_arrow_blocks(payments.history())
         process_blocks(history, 1)
-        blocks = _blocks(payments.rows(events))
+        blocks = _to_arrow_blocks(payments.rows(events))
         return measure(lambda: process_blocks(blocks, len(history) + 1))[1]
 
 
-def _blocks(rows: Rows) -> list[pa.Table]:
+def _to_arrow_blocks(rows: Rows) -> list[pa.Table]:
     """Converts rows to Arrow tables of the stream worker's block size."""
     now = SystemClock().now()
     table = events_table(SOURCE, [row | {"known": now} for row in rows])
@@ -299,15 +310,15 @@ def _create_store(folder: Path, version: Version) -> LmdbStore:
 
 
 @contextmanager
-def _temporary_log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
+def _temporary_log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, LogFactory]]:
     """Opens a temporary single-partition log and yields (description, log, log factory)."""
     settings = platform.settings.stream
     if settings.log != "kafka":
-        open_log: OpenLog = partial(EmbeddedLog, root / "log", 1, SystemClock())
+        open_log: LogFactory = partial(EmbeddedLog, root / "log", 1, SystemClock())
         with open_log() as log:
             yield "embedded (for Kafka: TONDO_STREAM_LOG=kafka)", log, open_log
         return
-    open_log = partial(kafka_log, settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
+    open_log = partial(open_kafka_log, settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
     kafka: Any = open_log()
     try:
         yield "kafka", kafka, open_log

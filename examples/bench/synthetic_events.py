@@ -24,12 +24,17 @@ SEED = 2013
 COLUMNS = tuple(f"x{i}" for i in range(5))
 WINDOWS_H = (1, 24, 168, 720)
 _DAYS = 90
-_ROW_GROUP = 1 << 18
+_ROW_GROUP_SIZE = 1 << 18
 _SCHEMA: dict[str, Any] = {"k": int, "t": "time", **dict.fromkeys(COLUMNS, float)}
 SOURCE = Source("events", table="lake.events", event_time="t", schema=_SCHEMA, bucket_by="k")
-_X = col(COLUMNS[0])
-_AGGREGATIONS = {"count": count_(), "sum": sum_(_X), "mean": mean_(_X), "min": min_(_X),
-                 "stddev": stddev_(_X)}  # fmt: skip
+_VALUE_COLUMN = col(COLUMNS[0])
+_AGGREGATIONS = {
+    "count": count_(),
+    "sum": sum_(_VALUE_COLUMN),
+    "mean": mean_(_VALUE_COLUMN),
+    "min": min_(_VALUE_COLUMN),
+    "stddev": stddev_(_VALUE_COLUMN),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,16 +64,16 @@ def write_input(folder: Path, events: int, rows: int, keys: int) -> JoinInput:
     data = JoinInput(folder)
     folder.mkdir()
     rng = np.random.default_rng(SEED)
-    columns = _keys_and_times(rng, events, keys)
+    columns = _random_keys_and_times(rng, events, keys)
     columns |= {name: rng.normal(size=events) for name in COLUMNS}
-    pq.write_table(pa.table(columns), data.events, row_group_size=_ROW_GROUP)
+    pq.write_table(pa.table(columns), data.events, row_group_size=_ROW_GROUP_SIZE)
     ingest(data.lake, SOURCE, [data.events])
-    spine = _keys_and_times(rng, rows, keys) | {"n": np.arange(rows)}
-    pq.write_table(pa.table(spine), data.spine, row_group_size=_ROW_GROUP)
+    spine = _random_keys_and_times(rng, rows, keys) | {"n": np.arange(rows)}
+    pq.write_table(pa.table(spine), data.spine, row_group_size=_ROW_GROUP_SIZE)
     return data
 
 
-def _keys_and_times(rng: np.random.Generator, size: int, keys: int) -> dict[str, Any]:
+def _random_keys_and_times(rng: np.random.Generator, size: int, keys: int) -> dict[str, Any]:
     times = rng.integers(0, _DAYS * 86_400_000_000, size)
     return {
         "k": rng.integers(0, keys, size),

@@ -14,11 +14,11 @@ import pyarrow as pa
 
 from tondo.app.projects.service.loading.paths import load_library
 from tondo.examples.bench.synthetic_payments import AGGREGATIONS, SEED, SOURCE, VIEW, amount
-from tondo.examples.demo.stage import PROJECT, SERVICE
+from tondo.examples.demo.stage import PROJECT_DIR, SERVICE
 from tondo.features import Aggregation, FeatureService, FeatureView, Source, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.materialize import view_id
@@ -31,12 +31,12 @@ _HEARTBEAT_LEAD_US = 3_600_000_000
 """How far ahead to date heartbeats (µs), so idle streams are not treated as failed."""
 _WINDOWS_H = (1, 3, 24, 72, 168)
 _THRESHOLDS = (0.0, 10.0, 20.0, 40.0, 80.0)
-_ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
+_ENTITY_COUNTS = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
 
 
 def flights_plan(limit: int | None = None) -> ServicePlan:
     """Returns a plan for the example model's stored features, limited to ``limit`` views if set."""
-    library = load_library(PROJECT)
+    library = load_library(PROJECT_DIR)
     plan = resolve(library, SERVICE)
     stored_roles = {view.role for view in plan.views[:limit]}
     return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored_roles))
@@ -54,7 +54,7 @@ def card_features_plan() -> ServicePlan:
     return resolve(Library.from_definitions([view, FeatureService("fifty", [view])]), "fifty")
 
 
-def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
+def populate_store(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
     """Publishes random data for every view in a plan and returns the number of cells written."""
     cutoff, cell_count = now - _HEAD_HOURS * 3_600_000_000, 0
     for view in {part.view.name: part.view for part in plan.views}.values():
@@ -96,7 +96,7 @@ def random_events(source: Source, events: int, now: int) -> pa.Table:
 
 
 def _random_keys(rng: np.random.Generator, name: str, size: int) -> list[str]:
-    entity_count = _ENTITIES.get(name)
+    entity_count = _ENTITY_COUNTS.get(name)
     numbers: Sequence[int] = range(size)
     if entity_count is not None:
         numbers = rng.integers(0, entity_count, size).tolist()
@@ -107,8 +107,8 @@ def head_cells(view: FeatureView, events: pa.Table) -> Iterator[Cell]:
     """Yields the head cells that result from streaming ``events``."""
     algebra = ViewAlgebra(view)
     partials = tile_updates(algebra, events)
-    states = {key: EntityState(algebra.slots) for key in sorted(partials.touched)}
-    partials.add_to(states)
+    states = {key: EntityState(algebra.slots) for key in sorted(partials.affected_keys)}
+    partials.apply_to(states)
     for key, state in states.items():
         state.settle(state.newest + 1)
         yield key, state.pack_head()

@@ -16,11 +16,11 @@ from tondo.features.system.clock import Clock
 SEED = 2013
 _HISTORY_EVENTS = 40
 """Events per entity in the previous day, so that the windows are full."""
-_DAY_US, _LATE_US = 86_400_000_000, 5_000_000
+_DAY_US, _MAX_LATENESS_US = 86_400_000_000, 5_000_000
 
 SOURCE = Source("taps", table="lake.taps", stream="taps", event_time="at", available_at="known",
                 schema={"card": str, "amount": float, "at": "time", "known": "time"})  # fmt: skip
-TOPIC = Source("taps", table="lake.taps", stream="kafka://bench/taps", event_time="at",
+TOPIC_SOURCE = Source("taps", table="lake.taps", stream="kafka://bench/taps", event_time="at",
                schema={"card": str, "amount": float, "at": "time"})  # fmt: skip
 """The payments source as an external Kafka topic, which has no availability time."""
 amount = col("amount")
@@ -35,17 +35,17 @@ VIEW = FeatureView(
 Rows = list[dict[str, Any]]
 
 
-class Payments:
+class PaymentGenerator:
     """Generates random card payments, either current or historical."""
 
     def __init__(self, clock: Clock, entities: int) -> None:
         self.entities = entities
         self._clock = clock
-        self._random = np.random.default_rng(SEED)
+        self._rng = np.random.default_rng(SEED)
 
-    def rows(self, events: int, spread_us: int = _LATE_US) -> Rows:
+    def rows(self, events: int, spread_us: int = _MAX_LATENESS_US) -> Rows:
         """Generates payments with unordered timestamps within the last ``spread_us`` µs."""
-        rng, now = self._random, self._clock.now()
+        rng, now = self._rng, self._clock.now()
         cards = rng.integers(0, self.entities, events).tolist()
         amounts = np.round(rng.gamma(2.0, 20.0, events), 2).tolist()
         times = (now - rng.integers(1, spread_us, events)).tolist()

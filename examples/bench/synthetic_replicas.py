@@ -11,10 +11,10 @@ import numpy as np
 import pyarrow as pa
 import xgboost
 
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.installation.home import Home
 from tondo.examples.bench.processes import HOST, run_server
-from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
+from tondo.examples.bench.synthetic_features import flights_plan, populate_store, request_rows
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.system.clock import SystemClock
@@ -30,16 +30,16 @@ from tondo.training.package import (
     write_package,
 )
 
-_TREES, _DEPTH = 100, 6
-_ROWS, _SEED = 5_000, 28
-_EVENTS = 20_000
+_TREE_COUNT, _MAX_DEPTH = 100, 6
+_ROW_COUNT, _SEED = 5_000, 28
+_EVENT_COUNT = 20_000
 _TIERS = (1, 4)
 
 
 def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
     """Writes features and the models ``tier-1`` and ``tier-4``; returns request rows for them."""
     home, plan = Home(folder), flights_plan()
-    fill(LmdbStore(home.online), plan, _EVENTS, SystemClock().now())
+    populate_store(LmdbStore(home.online), plan, _EVENT_COUNT, SystemClock().now())
     package = write_model(folder / "package", plan)
     models = [
         DesiredModel(f"tier-{tier}", 1, str(package.path), package.digest, tier=tier)
@@ -56,7 +56,7 @@ def run_replica(folder: Path, *prefix: str) -> Iterator[str]:
 
     ``prefix`` is an optional wrapper command, such as ``nice``.
     """
-    port = free_port()
+    port = find_free_port()
     command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
     url = f"http://{HOST}:{port}"
     readiness_url = f"{url}/v2/health/ready"
@@ -75,9 +75,9 @@ def write_model(folder: Path, plan: ServicePlan) -> Package:
     )
     columns = matrix_columns(plan)
     matrix = compile_table(plan, columns)(rows)
-    label = (matrix[:, 0] + rng.normal(size=_ROWS) > np.median(matrix[:, 0])).astype(float)
-    parameters = {"objective": "binary:logistic", "max_depth": _DEPTH, "nthread": 1}
-    booster = xgboost.train(parameters, xgboost.DMatrix(matrix, label=label), _TREES)
+    label = (matrix[:, 0] + rng.normal(size=_ROW_COUNT) > np.median(matrix[:, 0])).astype(float)
+    parameters = {"objective": "binary:logistic", "max_depth": _MAX_DEPTH, "nthread": 1}
+    booster = xgboost.train(parameters, xgboost.DMatrix(matrix, label=label), _TREE_COUNT)
     content = PackageContent(
         family="bench",
         plan=plan,
@@ -93,7 +93,7 @@ def write_model(folder: Path, plan: ServicePlan) -> Package:
 
 
 def _random_values(rng: np.random.Generator, dtype: str) -> list[object]:
-    numbers = rng.gamma(2.0, 10.0, _ROWS)
+    numbers = rng.gamma(2.0, 10.0, _ROW_COUNT)
     if dtype == "str":
         return [f"name-{int(number)}" for number in numbers]
     if dtype == "bool":

@@ -11,19 +11,19 @@ from uuid import UUID
 import orjson
 
 from tondo.examples.bench.synthetic_payments import Rows
-from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.conversion import KafkaMessage
 from tondo.features.stream.topics.feed import FeedReader
-from tondo.features.stream.topics.registry import Registry, Schema
+from tondo.features.stream.topics.registry import RegisteredSchema, Registry
 
-Encode = Callable[[dict[str, Any]], bytes]
-_MICROS = {"type": "long", "logicalType": "timestamp-micros"}
-_TYPES = {"card": "string", "amount": "double", "at": _MICROS}
-_FIELDS = [{"name": name, "type": kind} for name, kind in _TYPES.items()]
+RowEncoder = Callable[[dict[str, Any]], bytes]
+_TIMESTAMP_TYPE = {"type": "long", "logicalType": "timestamp-micros"}
+_FIELD_TYPES = {"card": "string", "amount": "double", "at": _TIMESTAMP_TYPE}
+_FIELDS = [{"name": name, "type": kind} for name, kind in _FIELD_TYPES.items()]
 _SCHEMA = {"type": "record", "name": "Tap", "fields": _FIELDS}
 _SCHEMA_ID_HEADER = b"\0\0\0\0\1"
 
 
-def encoders() -> dict[str, Encode]:
+def encoders() -> dict[str, RowEncoder]:
     """Returns payment encoders by format. Avro requires the ``kafka`` extra."""
     if find_spec("fastavro") is None:
         return {"json": orjson.dumps}
@@ -44,15 +44,15 @@ class PaymentsRegistry(Registry):
     def __init__(self) -> None:
         super().__init__("", None, 0)
 
-    def schema(self, schema_id: int | UUID) -> Schema:
-        return Schema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
+    def schema(self, schema_id: int | UUID) -> RegisteredSchema:
+        return RegisteredSchema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
 
 
 class MemoryTopicReader(FeedReader):
     """An in-memory topic reader that starts after the topic's history."""
 
-    def __init__(self, rows: Rows, encode: Encode) -> None:
-        self.rest = [encode({name: row[name] for name in _TYPES}) for row in reversed(rows)]
+    def __init__(self, rows: Rows, encode: RowEncoder) -> None:
+        self.rest = [encode({name: row[name] for name in _FIELD_TYPES}) for row in reversed(rows)]
         self._offset = 0
 
     def describe(self) -> tuple[str, int]:
@@ -64,9 +64,11 @@ class MemoryTopicReader(FeedReader):
     def go_to(self, positions: Mapping[int, int]) -> None:
         """Does nothing: this reader cannot seek."""
 
-    def read(self, limit: int, seconds: float) -> Sequence[Message]:
+    def read(self, limit: int, seconds: float) -> Sequence[KafkaMessage]:
         start, self._offset = self._offset, self._offset + min(limit, len(self.rest))
-        return [Message(0, n, 0, False, b"", self.rest.pop()) for n in range(start, self._offset)]
+        return [
+            KafkaMessage(0, n, 0, False, b"", self.rest.pop()) for n in range(start, self._offset)
+        ]
 
     def is_at_end(self) -> bool:
         return True

@@ -20,17 +20,17 @@ import xgboost
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
-from tondo.examples.bench.report import Json, report, resolve_size
+from tondo.examples.bench.report import Json, build_report, resolve_size
 from tondo.examples.bench.training_loops import compare_network, compare_search, compare_slow_search
-from tondo.examples.demo.plain import fit, read_matrices
-from tondo.features.system.extras import is_missing
+from tondo.examples.demo.plain import fit_booster, read_matrices
+from tondo.features.system.extras import is_module_missing
 from tondo.training.dataset import Split, write_split
 from tondo.training.trainers.port import Trainer, TrainingJob
 
 SEED = 2013
-ROWS, SEARCH_ROWS = 200_000, 10_000
-_COLUMNS = 28
-_ROUNDS, _REPORT_EVERY = 240, 20
+ROW_COUNT, SEARCH_ROWS = 200_000, 10_000
+_COLUMN_COUNT = 28
+_ROUNDS, _REPORT_INTERVAL = 240, 20
 _PARAMETERS = {"objective": "binary:logistic", "max_depth": 6, "learning_rate": 0.1}
 
 
@@ -39,7 +39,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
     Raises Unavailable if the platform is not up, BadInput below 1,000 rows.
     """
-    rows, cluster = resolve_size(size, ROWS, 1_000, "rows"), platform.cluster()
+    rows, cluster = resolve_size(size, ROW_COUNT, 1_000, "rows"), platform.cluster()
     if cluster is None:
         raise Unavailable("the training benchmark requires a running platform", "Run tondo up.")
     from tondo.training.on_ray import RayTrainer
@@ -70,12 +70,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "round_time_vs_plain_xgboost": ray_timing.round_seconds / plain_timing.round_seconds,
             "two_workers_vs_one": two_worker_timing.round_seconds / two_core_timing.round_seconds,
         }
-        if not is_missing("torch"):
+        if not is_module_missing("torch"):
             speed, plain_speed = compare_network(job)
             values |= {"network_rows_per_s": speed, "plain_network_rows_per_s": plain_speed}
             ratios["network_speed_vs_plain_loop"] = speed / plain_speed
             baselines.append("a plain PyTorch training loop")
-        if not is_missing("optuna"):
+        if not is_module_missing("optuna"):
             job = _create_job(folder, min(rows, SEARCH_ROWS))
             search_timings = compare_search(job, folder / "search")
             slow_search_timings = compare_slow_search(job, folder / "slow")
@@ -84,7 +84,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 ratio = seconds[f"{kind}_s"] / seconds[f"plain_{kind}_s"]
                 ratios[f"{kind}_time_vs_plain_optuna"] = ratio
             baselines.append("Optuna in a plain loop")
-    return report(
+    return build_report(
         "training",
         seed=SEED,
         baseline="; ".join(baselines),
@@ -99,7 +99,7 @@ def _create_job(folder: Path, rows: int) -> TrainingJob:
     rng = np.random.default_rng(SEED)
     paths = {}
     for name, size in (("train", rows), ("validate", rows // 5)):
-        matrix = rng.normal(size=(size, _COLUMNS)).astype(np.float32)
+        matrix = rng.normal(size=(size, _COLUMN_COUNT)).astype(np.float32)
         score = matrix[:, 0] + matrix[:, 1] * matrix[:, 2] + rng.normal(size=size)
         split = Split(pa.table({}), matrix, (score > 0).astype(np.float64))
         paths[name] = write_split(folder / f"{name}.parquet", split)
@@ -110,14 +110,14 @@ def _create_job(folder: Path, rows: int) -> TrainingJob:
         parameters=_PARAMETERS,
         rounds=_ROUNDS,
         early_stopping=0,
-        report_every=_REPORT_EVERY,
+        report_every=_REPORT_INTERVAL,
         seed=SEED,
         metric="auc",
     )
 
 
 @dataclass(frozen=True, slots=True)
-class _Duration:
+class _TrainingTiming:
     """A training run's total time and time per round, in seconds."""
 
     seconds: float
@@ -142,7 +142,7 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
         self.note(epoch + 1)
         return False
 
-    def stop(self) -> _Duration:
+    def stop(self) -> _TrainingTiming:
         """Returns the total time and the mean time per recorded round."""
         seconds = time.perf_counter() - self._started
         if len(self._finished) < 2:
@@ -150,18 +150,18 @@ class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
                 "too few checkpoints were reported to time a round", "Use a larger --size."
             )
         (first_time, first_round), (last_time, last_round) = self._finished[0], self._finished[-1]
-        return _Duration(seconds, (last_time - first_time) / (last_round - first_round))
+        return _TrainingTiming(seconds, (last_time - first_time) / (last_round - first_round))
 
 
-def _time_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
+def _time_fit(trainer: Trainer, job: TrainingJob) -> _TrainingTiming:
     stopwatch = _Stopwatch()
     trainer.fit(job, lambda progress: stopwatch.note(progress.done))
     return stopwatch.stop()
 
 
-def _time_plain_fit(job: TrainingJob) -> _Duration:
+def _time_plain_fit(job: TrainingJob) -> _TrainingTiming:
     stopwatch = _Stopwatch()
     fixed_parameters = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
     matrices = read_matrices(job.train, job.validate, job.threads)
-    fit(matrices, {**job.parameters, **fixed_parameters}, job.rounds, callbacks=[stopwatch])
+    fit_booster(matrices, {**job.parameters, **fixed_parameters}, job.rounds, callbacks=[stopwatch])
     return stopwatch.stop()

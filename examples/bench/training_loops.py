@@ -12,10 +12,10 @@ import numpy as np
 from ray.tune import PlacementGroupFactory
 
 from tondo.examples.bench.report import Json
-from tondo.examples.demo.plain import fit, read_matrices
+from tondo.examples.demo.plain import fit_booster, read_matrices
 from tondo.features.system.clock import SystemClock
 from tondo.training.dataset import read_split
-from tondo.training.progress import Report, silent
+from tondo.training.progress import ProgressReporter, ignore_progress
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, Workers, search
@@ -24,8 +24,8 @@ from tondo.training.tuning.space import read_space
 
 _EPOCHS, _REPEATS = 5, 3
 _TRIALS, _ROUNDS = 50, 40
-_SLOW_TRIALS, _SLOW_S = 20, 10.0
-_RANGES = {"max_depth": "2..8", "learning_rate": "0.01..0.3:log", "subsample": "0.5..1.0"}
+_SLOW_TRIALS, _SLOW_TRIAL_S = 20, 10.0
+_SEARCH_SPACE = {"max_depth": "2..8", "learning_rate": "0.01..0.3:log", "subsample": "0.5..1.0"}
 
 
 def compare_network(job: TrainingJob) -> tuple[int, int]:
@@ -42,7 +42,7 @@ def compare_network(job: TrainingJob) -> tuple[int, int]:
     tondo_rate = plain_rate = 0.0
     for _ in range(_REPEATS):
         start_time = time.perf_counter()
-        TorchTrainer().fit(job, silent)
+        TorchTrainer().fit(job, ignore_progress)
         fit_end = time.perf_counter()
         _train_plain_network(job)
         tondo_rate = max(tondo_rate, rows / (fit_end - start_time))
@@ -86,9 +86,9 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
     import optuna  # noqa: F401 - keeps the import time out of both measurements
 
     job = replace(job, rounds=_ROUNDS)
-    ports = Ports(LocalTrainer(), SystemClock(), silent)
+    ports = Ports(LocalTrainer(), SystemClock(), ignore_progress)
     start_time = time.perf_counter()
-    search(SearchPlan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
+    search(SearchPlan(read_space(_SEARCH_SPACE)[0], job.metric, _TRIALS), job, folder, ports)
     search_end = time.perf_counter()
     _run_plain_search(job)
     plain_s = time.perf_counter() - search_end
@@ -102,8 +102,8 @@ def compare_search(job: TrainingJob, folder: Path) -> Json:
 class _SlowTrainer(LocalTrainer):
     """A trainer that sleeps for ten seconds before each training run."""
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        time.sleep(_SLOW_S)
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
+        time.sleep(_SLOW_TRIAL_S)
         return super().fit(job, report)
 
 
@@ -114,12 +114,12 @@ def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
     """
     job = replace(job, rounds=_ROUNDS)
     workers = Workers(PlacementGroupFactory([{"CPU": 1}]))
-    ports = Ports(_SlowTrainer(), SystemClock(), silent, lambda seconds: workers)
+    ports = Ports(_SlowTrainer(), SystemClock(), ignore_progress, lambda seconds: workers)
     start_time = time.perf_counter()
-    search(SearchPlan(read_space(_RANGES)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
+    search(SearchPlan(read_space(_SEARCH_SPACE)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
     return {
         "slow_search_s": round(time.perf_counter() - start_time, 3),
-        "plain_slow_search_s": _SLOW_TRIALS * _SLOW_S,
+        "plain_slow_search_s": _SLOW_TRIALS * _SLOW_TRIAL_S,
     }
 
 
@@ -136,7 +136,7 @@ def _run_plain_search(job: TrainingJob) -> None:
             "learning_rate": trial.suggest_float("learning_rate", 0.01, 0.3, log=True),
             "subsample": trial.suggest_float("subsample", 0.5, 1.0),
         }
-        booster = fit(matrices, fixed_parameters | settings, job.rounds)
+        booster = fit_booster(matrices, fixed_parameters | settings, job.rounds)
         return float(booster.best_score)
 
     sampler = optuna.samplers.TPESampler(seed=job.seed)

@@ -17,10 +17,10 @@ from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import (
     Json,
     ResourceUsage,
-    in_new_process,
+    build_report,
     measure,
-    report,
     resolve_size,
+    run_in_new_process,
 )
 from tondo.features import Entity, FeatureView, Library, Source, col, days, resolve
 from tondo.features.language import aggregations
@@ -30,12 +30,12 @@ from tondo.features.offline.join import join_local
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 
-EVENTS = 17_000
+EVENT_COUNT = 17_000
 SEED = 0
 _EVENTS_PER_ENTITY = 5
 _COLUMNS = [f"x{number}" for number in range(50)]
-_DAYS = (1, 7, 30, 90)
-_END = days(_DAYS[-1])
+_WINDOW_DAYS = (1, 7, 30, 90)
+_END_TIME = days(_WINDOW_DAYS[-1])
 _AGGREGATIONS = ("sum", "mean", "min", "max", "stddev")
 
 SOURCE = Source("events", table="lake.events", event_time="t",
@@ -48,22 +48,22 @@ VIEW = FeatureView(
         f"{name}_{kind}_{length}d": getattr(aggregations, kind)(col(name)).over(days(length))
         for name in _COLUMNS
         for kind in _AGGREGATIONS
-        for length in _DAYS
+        for length in _WINDOW_DAYS
     },
 )
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Joins and materializes ``size`` events. Raises BadInput for fewer than 100."""
-    events = resolve_size(size, EVENTS, 100)
+    events = resolve_size(size, EVENT_COUNT, 100)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
         folder = Path(name)
         _write_input(folder, events)
         join_usage, materialize_usage = (
-            in_new_process(_join, folder),
-            in_new_process(_materialize, folder),
+            run_in_new_process(_measure_join, folder),
+            run_in_new_process(_measure_materialization, folder),
         )
-    return report(
+    return build_report(
         "wide",
         seed=SEED,
         baseline="a point-in-time join of the same features, with one row per event",
@@ -81,7 +81,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
 
 def _write_input(folder: Path, events: int) -> None:
     rng = np.random.default_rng(SEED)
-    times = pa.array(rng.integers(0, _END, events), pa.timestamp("us", tz="UTC"))
+    times = pa.array(rng.integers(0, _END_TIME, events), pa.timestamp("us", tz="UTC"))
     spine = {"k": rng.integers(0, events // _EVENTS_PER_ENTITY, events), "t": times}
     values = {name: rng.normal(size=events) for name in _COLUMNS}
     pq.write_table(pa.table(spine), folder / "spine.parquet")
@@ -89,12 +89,12 @@ def _write_input(folder: Path, events: int) -> None:
     ingest(IcebergLake(folder / "lake"), SOURCE, [folder / "events.parquet"])
 
 
-def _join(folder: Path) -> ResourceUsage:
+def _measure_join(folder: Path) -> ResourceUsage:
     plan, lake = resolve(Library.from_definitions([VIEW]), "wide:*"), IcebergLake(folder / "lake")
     spine, output_path = folder / "spine.parquet", folder / "joined.parquet"
     return measure(lambda: join_local(plan, lake, spine, output_path, time_column="t"))[1]
 
 
-def _materialize(folder: Path) -> ResourceUsage:
+def _measure_materialization(folder: Path) -> ResourceUsage:
     lake, store = IcebergLake(folder / "lake"), LmdbStore(folder / "online")
-    return measure(lambda: materialize(VIEW, lake, store, _END, now=_END))[1]
+    return measure(lambda: materialize(VIEW, lake, store, _END_TIME, now=_END_TIME))[1]

@@ -20,16 +20,16 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import format_time
-from tondo.examples.bench.models import OVERCOMMIT, MultiModelReplica
-from tondo.examples.bench.report import Json, measure, report, resolve_size
+from tondo.examples.bench.models import OVERCOMMIT_FACTOR, MultiModelReplica
+from tondo.examples.bench.report import Json, build_report, measure, resolve_size
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
-from tondo.examples.bench.synthetic_payments import SEED, SOURCE, Payments
+from tondo.examples.bench.synthetic_payments import SEED, SOURCE, PaymentGenerator
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.system.clock import SystemClock
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 
-COUNT, BATCH_SIZE = 50_000, 100
+RECORD_COUNT, BATCH_SIZE = 50_000, 100
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +42,14 @@ class WriteCost:
 
 def run(platform: Platform, size: int | None = None) -> Json:
     """Writes ``size`` events and ``size`` predictions. Raises BadInput for fewer than 1,000."""
-    count = resolve_size(size, COUNT, 1_000)
+    count = resolve_size(size, RECORD_COUNT, 1_000)
     with TemporaryDirectory(prefix="tondo-bench-") as folder:
         events = _measure_event_writes(_create_installation(platform, Path(folder) / "home"), count)
         unbatched_cost = _measure_event_writes(
             _create_installation(platform, Path(folder) / "alone"), count // BATCH_SIZE, 1
         )
         prediction_cost = _measure_prediction_writes(Path(folder), count)
-    return report(
+    return build_report(
         "writers",
         seed=SEED,
         baseline="sending events without batching",
@@ -80,7 +80,7 @@ def _create_installation(platform: Platform, home: Path) -> Platform:
 def _measure_event_writes(
     platform: Platform, count: int, batch_size: int = BATCH_SIZE
 ) -> WriteCost:
-    payments = Payments(SystemClock(), BATCH_SIZE).rows(count)
+    payments = PaymentGenerator(SystemClock(), BATCH_SIZE).rows(count)
     rows = [row | {"at": format_time(row["at"])} for row in payments]
     bodies = [
         orjson.dumps(rows[start : start + batch_size]) for start in range(0, count, batch_size)
@@ -94,7 +94,7 @@ def _measure_event_writes(
 
 def _measure_prediction_writes(folder: Path, count: int) -> WriteCost:
     spool, log = folder / "spool", BufferedLog(SpoolSink(folder / "spool"))
-    replica = MultiModelReplica(folder, OVERCOMMIT, log)  # only one model fits in memory
+    replica = MultiModelReplica(folder, OVERCOMMIT_FACTOR, log)  # only one model fits in memory
     replica.start()
     rows = request_rows(flights_plan(), count)
 

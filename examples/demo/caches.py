@@ -11,17 +11,17 @@ import httpx
 from tondo.app.installation.http import open_client
 from tondo.app.times import format_time
 from tondo.examples.demo.replay import first_requests
-from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import FAMILY, DemoContext, Period
+from tondo.examples.demo.report import DemoStepResult
+from tondo.examples.demo.stage import FAMILY, DemoContext, ReplayPeriod
 from tondo.examples.demo.traffic import Body
 from tondo.features.durations import MINUTE
 
-_REQUESTS = 50
-_FAILED = "failed"
+_REQUEST_COUNT = 50
+_FAILURE_KEY = "failed"
 
 
 @dataclass(frozen=True, slots=True)
-class CacheUsage(Result):
+class CacheUsage(DemoStepResult):
     """The features served by each tier in each round; ``idle`` lists caches with no hits."""
 
     tiers: Mapping[str, Mapping[str, int]]
@@ -30,7 +30,7 @@ class CacheUsage(Result):
     @property
     def held(self) -> bool:
         """Whether every cache had a hit and every request succeeded."""
-        return not self.idle and not any(_FAILED in tiers for tiers in self.tiers.values())
+        return not self.idle and not any(_FAILURE_KEY in tiers for tiers in self.tiers.values())
 
     @property
     def lines(self) -> tuple[str, ...]:
@@ -48,10 +48,10 @@ def has_shared_cache(context: DemoContext) -> bool:
     return bool(online_settings.cache_redis_url or online_settings.cache_actors)
 
 
-def exercise_caches(context: DemoContext, period: Period) -> CacheUsage:
+def exercise_caches(context: DemoContext, period: ReplayPeriod) -> CacheUsage:
     """Sends the same requests in several rounds and counts the hits in each cache tier."""
     online_settings, redis = context.platform.settings.online, context.platform.shared_cache()
-    bodies, end = first_requests(context, period, _REQUESTS, period.end), period.end
+    bodies, end = first_requests(context, period, _REQUEST_COUNT, period.end), period.end
     with open_client(context.platform) as client:
         hits_by_round = {
             "first": _count_tier_hits(client, bodies, end),
@@ -85,7 +85,7 @@ def _count_tier_hits(client: httpx.Client, bodies: Sequence[Body], as_of: int) -
             json={**body, "at": format_time(as_of)},
         )
         if response.status_code != 200:
-            hit_counts[_FAILED] += 1
+            hit_counts[_FAILURE_KEY] += 1
             continue
         (features,) = response.json()["provenance"]
         hit_counts.update(feature["tier"] for feature in features.values() if feature["tier"])

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.terminal.output import Output, OutputOption, note, show_one
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
@@ -38,20 +38,20 @@ def demo(
             quick=quick,
             retrains=retrain,
         )
-    show_one(report.data(), output, lambda: _format_report(report))
-    note(f"Also written: {platform().home.reports}/demo.md, demo.json")
+    show_result(report.data(), output, lambda: _format_report(report))
+    print_note(f"Also written: {platform().home.reports}/demo.md, demo.json")
     raise typer.Exit(0 if report.held else 1)
 
 
 def _print_step(step: Step) -> None:
-    from tondo.examples.demo.report import step_line
+    from tondo.examples.demo.report import format_step_line
 
-    note(step_line(step))
+    print_note(format_step_line(step))
 
 
 def _format_report(report: Report) -> str:
-    from tondo.examples.demo.report import as_lines, as_table
+    from tondo.examples.demo.report import format_lines, format_table
 
     if sys.stdout.isatty():
-        return as_table(report, shutil.get_terminal_size().columns)
-    return "\n".join(as_lines(report))
+        return format_table(report, shutil.get_terminal_size().columns)
+    return "\n".join(format_lines(report))

@@ -7,19 +7,19 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.control.client import control
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.data.service.large_work import ingest_files
 from tondo.app.installation.current_user import whoami
 from tondo.app.projects.service.loading.paths import load_path
-from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import PROJECT, SOURCES, DemoContext
+from tondo.examples.demo.report import DemoStepResult
+from tondo.examples.demo.stage import PROJECT_DIR, SOURCES, DemoContext
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import IngestReport
 
 
 @dataclass(frozen=True, slots=True)
-class ApplyStepResult(Result):
+class ApplyStepResult(DemoStepResult):
     """The number of resources in the project, and how many were new or changed."""
 
     resources: int
@@ -40,7 +40,7 @@ class ApplyStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class IngestStepResult(Result):
+class IngestStepResult(DemoStepResult):
     """The total and newly added row counts for each lake table."""
 
     rows: Mapping[str, int]
@@ -66,15 +66,15 @@ class IngestStepResult(Result):
 
 def apply_definitions(context: DemoContext) -> ApplyStepResult:
     """Applies the project, as ``tondo apply examples/flights`` does."""
-    project = load_path(PROJECT)
-    arguments = apply_arguments(project.resources, [project.project])
+    project = load_path(PROJECT_DIR)
+    arguments = build_apply_arguments(project.resources, [project.project])
     with control(context.platform, "tondo demo") as control_client:
         changes = control_client.ask("apply", {**arguments, "actor": whoami()})["changes"]
     changed_resources = [change for change in changes if change["action"] != "unchanged"]
     return ApplyStepResult(len(project.resources), len(changed_resources))
 
 
-def fill_lake(context: DemoContext) -> IngestStepResult:
+def ingest_example_data(context: DemoContext) -> IngestStepResult:
     """Writes the example's files and ingests them, one snapshot per table."""
     context.advance("preparing the 2013 flight data", 0, 0)
     files = write_sources(context.sources)

@@ -9,10 +9,10 @@ from typing import Any
 
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import submit
-from tondo.examples.demo.plain import fit, read_matrices
-from tondo.examples.demo.report import Result
-from tondo.examples.demo.stage import FAMILY, PROJECT, SERVICE, DemoContext
+from tondo.app.runs.service.training import submit_and_wait
+from tondo.examples.demo.plain import fit_booster, read_matrices
+from tondo.examples.demo.report import DemoStepResult
+from tondo.examples.demo.stage import FAMILY, PROJECT_DIR, SERVICE, DemoContext
 
 BASELINES = {
     SERVICE: ("arrival_delay_request_only", "departure delay unknown"),
@@ -26,7 +26,7 @@ _OVERHEAD_GOAL_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class TrainStepResult(Result):
+class TrainStepResult(DemoStepResult):
     """The registered model version. ``auc`` maps each feature service to its test AUC."""
 
     version: int
@@ -60,7 +60,7 @@ class TrainStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class CompareStepResult(Result):
+class CompareStepResult(DemoStepResult):
     """Training times for Ray Train and plain XGBoost, and the validation AUC.
 
     Exceeding the overhead target does not fail the step.
@@ -89,9 +89,9 @@ def train_model(context: DemoContext) -> TrainStepResult:
     """
     should_promote = context.champion() is None
     request = RunRequest(
-        FAMILY, {}, project=PROJECT, promote=should_promote, why="tondo demo", first="prepare"
+        FAMILY, {}, project=PROJECT_DIR, promote=should_promote, why="tondo demo", first="prepare"
     )
-    return parse_training_result(submit(context.platform, request, context.advance))
+    return parse_training_result(submit_and_wait(context.platform, request, context.advance))
 
 
 def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
@@ -110,10 +110,10 @@ def parse_training_result(job: Mapping[str, Any]) -> TrainStepResult:
     )
 
 
-def compare(context: DemoContext, train_result: TrainStepResult) -> CompareStepResult:
+def compare_with_xgboost(context: DemoContext, train_result: TrainStepResult) -> CompareStepResult:
     """Trains on the same files with plain XGBoost, including the time to read them."""
     context.advance("training the plain XGBoost baseline", 0, 0)
-    model = load_model(find_model(FAMILY, [PROJECT]))
+    model = load_model(find_model(FAMILY, [PROJECT_DIR]))
     data = context.platform.home.training / train_result.run / "data"
     fixed_parameters = {"nthread": model.resources.cpus, "seed": model.seed, "eval_metric": "auc"}
     start_time = time.perf_counter()
@@ -121,7 +121,7 @@ def compare(context: DemoContext, train_result: TrainStepResult) -> CompareStepR
         data / "train.parquet", data / "validate.parquet", model.resources.cpus
     )
     parameters = {"objective": model.objective, **model.parameters, **fixed_parameters}
-    booster = fit(matrices, parameters, model.rounds, model.early_stopping)
+    booster = fit_booster(matrices, parameters, model.rounds, model.early_stopping)
     return CompareStepResult(
         ray_seconds=train_result.training_seconds,
         plain_seconds=time.perf_counter() - start_time,

@@ -22,14 +22,14 @@ class PeakMemory:
 
 
 @contextmanager
-def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[PeakMemory]:
+def track_peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[PeakMemory]:
     """Samples total memory usage in a background thread and yields the running peak."""
     peak, stop_event = PeakMemory(), threading.Event()
 
     def sample_memory() -> None:
         is_stopped = False
         while not is_stopped:
-            peak.bytes = max(peak.bytes, total_memory(cluster_file))
+            peak.bytes = max(peak.bytes, platform_memory_bytes(cluster_file))
             is_stopped = stop_event.wait(interval_s)
 
     thread = threading.Thread(target=sample_memory, name="tondo:memory", daemon=True)
@@ -41,7 +41,7 @@ def peak_memory(cluster_file: Path, interval_s: float = 2.0) -> Iterator[PeakMem
         thread.join()
 
 
-def total_memory(cluster_file: Path) -> int:
+def platform_memory_bytes(cluster_file: Path) -> int:
     """Returns the total memory (bytes) of this process, its children and the cluster."""
     current_process = psutil.Process()
     processes = {current_process, *current_process.children(recursive=True)}

@@ -11,26 +11,26 @@ from tondo.app.catalog.resources import StoredResource
 from tondo.app.data.service import online as online_jobs
 from tondo.app.errors import Unavailable
 from tondo.examples.demo.replay import first_requests, next_period
-from tondo.examples.demo.report import Result
+from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import (
     DEPLOYMENT,
     FAMILY,
     SERVICE,
     DemoContext,
-    Period,
+    ReplayPeriod,
     format_local_time,
 )
-from tondo.examples.demo.traffic import TimedResponse, open_model
+from tondo.examples.demo.traffic import TimedResponse, open_prediction_client
 from tondo.features.definitions.library import resolve
 
-_DEPLOY_TIMEOUT_S, _POLL_S = 120.0, 0.25
+_DEPLOY_TIMEOUT_S, _POLL_INTERVAL_S = 120.0, 0.25
 
 
 @dataclass(frozen=True, slots=True)
-class MaterializeStepResult(Result):
+class MaterializeStepResult(DemoStepResult):
     """Each view's new online version and entity count, as of the start of ``period``."""
 
-    period: Period
+    period: ReplayPeriod
     keys: Mapping[str, int]
     versions: Mapping[str, int]
 
@@ -51,7 +51,7 @@ class MaterializeStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class ServeStepResult(Result):
+class ServeStepResult(DemoStepResult):
     """The first prediction. ``since_up_s`` is the time since ``tondo up`` started."""
 
     version: int
@@ -94,7 +94,7 @@ def materialize(stage: DemoContext) -> MaterializeStepResult:
     )
 
 
-def serve(context: DemoContext, up_started_at: float, period: Period) -> ServeStepResult:
+def serve(context: DemoContext, up_started_at: float, period: ReplayPeriod) -> ServeStepResult:
     """Waits until the champion is served, and requests one prediction.
 
     ``up_started_at`` is the ``time.monotonic()`` value when ``tondo up`` started.
@@ -112,12 +112,12 @@ def serve(context: DemoContext, up_started_at: float, period: Period) -> ServeSt
     )
 
 
-def first_prediction(context: DemoContext, period: Period) -> tuple[TimedResponse, float]:
+def first_prediction(context: DemoContext, period: ReplayPeriod) -> tuple[TimedResponse, float]:
     """Returns the champion's first prediction and the monotonic time when serving started."""
     (request,) = first_requests(context, period, 1, period.start)
     wait_until_served(context)
     serving_since = time.monotonic()
-    with open_model(context.platform, FAMILY) as predict:
+    with open_prediction_client(context.platform, FAMILY) as predict:
         return predict(request), serving_since
 
 
@@ -148,7 +148,7 @@ def wait_until_served(context: DemoContext) -> int:
                 f"{address} is still {phase} after {_DEPLOY_TIMEOUT_S:g} s{message}",
                 f"Run: tondo why {address}",
             )
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def is_serving(deployment: StoredResource, version: int) -> bool:

@@ -19,7 +19,7 @@ def read_matrices(train_path: Path, validation_path: Path, threads: int) -> tupl
     return train_matrix, xgboost.DMatrix(matrix, label=label, nthread=threads)
 
 
-def fit(
+def fit_booster(
     matrices: tuple[Any, Any],
     parameters: Mapping[str, Any],
     rounds: int,

@@ -12,28 +12,28 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.installation.actor_names import stream_actor
+from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
-from tondo.examples.demo.report import Result
+from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import (
     FAMILY,
     NEW_YEAR,
     NOVEMBER,
     STREAMS,
     DemoContext,
-    Period,
+    ReplayPeriod,
     format_local_time,
     to_micros,
     to_new_york_time,
 )
 from tondo.examples.demo.traffic import (
     Body,
-    Predict,
+    PredictFunction,
     TimedResponse,
     TrafficStats,
-    open_model,
+    open_prediction_client,
     summarize_responses,
 )
 from tondo.examples.flights.replay import Event, Turn, turns
@@ -41,8 +41,8 @@ from tondo.features.durations import HOUR
 from tondo.features.stream.log import EventLog
 from tondo.features.system.progress import ProgressCallback
 
-Logs = Mapping[str, EventLog]
-CatchUp = Callable[[Mapping[str, int], int], None]
+EventLogs = Mapping[str, EventLog]
+CatchUpCallback = Callable[[Mapping[str, int], int], None]
 """Waits for the stream workers to reach the given offsets and timestamp."""
 
 _TIMEOUT_S = 120.0
@@ -64,10 +64,10 @@ class ReplayClock:
 
 
 @dataclass(frozen=True, slots=True)
-class ReplayStepResult(Result):
+class ReplayStepResult(DemoStepResult):
     """The replayed period, event counts by stream, and response statistics."""
 
-    period: Period
+    period: ReplayPeriod
     events: Mapping[str, int]
     answers: TrafficStats
 
@@ -91,7 +91,7 @@ class ReplayStepResult(Result):
         )
 
 
-def period_after(logs: Logs, days: int) -> Period:
+def period_after_last_event(logs: EventLogs, days: int) -> ReplayPeriod:
     """Returns the period after the last logged event, since streams cannot be rewound.
 
     Raises BadInput if the whole year has already been replayed.
@@ -107,7 +107,7 @@ def period_after(logs: Logs, days: int) -> Period:
             "Set TONDO_HOME to another folder.",
         )
     end = to_micros(to_new_york_time(start_time) + timedelta(days=days))
-    return Period(start_time, min(end, NEW_YEAR))
+    return ReplayPeriod(start_time, min(end, NEW_YEAR))
 
 
 @contextmanager
@@ -128,13 +128,15 @@ def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, Eve
                 close()
 
 
-def next_period(context: DemoContext) -> Period:
+def next_period(context: DemoContext) -> ReplayPeriod:
     """Returns the next period to replay."""
     with _open_logs(context.platform, ReplayClock(NOVEMBER)) as logs:
-        return period_after(logs, context.days)
+        return period_after_last_event(logs, context.days)
 
 
-def first_requests(context: DemoContext, period: Period, count: int, timestamp: int) -> list[Body]:
+def first_requests(
+    context: DemoContext, period: ReplayPeriod, count: int, timestamp: int
+) -> list[Body]:
     """Returns a period's first ``count`` requests, with their time set to ``timestamp`` (µs)."""
     requests = (turn.request for turn in _load_turns(context, period))
     bodies = (request.body() for request in requests if request is not None)
@@ -146,34 +148,37 @@ def first_requests(context: DemoContext, period: Period, count: int, timestamp: 
     return payloads
 
 
-def replay(stage: DemoContext, period: Period) -> ReplayStepResult:
+def replay(stage: DemoContext, period: ReplayPeriod) -> ReplayStepResult:
     """Replays the period on the running platform."""
     clock = ReplayClock(period.start)
-    with _open_logs(stage.platform, clock) as logs, open_model(stage.platform, FAMILY) as predict:
+    with (
+        _open_logs(stage.platform, clock) as logs,
+        open_prediction_client(stage.platform, FAMILY) as predict,
+    ):
         catch_up = _create_catch_up(stage, logs)
-        return play(
+        return play_turns(
             _load_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance
         )
 
 
-def _load_turns(context: DemoContext, period: Period) -> Iterator[Turn]:
+def _load_turns(context: DemoContext, period: ReplayPeriod) -> Iterator[Turn]:
     return turns(context.sources, to_new_york_time(period.start), to_new_york_time(period.end))
 
 
-def play(
+def play_turns(
     replay_turns: Iterable[Turn],
-    logs: Logs,
+    logs: EventLogs,
     clock: ReplayClock,
-    period: Period,
-    catch_up: CatchUp,
-    predict: Predict,
+    period: ReplayPeriod,
+    catch_up: CatchUpCallback,
+    predict: PredictFunction,
     on_progress: ProgressCallback,
 ) -> ReplayStepResult:
     """Replays each turn: appends its events, waits for the workers, then sends its request."""
     offsets = {name: log.end(0) for name, log in logs.items()}
     responses: list[TimedResponse] = []
     for turn in replay_turns:
-        append(turn.events, logs, clock)
+        append_events(turn.events, logs, clock)
         timestamp = turn.request.at if turn.request else period.end
         clock.advance_to(timestamp)
         catch_up({name: log.end(0) for name, log in logs.items()}, timestamp)
@@ -187,14 +192,14 @@ def play(
     return ReplayStepResult(period, events, summarize_responses(responses))
 
 
-def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
+def append_events(events: Sequence[Event], logs: EventLogs, clock: ReplayClock) -> None:
     """Appends events in arrival order, advancing the clock to each arrival time."""
     for (timestamp, stream), group in itertools.groupby(events, lambda e: (e.at, e.stream)):
         clock.advance_to(timestamp)
         logs[stream].append(0, [event.row for event in group])
 
 
-def _create_catch_up(context: DemoContext, logs: Logs) -> CatchUp:
+def _create_catch_up(context: DemoContext, logs: EventLogs) -> CatchUpCallback:
     """Returns a function that waits for the stream workers to catch up.
 
     Assumes one partition per stream. Raises Unavailable if a worker is not running or times out.
@@ -204,7 +209,7 @@ def _create_catch_up(context: DemoContext, logs: Logs) -> CatchUp:
 
     actors = {}
     for stream in logs:
-        name = stream_actor(stream, 0)
+        name = stream_actor_name(stream, 0)
         try:
             actors[stream] = ray.get_actor(name, namespace=NAMESPACE)
         except ValueError:

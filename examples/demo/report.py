@@ -16,7 +16,7 @@ import orjson
 from tondo.app.errors import TondoError
 
 
-class Result:
+class DemoStepResult:
     """Base class for step results, which are dataclasses with JSON-serializable fields."""
 
     __slots__ = ()
@@ -86,7 +86,7 @@ def failed_step(name: str, error: Exception, seconds: float) -> Step:
     return Step(name, False, lines, seconds, {"error": message, "trace": trace})
 
 
-def as_markdown(report: Report) -> str:
+def format_markdown(report: Report) -> str:
     """Formats the report as Markdown."""
     parts = ["# tondo demo", "", f"{report.verdict[:1].upper()}{report.verdict[1:]}."]
     for number, step in enumerate(report.steps, 1):
@@ -96,20 +96,20 @@ def as_markdown(report: Report) -> str:
     return "\n".join([*parts, ""])
 
 
-def as_lines(report: Report) -> list[str]:
+def format_lines(report: Report) -> list[str]:
     """Formats the report as lines of plain text."""
     lines = []
     for step in report.steps:
-        lines += [step_line(step), *(f"    {line}" for line in step.lines)]
+        lines += [format_step_line(step), *(f"    {line}" for line in step.lines)]
     return [*lines, report.verdict]
 
 
-def step_line(step: Step) -> str:
+def format_step_line(step: Step) -> str:
     """Formats a step's status, name and duration as one line."""
     return f"{'ok' if step.held else 'NO':<2}  {step.name:<32}{step.seconds:>7.1f} s"
 
 
-def as_table(report: Report, width: int) -> str:
+def format_table(report: Report, width: int) -> str:
     """Formats the report as a terminal table that is ``width`` characters wide."""
     from rich import box
     from rich.console import Console
@@ -134,7 +134,7 @@ def write_report(report: Report, folder: Path) -> tuple[Path, Path]:
     json_path, markdown_path = folder / "demo.json", folder / "demo.md"
     options = orjson.OPT_INDENT_2 | orjson.OPT_NON_STR_KEYS
     json_path.write_bytes(orjson.dumps(report.data(), option=options))
-    markdown_path.write_text(as_markdown(report))
+    markdown_path.write_text(format_markdown(report))
     return json_path, markdown_path
 
 

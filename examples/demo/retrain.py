@@ -8,16 +8,16 @@ from typing import Any
 
 from tondo.app.catalog.resources import make
 from tondo.app.control.client import control
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.monitoring.policy.retraining import Retrain
 from tondo.app.monitoring.service.drift import check_drift, evaluate_rules, run_reason
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.runs.service.training import submit
+from tondo.app.runs.service.training import submit_and_wait
 from tondo.app.times import format_time, parse_time
 from tondo.examples.demo.learn import TrainStepResult, parse_training_result
 from tondo.examples.demo.online import wait_until_served
 from tondo.examples.demo.replay import first_requests
-from tondo.examples.demo.report import Result
+from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import (
     DECEMBER,
     DEPLOYMENT,
@@ -25,14 +25,14 @@ from tondo.examples.demo.stage import (
     MONITOR,
     NEW_YEAR,
     NOVEMBER,
-    PROJECT,
+    PROJECT_DIR,
     DemoContext,
-    Period,
+    ReplayPeriod,
     format_local_time,
 )
-from tondo.examples.demo.traffic import BackgroundTraffic, TrafficStats, open_model
+from tondo.examples.demo.traffic import BackgroundTraffic, TrafficStats, open_prediction_client
 
-SETTINGS = {
+RETRAIN_SETTINGS = {
     "train_until": format_time(NOVEMBER),
     "validate_until": format_time(DECEMBER),
     "baselines": "none",
@@ -57,7 +57,7 @@ _MAX_COLUMNS, _REQUEST_COUNT = 5, 100
 
 
 @dataclass(frozen=True, slots=True)
-class DriftStepResult(Result):
+class DriftStepResult(DemoStepResult):
     """The drift check's result and each retraining rule's decision."""
 
     drift: Mapping[str, Any]
@@ -90,7 +90,7 @@ class DriftStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class RetrainStepResult(Result):
+class RetrainStepResult(DemoStepResult):
     """The result of retraining under load: the new version, if any, and response statistics.
 
     ``phases`` lists the rollout phases that the new version went through.
@@ -130,7 +130,7 @@ class RetrainStepResult(Result):
         )
 
 
-def find_drift(context: DemoContext) -> DriftStepResult:
+def detect_drift(context: DemoContext) -> DriftStepResult:
     """Compares December with the champion's training data, and evaluates the rules."""
     drift = check_drift(context.platform, MONITOR, (DECEMBER, NEW_YEAR), context.advance)
     decisions = evaluate_rules(context.platform, drift)
@@ -140,7 +140,9 @@ def find_drift(context: DemoContext) -> DriftStepResult:
     )
 
 
-def retrain(context: DemoContext, drift: DriftStepResult, period: Period) -> RetrainStepResult:
+def retrain(
+    context: DemoContext, drift: DriftStepResult, period: ReplayPeriod
+) -> RetrainStepResult:
     """Retrains if a rule triggered, while requests continue in the background."""
     requests = first_requests(context, period, _REQUEST_COUNT, period.end)
     events_before = _set_rollout(context)
@@ -151,14 +153,16 @@ def retrain(context: DemoContext, drift: DriftStepResult, period: Period) -> Ret
         if rule_decision["kind"] == Retrain.__name__
     ]
     trained_model = None
-    with open_model(context.platform, FAMILY) as predict:
+    with open_prediction_client(context.platform, FAMILY) as predict:
         traffic = BackgroundTraffic(predict, requests).start()
         try:
             if rules:
                 reason = run_reason(rules[0], Retrain(reasons[rules[0]]))
-                request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
+                request = RunRequest(
+                    FAMILY, RETRAIN_SETTINGS, project=PROJECT_DIR, promote=True, why=reason
+                )
                 trained_model = parse_training_result(
-                    submit(context.platform, request, context.advance)
+                    submit_and_wait(context.platform, request, context.advance)
                 )
             champion = wait_until_served(context)
             traffic.wait_for(champion)
@@ -186,6 +190,6 @@ def _set_rollout(context: DemoContext) -> int:
     updated_deployment = replace(deployment, spec=staged_deployment.spec)
     with control(context.platform, "tondo demo") as control_client:
         control_client.ask(
-            "apply", {**apply_arguments([updated_deployment], []), "actor": "tondo demo"}
+            "apply", {**build_apply_arguments([updated_deployment], []), "actor": "tondo demo"}
         )
     return events

@@ -15,7 +15,7 @@ from tondo.examples.flights import prepare
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery import aliases_of
 
-PROJECT = Path(prepare.__file__).resolve().parent
+PROJECT_DIR = Path(prepare.__file__).resolve().parent
 FAMILY = DEPLOYMENT = MONITOR = "flights.arrival_delay"
 SERVICE = "arrival_delay"
 STREAMS = ("departures", "landings", "weather")
@@ -25,7 +25,7 @@ _EPOCH = datetime.fromisoformat("1970-01-01T00:00:00+00:00")
 
 
 @dataclass(frozen=True, slots=True)
-class Period:
+class ReplayPeriod:
     """A replay interval [start, end), in UTC µs."""
 
     start: int

@@ -10,14 +10,14 @@ from tondo.app.cluster.service.processes import cluster_processes
 from tondo.app.cluster.service.starting import up
 from tondo.examples.demo.memory import total_memory_bytes
 from tondo.examples.demo.online import first_prediction
-from tondo.examples.demo.report import Result, format_gigabytes
-from tondo.examples.demo.stage import DemoContext, Period
+from tondo.examples.demo.report import DemoStepResult, format_gigabytes
+from tondo.examples.demo.stage import DemoContext, ReplayPeriod
 
 _RESTART_GOAL_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
-class StartStepResult(Result):
+class StartStepResult(DemoStepResult):
     """The result of starting the platform. ``began`` is a ``time.monotonic()`` value."""
 
     was_running: bool
@@ -40,7 +40,7 @@ class StartStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class RestartStepResult(Result):
+class RestartStepResult(DemoStepResult):
     """The shutdown time, time to first prediction and model version after a restart."""
 
     down_s: float
@@ -67,7 +67,7 @@ class RestartStepResult(Result):
 
 
 @dataclass(frozen=True, slots=True)
-class StopStepResult(Result):
+class StopStepResult(DemoStepResult):
     """The result of stopping the platform."""
 
     message: str
@@ -78,7 +78,7 @@ class StopStepResult(Result):
         return (self.message,)
 
 
-def start(stage: DemoContext) -> StartStepResult:
+def start_platform(stage: DemoContext) -> StartStepResult:
     """Starts the platform as ``tondo up`` does, unless it is already up."""
     was_running, started_at = stage.platform.cluster() is not None, time.monotonic()
     up(stage.platform, None, stage.advance)
@@ -95,7 +95,7 @@ def start(stage: DemoContext) -> StartStepResult:
     )
 
 
-def restart(stage: DemoContext, period: Period) -> RestartStepResult:
+def restart_platform(stage: DemoContext, period: ReplayPeriod) -> RestartStepResult:
     """Restarts the platform and measures the time until the model is served again."""
     started_at = time.monotonic()
     down(stage.platform, stage.advance)
@@ -110,6 +110,6 @@ def restart(stage: DemoContext, period: Period) -> RestartStepResult:
     )
 
 
-def stop(context: DemoContext) -> StopStepResult:
+def stop_platform(context: DemoContext) -> StopStepResult:
     """Stops the platform; all state stays in the home directory."""
     return StopStepResult(down(context.platform, context.advance))

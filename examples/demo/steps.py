@@ -11,19 +11,19 @@ from typing import TypeVar
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.examples.demo.caches import exercise_caches, has_shared_cache
-from tondo.examples.demo.ingest import apply_definitions, fill_lake
-from tondo.examples.demo.learn import compare, train_model
-from tondo.examples.demo.memory import peak_memory
+from tondo.examples.demo.ingest import apply_definitions, ingest_example_data
+from tondo.examples.demo.learn import compare_with_xgboost, train_model
+from tondo.examples.demo.memory import track_peak_memory
 from tondo.examples.demo.online import materialize, serve
 from tondo.examples.demo.replay import replay
-from tondo.examples.demo.report import Report, Result, Step, failed_step, write_report
-from tondo.examples.demo.retrain import find_drift, retrain
+from tondo.examples.demo.report import DemoStepResult, Report, Step, failed_step, write_report
+from tondo.examples.demo.retrain import detect_drift, retrain
 from tondo.examples.demo.stage import DemoContext
-from tondo.examples.demo.starting import restart, start, stop
+from tondo.examples.demo.starting import restart_platform, start_platform, stop_platform
 from tondo.examples.demo.verification import verify
 from tondo.features.system.progress import ProgressCallback
 
-R = TypeVar("R", bound=Result)
+R = TypeVar("R", bound=DemoStepResult)
 StepCallback = Callable[[Step], None]
 
 
@@ -75,14 +75,14 @@ def run_demo(
     start_time, runner = time.monotonic(), DemoRunner(tell)
     context = DemoContext(platform, days, advance)
     was_running = platform.cluster() is not None
-    with peak_memory(platform.home.cluster) as peak:
+    with track_peak_memory(platform.home.cluster) as peak:
         try:
             with suppress(Ended):
                 _run_steps(context, runner, quick, retrains)
         finally:
             if not was_running:
                 with suppress(Ended):
-                    runner.run("platform stopped", lambda: stop(context))
+                    runner.run("platform stopped", lambda: stop_platform(context))
     report = Report(tuple(runner.steps), time.monotonic() - start_time, peak.bytes)
     write_report(report, platform.home.reports)
     return report
@@ -90,11 +90,11 @@ def run_demo(
 
 def _run_steps(context: DemoContext, runner: DemoRunner, quick: bool, should_retrain: bool) -> None:
     run = runner.run
-    platform = run("platform started", lambda: start(context))
+    platform = run("platform started", lambda: start_platform(context))
     run("definitions applied", lambda: apply_definitions(context))
-    run("flights ingested", lambda: fill_lake(context))
+    run("flights ingested", lambda: ingest_example_data(context))
     model = run("model trained and registered", lambda: train_model(context))
-    run("compared with plain XGBoost", lambda: compare(context, model))
+    run("compared with plain XGBoost", lambda: compare_with_xgboost(context, model))
     period = run("features materialized", lambda: materialize(context)).period
     run("model deployed, first prediction", lambda: serve(context, platform.began, period))
     if quick:
@@ -105,7 +105,7 @@ def _run_steps(context: DemoContext, runner: DemoRunner, quick: bool, should_ret
     run("served features verified", lambda: verify(context))
     if not should_retrain:
         return
-    drift = run("drift checked", lambda: find_drift(context))
+    drift = run("drift checked", lambda: detect_drift(context))
     run("model retrained under load", lambda: retrain(context, drift, period))
     if not platform.was_running:
-        run("platform restarted", lambda: restart(context, period))
+        run("platform restarted", lambda: restart_platform(context, period))

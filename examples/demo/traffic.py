@@ -19,7 +19,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import open_client
 
 Body = Mapping[str, Any]
-_MIN_CONSECUTIVE = 10
+_MIN_CONSECUTIVE_RESPONSES = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class TimedResponse:
     problem: str = ""
 
 
-Predict = Callable[[Body], TimedResponse]
+PredictFunction = Callable[[Body], TimedResponse]
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ def summarize_responses(responses: Sequence[TimedResponse]) -> TrafficStats:
 
 
 @contextmanager
-def open_model(platform: Platform, model: str) -> Iterator[Predict]:
+def open_prediction_client(platform: Platform, model: str) -> Iterator[PredictFunction]:
     """Yields a function that requests a prediction from the service, over one connection."""
     with open_client(platform) as client:
 
@@ -103,12 +103,14 @@ def parse_response(status: int, content: bytes, latency_ms: float) -> TimedRespo
 class BackgroundTraffic:
     """Sends requests from a background thread, pausing ``interval_s`` between them."""
 
-    def __init__(self, predict: Predict, bodies: Sequence[Body], interval_s: float = 0.05) -> None:
+    def __init__(
+        self, predict: PredictFunction, bodies: Sequence[Body], interval_s: float = 0.05
+    ) -> None:
         self._predict = predict
         self._bodies = cycle(bodies)
         self._interval_s = interval_s
         self._responses: list[TimedResponse] = []
-        self._stop = threading.Event()
+        self._stop_event = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tondo:traffic", daemon=True)
 
     def start(self) -> BackgroundTraffic:
@@ -118,24 +120,24 @@ class BackgroundTraffic:
 
     def stop(self) -> TrafficStats:
         """Stops after the current request and returns the traffic statistics."""
-        self._stop.set()
+        self._stop_event.set()
         self._thread.join()
         return summarize_responses(self._responses)
 
     def wait_for(self, version: int, timeout_s: float = 15.0) -> None:
         """Waits until ``version`` serves ten consecutive requests or the timeout expires."""
         deadline = time.monotonic() + timeout_s
-        while time.monotonic() < deadline and not self._stop.wait(self._interval_s):
-            recent_responses = self._responses[-_MIN_CONSECUTIVE:]
-            if len(recent_responses) == _MIN_CONSECUTIVE and all(
+        while time.monotonic() < deadline and not self._stop_event.wait(self._interval_s):
+            recent_responses = self._responses[-_MIN_CONSECUTIVE_RESPONSES:]
+            if len(recent_responses) == _MIN_CONSECUTIVE_RESPONSES and all(
                 response.version == version for response in recent_responses
             ):
                 return
 
     def _run(self) -> None:
-        while not self._stop.is_set():
+        while not self._stop_event.is_set():
             self._responses.append(self._predict(next(self._bodies)))
-            self._stop.wait(self._interval_s)
+            self._stop_event.wait(self._interval_s)
 
 
 def _elapsed_ms(start_time: float) -> float:

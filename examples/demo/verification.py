@@ -8,12 +8,12 @@ from typing import Any
 
 from tondo.app.data.service import online as online_jobs
 from tondo.app.monitoring.service import served_check
-from tondo.examples.demo.report import Result
+from tondo.examples.demo.report import DemoStepResult
 from tondo.examples.demo.stage import SERVICE, DemoContext
 
 
 @dataclass(frozen=True, slots=True)
-class VerifyStepResult(Result):
+class VerifyStepResult(DemoStepResult):
     """The result of recomputing served features at the stream positions they were read from.
 
     ``differences_at_q`` counts values that in-flight events would have changed. These reflect
@@ -55,7 +55,8 @@ def verify(context: DemoContext) -> VerifyStepResult:
     library = context.platform.library()
     committed_rows = online_jobs.flush_to_lake(context.platform, library)
     return parse_check_result(
-        served_check.check(context.platform, library, SERVICE, context.advance), committed_rows
+        served_check.check_consistency(context.platform, library, SERVICE, context.advance),
+        committed_rows,
     )
 
 

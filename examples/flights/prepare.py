@@ -59,7 +59,7 @@ ZONES_WITHOUT_AIRPORT_ROW = {
 without daylight saving, which their arrival times confirm to the minute."""
 
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
-_WEATHER_VALUES = (
+_WEATHER_COLUMNS = (
     "temp dewp humid wind_dir wind_speed wind_gust precip pressure visib".split()  # noqa: SIM905
 )
 
@@ -70,7 +70,9 @@ def write_sources(folder: Path) -> dict[str, Path]:
     The output is deterministic, so ingesting it again is a no-op.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    return {name: _write(table, folder / f"{name}.parquet") for name, table in tables().items()}
+    return {
+        name: _write_parquet(table, folder / f"{name}.parquet") for name, table in tables().items()
+    }
 
 
 def tables() -> dict[str, pa.Table]:
@@ -165,7 +167,7 @@ def weather_table(raw: pa.Table) -> pa.Table:
         {
             "report_id": pc.binary_join_element_wise(raw["origin"], pa.array(hour_labels), "-"),
             "origin": raw["origin"],
-            **{name: raw[name].cast(pa.float64()) for name in _WEATHER_VALUES},
+            **{name: raw[name].cast(pa.float64()) for name in _WEATHER_COLUMNS},
             "observed_at": observed_at,
             "published_at": _to_timestamps(observed_micros + WEATHER_PUBLISHED_AFTER),
         }
@@ -313,7 +315,7 @@ def _parse_csv(text: bytes) -> pa.Table:
     return pcsv.read_csv(pa.BufferReader(text), convert_options=options)
 
 
-def _write(table: pa.Table, path: Path) -> Path:
+def _write_parquet(table: pa.Table, path: Path) -> Path:
     temp_path = path.with_suffix(".unfinished")
     pq.write_table(table, temp_path)
     os.replace(temp_path, path)

@@ -11,10 +11,10 @@ from typing import Any
 
 from tondo.features.errors import DamagedData
 
-_FLOAT = struct.Struct("<d")
-_TIME = struct.Struct("<q")
-_TIMES = struct.Struct("<qq")
-_PLAIN_EVENT = struct.Struct("<qq2xd")
+_FLOAT_STRUCT = struct.Struct("<d")
+_TIME_STRUCT = struct.Struct("<q")
+_TIME_PAIR_STRUCT = struct.Struct("<qq")
+_PLAIN_EVENT_STRUCT = struct.Struct("<qq2xd")
 """The most common event layout: two timestamps, no sequence number and a float value."""
 _INLINE_BIAS = 64
 """Integers from −64 to 127 take one byte."""
@@ -26,82 +26,82 @@ _LONG_SIZE_TAG = 255
 class BinaryWriter:
     """Encodes values in the binary format of partial aggregates."""
 
-    __slots__ = ("_parts",)
+    __slots__ = ("_buffer",)
 
     def __init__(self) -> None:
-        self._parts = bytearray()
+        self._buffer = bytearray()
 
-    def whole(self, number: int) -> None:
+    def integer(self, number: int) -> None:
         """Writes a variable-length integer.
 
         Small values take one byte. Larger values are written as length-prefixed two's complement.
         """
         if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
-            self._parts.append(number + _INLINE_BIAS)
+            self._buffer.append(number + _INLINE_BIAS)
             return
         size = ((number if number >= 0 else ~number).bit_length() >> 3) + 1
         if _SIZE_TAG_BASE + size < _LONG_SIZE_TAG:
-            self._parts.append(_SIZE_TAG_BASE + size)
+            self._buffer.append(_SIZE_TAG_BASE + size)
         else:
-            self._parts.append(_LONG_SIZE_TAG)
-            self.whole(size)
-        self._parts += number.to_bytes(size, "little", signed=True)
+            self._buffer.append(_LONG_SIZE_TAG)
+            self.integer(size)
+        self._buffer += number.to_bytes(size, "little", signed=True)
 
     def integers(self, *numbers: int) -> None:
         """Writes several integers."""
-        buffer = self._parts
+        buffer = self._buffer
         for number in numbers:
             if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
                 buffer.append(number + _INLINE_BIAS)
             else:
-                self.whole(number)
+                self.integer(number)
 
     def time(self, time: int) -> None:
         """Writes a timestamp (µs) as eight bytes."""
-        self._parts += _TIME.pack(time)
+        self._buffer += _TIME_STRUCT.pack(time)
 
     def times(self, one: int, other: int) -> None:
         """Writes two timestamps (µs)."""
-        self._parts += _TIMES.pack(one, other)
+        self._buffer += _TIME_PAIR_STRUCT.pack(one, other)
 
     def written(self, data: bytes) -> None:
         """Appends bytes that are already encoded."""
-        self._parts += data
+        self._buffer += data
 
     def raw(self, data: bytes) -> None:
         """Writes length-prefixed bytes."""
-        self.whole(len(data))
-        self._parts += data
+        self.integer(len(data))
+        self._buffer += data
 
     def value(self, value: Any) -> None:
         """Writes None, a bool, int, float, str or bytes, or a list of them, with a type tag."""
         if value is None:
-            self._parts += b"n"
+            self._buffer += b"n"
         elif isinstance(value, bool):
-            self._parts += b"T" if value else b"F"
+            self._buffer += b"T" if value else b"F"
         elif isinstance(value, int):
-            self._parts += b"i"
-            self.whole(value)
+            self._buffer += b"i"
+            self.integer(value)
         elif isinstance(value, float):
-            self._parts += b"f" + _FLOAT.pack(value)
+            self._buffer += b"f" + _FLOAT_STRUCT.pack(value)
         elif isinstance(value, str):
-            self._parts += b"s"
+            self._buffer += b"s"
             self.raw(value.encode())
         elif isinstance(value, bytes):
-            self._parts += b"b"
+            self._buffer += b"b"
             self.raw(value)
         else:
             self._list(value)
 
     def _list(self, values: Sequence[Any]) -> None:
-        self._parts += b"l"
-        self.whole(len(values))
+        self._buffer += b"l"
+        self.integer(len(values))
         for value in values:
             self.value(value)
 
     def done(self) -> bytes:
         """Returns the bytes written so far."""
-        return bytes(self._parts)
+        return bytes(self._buffer)
 
 
 class BinaryReader:
@@ -113,7 +113,7 @@ class BinaryReader:
         self._data = data
         self._offset = offset
 
-    def whole(self) -> int:
+    def integer(self) -> int:
         """Reads a variable-length integer."""
         offset = self._offset
         try:
@@ -123,7 +123,7 @@ class BinaryReader:
         self._offset = offset = offset + 1
         if tag < _SIZE_TAG_BASE:
             return tag - _INLINE_BIAS
-        size = tag - _SIZE_TAG_BASE if tag < _LONG_SIZE_TAG else self.whole()
+        size = tag - _SIZE_TAG_BASE if tag < _LONG_SIZE_TAG else self.integer()
         offset = self._offset
         end = offset + size
         if size < 1 or end > len(self._data):
@@ -146,29 +146,34 @@ class BinaryReader:
                 offset = end
             else:  # very large, or damaged
                 self._offset = offset - 1
-                numbers.append(self.whole())
+                numbers.append(self.integer())
                 offset = self._offset
         self._offset = offset
         return numbers
 
-    def event(self) -> tuple[int, int, Any, Any]:
+    def event_entry(self) -> tuple[int, int, Any, Any]:
         """Reads a ``first`` or ``last`` entry: (event time, available time, sequence, value)."""
         offset = self._offset
-        if self._data[offset + _TIMES.size : offset + _TIMES.size + 2] == b"nf":
+        if (
+            self._data[offset + _TIME_PAIR_STRUCT.size : offset + _TIME_PAIR_STRUCT.size + 2]
+            == b"nf"
+        ):
             try:
-                event_time, available_at, value = _PLAIN_EVENT.unpack_from(self._data, offset)
+                event_time, available_at, value = _PLAIN_EVENT_STRUCT.unpack_from(
+                    self._data, offset
+                )
             except struct.error:
                 raise damaged_partial_error() from None
-            self._offset = offset + _PLAIN_EVENT.size
+            self._offset = offset + _PLAIN_EVENT_STRUCT.size
             return event_time, available_at, None, value
         return (*self.times(), self.value(), self.value())
 
     def time(self) -> int:
         """Reads a timestamp (µs)."""
         offset = self._offset
-        self._offset = offset + _TIME.size
+        self._offset = offset + _TIME_STRUCT.size
         try:
-            (time,) = _TIME.unpack_from(self._data, offset)
+            (time,) = _TIME_STRUCT.unpack_from(self._data, offset)
         except struct.error:
             raise damaged_partial_error() from None
         return int(time)
@@ -176,17 +181,17 @@ class BinaryReader:
     def times(self) -> tuple[int, int]:
         """Reads two timestamps (µs)."""
         offset = self._offset
-        self._offset = offset + _TIMES.size
+        self._offset = offset + _TIME_PAIR_STRUCT.size
         try:
-            first, second = _TIMES.unpack_from(self._data, offset)
+            first, second = _TIME_PAIR_STRUCT.unpack_from(self._data, offset)
         except struct.error:
             raise damaged_partial_error() from None
         return first, second
 
-    def many_times(self, count: int) -> tuple[int, ...]:
+    def timestamps(self, count: int) -> tuple[int, ...]:
         """Reads ``count`` timestamps (µs)."""
         offset = self._offset
-        self._offset = offset + _TIME.size * count
+        self._offset = offset + _TIME_STRUCT.size * count
         try:
             return struct.unpack_from(f"<{count}q", self._data, offset)
         except struct.error:
@@ -194,7 +199,7 @@ class BinaryReader:
 
     def raw(self) -> bytes:
         """Reads length-prefixed bytes."""
-        size = self.whole()
+        size = self.integer()
         end = self._offset + size
         if size < 0 or end > len(self._data):
             raise damaged_partial_error()
@@ -208,15 +213,15 @@ class BinaryReader:
         kind = self._data[offset : offset + 1]
         self._offset = offset = offset + 1
         if kind == b"f":
-            self._offset = offset + _FLOAT.size
+            self._offset = offset + _FLOAT_STRUCT.size
             try:
-                return _FLOAT.unpack_from(self._data, offset)[0]
+                return _FLOAT_STRUCT.unpack_from(self._data, offset)[0]
             except struct.error:
                 raise damaged_partial_error() from None
         if kind == b"n":
             return None
         if kind == b"i":
-            return self.whole()
+            return self.integer()
         if kind == b"s":
             return self._read_string()
         if kind in (b"T", b"F"):
@@ -224,7 +229,7 @@ class BinaryReader:
         if kind == b"b":
             return self.raw()
         if kind == b"l":
-            return [self.value() for _ in range(self.whole())]
+            return [self.value() for _ in range(self.integer())]
         raise damaged_partial_error()
 
     def _read_string(self) -> str:

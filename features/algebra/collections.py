@@ -10,9 +10,13 @@ import math
 from typing import Any
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.kinds import Algebra, Order, Partial, is_nan
+from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, is_nan
 from tondo.features.errors import ValueStateError
-from tondo.features.language.aggregations import MAX_DISTINCT, MAX_GROUPS, MAX_HISTOGRAM
+from tondo.features.language.aggregations import (
+    MAX_DISTINCT_VALUES,
+    MAX_GROUPS,
+    MAX_HISTOGRAM_ENTRIES,
+)
 
 OVERFLOW = "over"
 _BUCKETS_PER_OCTAVE = 64
@@ -36,10 +40,10 @@ class BoundedMap(Algebra):
     def empty(self) -> Partial:
         return {}
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         return self._with_entry(partial, nan_to_none(value), 1, order)
 
-    def _with_entry(self, partial: Partial, entry: Any, value: Any, order: Order) -> Partial:
+    def _with_entry(self, partial: Partial, entry: Any, value: Any, order: EventOrder) -> Partial:
         """Returns a copy with ``value`` added to ``entry``. A None value only creates the entry."""
         if partial == OVERFLOW:
             return OVERFLOW
@@ -48,7 +52,7 @@ class BoundedMap(Algebra):
         entry_partial = (
             entry_partial if value is None else self._inner.add(entry_partial, value, order)
         )
-        return self._checked({**partial, entry: entry_partial})
+        return self._enforce_limit({**partial, entry: entry_partial})
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         if OVERFLOW in (a, b):
@@ -61,52 +65,54 @@ class BoundedMap(Algebra):
                 if current_partial is None
                 else self._inner.merge(current_partial, entry_partial)
             )
-        return self._checked(merged_entries)
+        return self._enforce_limit(merged_entries)
 
-    def entries(self, partial: Partial) -> dict[Any, Any]:
+    def sorted_entries(self, partial: Partial) -> dict[Any, Any]:
         """Returns the sorted entries. Raises ValueStateError if the size limit was exceeded."""
         if partial == OVERFLOW:
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
-        return {entry: partial[entry] for entry in sorted(partial, key=entry_key)}
+        return {entry: partial[entry] for entry in sorted(partial, key=entry_sort_key)}
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
         if partial == OVERFLOW:
-            out.whole(-1)
+            out.integer(-1)
             return
-        entries = self.entries(partial)
-        out.whole(len(entries))
+        entries = self.sorted_entries(partial)
+        out.integer(len(entries))
         for entry, entry_partial in entries.items():
             out.value(entry)
             self._inner.write(entry_partial, out)
 
     def read(self, data: BinaryReader) -> Partial:
-        size = data.whole()
+        size = data.integer()
         if size < 0:
             return OVERFLOW
         return {data.value(): self._inner.read(data) for _ in range(size)}
 
-    def _checked(self, entries: dict[Any, Any]) -> Partial:
+    def _enforce_limit(self, entries: dict[Any, Any]) -> Partial:
         return OVERFLOW if len(entries) > self._bound else entries
 
 
 class Distinct(BoundedMap):
     """The number of distinct values; NaN counts as one value."""
 
-    _bound, _entry_label = MAX_DISTINCT, "distinct values"
+    _bound, _entry_label = MAX_DISTINCT_VALUES, "distinct values"
 
     def finish(self, partial: Partial) -> int:
-        return len(self.entries(partial))
+        return len(self.sorted_entries(partial))
 
 
-class Histogram(BoundedMap):
+class ValueHistogram(BoundedMap):
     """Counts the occurrences of each value; NaN counts as one value."""
 
-    _bound, _entry_label = MAX_HISTOGRAM, "values in a histogram"
+    _bound, _entry_label = MAX_HISTOGRAM_ENTRIES, "values in a histogram"
 
     def finish(self, partial: Partial) -> dict[str, int]:
         """Returns the counts, sorted by string key. Raises ValueStateError above the limit."""
-        counts = {value_text(value): count for value, count in self.entries(partial).items()}
+        counts = {
+            format_map_key(value): count for value, count in self.sorted_entries(partial).items()
+        }
         return dict(sorted(counts.items()))
 
 
@@ -124,8 +130,8 @@ class Quantiles(Algebra):
     def empty(self) -> Partial:
         return {}
 
-    def add(self, partial: Partial, value: float, order: Order) -> Partial:
-        bucket = bucket_of(value)
+    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
+        bucket = bucket_index(value)
         return {**partial, bucket: partial.get(bucket, 0) + 1}
 
     def merge(self, a: Partial, b: Partial) -> Partial:
@@ -143,13 +149,13 @@ class Quantiles(Algebra):
         return [_value_at_rank(sorted_buckets, nearest_rank(q, total)) for q in self._quantiles]
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        out.whole(len(partial))
+        out.integer(len(partial))
         for bucket, count in sorted(partial.items()):
-            out.whole(bucket)
-            out.whole(count)
+            out.integer(bucket)
+            out.integer(count)
 
     def read(self, data: BinaryReader) -> Partial:
-        return {data.whole(): data.whole() for _ in range(data.whole())}
+        return {data.integer(): data.integer() for _ in range(data.integer())}
 
 
 class Grouped(BoundedMap):
@@ -161,14 +167,14 @@ class Grouped(BoundedMap):
         super().__init__(inner)
         self._is_count = is_count
 
-    def add(self, partial: Partial, value: tuple[Any, Any], order: Order) -> Partial:
+    def add(self, partial: Partial, value: tuple[Any, Any], order: EventOrder) -> Partial:
         return self._with_entry(partial, *value, order)
 
     def finish(self, partial: Partial) -> dict[str, Any] | None:
         """Returns the non-null results by group. An empty result is None, or {} for counts."""
-        entries = self.entries(partial)
+        entries = self.sorted_entries(partial)
         results = {
-            value_text(group): self._inner.finish(entry_partial)
+            format_map_key(group): self._inner.finish(entry_partial)
             for group, entry_partial in entries.items()
         }
         non_null_results = {
@@ -182,12 +188,12 @@ def nan_to_none(value: Any) -> Any:
     return None if is_nan(value) else value
 
 
-def entry_key(entry: Any) -> tuple[bool, Any]:
+def entry_sort_key(entry: Any) -> tuple[bool, Any]:
     """Returns a sort key that orders NaN before all other values."""
     return (False, 0) if entry is None else (True, entry)
 
 
-def value_text(value: Any) -> str:
+def format_map_key(value: Any) -> str:
     """Formats a value as a map key: strings unchanged, numbers as in JSON."""
     if value is None:
         return "nan"
@@ -196,7 +202,7 @@ def value_text(value: Any) -> str:
     return value if isinstance(value, str) else repr(value)
 
 
-def bucket_of(value: float) -> int:
+def bucket_index(value: float) -> int:
     """Returns a value's bucket index. Indexes preserve value order, with NaN first."""
     value = float(value)
     if value != value:

@@ -12,17 +12,17 @@ import pyarrow as pa
 
 from tondo.features.algebra import kinds
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.collections import Distinct, Grouped, Histogram, Quantiles
+from tondo.features.algebra.collections import Distinct, Grouped, Quantiles, ValueHistogram
 from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.hyperloglog import HyperLogLog
-from tondo.features.algebra.kinds import Algebra, Order, Partial
-from tondo.features.algebra.lists import pack_lists, unpacker
+from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
+from tondo.features.algebra.lists import get_list_decoder, pack_lists
 from tondo.features.errors import ValueStateError
-from tondo.features.language.aggregations import COUNTS, Aggregation, value_dtype
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation, value_dtype
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
 FAILED = object()
 """Marks a value that could not be computed."""
@@ -86,9 +86,11 @@ class CompiledAggregation:
         values, error_mask = self._compute_values(columns, query_times, is_selected, error_mask)
         if error_mask is not None:
             is_selected = is_selected | error_mask
-        return AggregationInput(is_selected, values, error_mask, groups, self._signs(columns))
+        return AggregationInput(
+            is_selected, values, error_mask, groups, self._retraction_signs(columns)
+        )
 
-    def _signs(self, columns: Mapping[str, pa.Array]) -> Any:
+    def _retraction_signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
             return None
         is_retraction = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
@@ -127,18 +129,20 @@ def compile_aggregation(
     is_fallible = any(can_fail(annotate_types(e, schema)) for e in spec.expressions())
     base_algebra = _base_algebra(spec, dtype)
     algebra: Algebra = (
-        base_algebra if spec.group is None else Grouped(base_algebra, spec.kind in COUNTS)
+        base_algebra
+        if spec.group is None
+        else Grouped(base_algebra, spec.kind in COUNT_AGGREGATIONS)
     )
-    algebra = algebra if before_image is None else _Reversible(algebra)
+    algebra = algebra if before_image is None else _ReversibleAlgebra(algebra)
     return CompiledAggregation(
         name=name,
         spec=spec,
         dtype=dtype,
-        algebra=_Fallible(algebra) if is_fallible else algebra,
+        algebra=_FallibleAlgebra(algebra) if is_fallible else algebra,
         inner=base_algebra,
         window=spec.window,
-        hop=None if spec.window is None else hop_of(spec.window, view_hop),
-        is_count=spec.kind in COUNTS,
+        hop=None if spec.window is None else resolve_hop(spec.window, view_hop),
+        is_count=spec.kind in COUNT_AGGREGATIONS,
         can_fail=is_fallible,
         _value=None if spec.of is None else compile_columns(spec.of, schema),
         _condition=None if spec.condition is None else compile_columns(spec.condition, schema),
@@ -146,7 +150,7 @@ def compile_aggregation(
     )
 
 
-def plain_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
+def to_input_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
     """Returns the value to add for each event: None to skip it, FAILED for an error.
 
     Values are (group, value) if grouped, and (value, sign) if events can be canceled.
@@ -192,18 +196,18 @@ def _base_algebra(spec: Aggregation, dtype: DType) -> Algebra:
     if kind in ("min", "max"):
         return kinds.MinMax(kind)
     if kind in ("first", "last"):
-        return kinds.FirstLast(kind, spec.k, unpacker(dtype) if is_list(dtype) else None)
+        return kinds.FirstLast(kind, spec.k, get_list_decoder(dtype) if is_list(dtype) else None)
     if kind == "top_k":
         return kinds.TopK(spec.k or 1)
     if kind in ("distinct", "histogram"):
-        return Distinct(kinds.Count()) if kind == "distinct" else Histogram(kinds.Count())
+        return Distinct(kinds.Count()) if kind == "distinct" else ValueHistogram(kinds.Count())
     if kind == "approx_distinct":
         return HyperLogLog()
     assert kind == "approx_quantiles", kind
     return Quantiles(spec.quantiles)
 
 
-class _Reversible:
+class _ReversibleAlgebra:
     """Adds support for retractions to an additive algebra. Inputs are (value, sign) pairs.
 
     An event and its retraction may be in different partials. They cancel out when the partials are
@@ -215,13 +219,13 @@ class _Reversible:
         self.empty, self.merge, self.finish = inner.empty, inner.merge, inner.finish
         self.write, self.read = inner.write, inner.read
 
-    def add(self, partial: Partial, value: tuple[Any, int], order: Order) -> Partial:
+    def add(self, partial: Partial, value: tuple[Any, int], order: EventOrder) -> Partial:
         if value[1] > 0:
             return self._add(partial, value[0], order)
         return self.merge(partial, negate(self._add(self.empty(), value[0], order)))
 
 
-class _Fallible(Algebra):
+class _FallibleAlgebra(Algebra):
     """Wraps an algebra to count failed values. Any failure turns the result into an error."""
 
     def __init__(self, inner: Algebra) -> None:
@@ -230,7 +234,7 @@ class _Fallible(Algebra):
     def empty(self) -> Partial:
         return 0, self._inner.empty()
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         failure_count, inner_partial = partial
         if value is FAILED:
             return failure_count + 1, inner_partial
@@ -245,11 +249,11 @@ class _Fallible(Algebra):
         return self._inner.finish(partial[1])
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        out.whole(partial[0])
+        out.integer(partial[0])
         self._inner.write(partial[1], out)
 
     def read(self, data: BinaryReader) -> Partial:
-        return data.whole(), self._inner.read(data)
+        return data.integer(), self._inner.read(data)
 
 
 def negate(partial: Partial) -> Partial:

@@ -87,7 +87,7 @@ def scaled_integers(values: Floats) -> tuple[list[int] | npt.NDArray[np.int64], 
     ], min_exponent
 
 
-def total(values: Floats) -> ScaledInt:
+def exact_sum(values: Floats) -> ScaledInt:
     """Returns the exact sum of finite floats."""
     multiples, exponent = scaled_integers(values)
     return normalize(_integer_sum(multiples), exponent)
@@ -103,7 +103,7 @@ def _integer_sum(multiples: list[int] | npt.NDArray[np.int64]) -> int:
     return sum(chunk_sums)
 
 
-def ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
+def rounded_ratio(numerator: int, denominator: int, exponent: int = 0) -> float:
     """Returns ``numerator / denominator · 2**exponent``, rounded once, or ±inf on overflow."""
     try:
         if exponent >= 0:
@@ -127,4 +127,4 @@ def variance(count: int, total: ScaledInt, squares: ScaledInt) -> float:
     exponent = min(2 * total.exponent, squares.exponent)
     total_squared = total.mantissa * total.mantissa << (2 * total.exponent - exponent)
     numerator = count * (squares.mantissa << (squares.exponent - exponent)) - total_squared
-    return ratio(numerator, count * (count - 1), exponent)
+    return rounded_ratio(numerator, count * (count - 1), exponent)

@@ -6,13 +6,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.lists import sortable
+from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.algebra.view import composite_ids, id_codes, typed_columns
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.views import FeatureView
 
 
-def fact_id(view: FeatureView) -> tuple[str, ...]:
+def fact_id_columns(view: FeatureView) -> tuple[str, ...]:
     """Returns the columns that identify duplicate facts, or () if the view does not deduplicate.
 
     A view with ``where``, ``by`` or ``k`` expects multiple rows per key, so all rows are retained.
@@ -30,7 +30,7 @@ def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
 
     The row with the largest values wins. Columns are compared in name order, and null is lowest.
     """
-    names, source = fact_id(view), view.source
+    names, source = fact_id_columns(view), view.source
     if not names or not events.num_rows:
         return events
     codes = id_codes(composite_ids([*typed_columns(events, source, names).values()]))
@@ -43,7 +43,7 @@ def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
         events.select(tie_breakers).take(pa.array(duplicate_rows)), source, tie_breakers
     )
     sort_table = pa.table(
-        {"": codes[duplicate_rows], **{n: sortable(v) for n, v in values.items()}}
+        {"": codes[duplicate_rows], **{n: to_sortable_array(v) for n, v in values.items()}}
     )
     sort_indices = pc.sort_indices(
         sort_table, [(name, "descending") for name in sort_table.column_names]

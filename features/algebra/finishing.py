@@ -38,30 +38,30 @@ ValueAndState = tuple[Any, str]
 """A (value, state) pair like ``Value``. A plain tuple is five times faster to create."""
 Finisher = Callable[[list[bytes], list[int]], ValueAndState]
 
-_EMPTY: ValueAndState = (None, "empty")
-_ERROR: ValueAndState = (None, "error")
-_ZERO = 64
+_EMPTY_RESULT: ValueAndState = (None, "empty")
+_ERROR_RESULT: ValueAndState = (None, "error")
+_INLINE_BIAS = 64
 """The encoding of 0, and the bias added to single-byte integers (see bytes.py)."""
 _INLINE_LIMIT = 128
 """A first byte of ``_ZERO + _SMALL + n`` starts an integer of ``n`` bytes."""
-_LONG = 191
-_FLOAT, _NONE = ord("f"), ord("n")
-_float_at = struct.Struct("<d").unpack_from
-_EVENT = struct.Struct("<xq8x2sd")
+_LONG_INT_MARKER = 191
+_FLOAT_TAG, _NONE_TAG = ord("f"), ord("n")
+_unpack_float = struct.Struct("<d").unpack_from
+_EVENT_STRUCT = struct.Struct("<xq8x2sd")
 """The layout of one ``FirstLast`` event: timestamp, sequence and value type tags, and a float."""
-_event_at = _EVENT.unpack_from
+_unpack_event = _EVENT_STRUCT.unpack_from
 _PLAIN_TAGS = b"nf"
 _from_bytes = int.from_bytes
 _DECODE_ERRORS = (IndexError, ValueError, struct.error)
 
 
-def finisher_for(slot: CompiledAggregation) -> Finisher:
+def create_finisher(slot: CompiledAggregation) -> Finisher:
     """Returns the function that computes an aggregation's value from packed partials."""
     algebra, kind = slot.algebra, slot.spec.kind
     if isinstance(algebra, Count):
-        return _count
+        return _finish_count
     if isinstance(algebra, IntSum):
-        return _int_mean if kind == "mean" else _int_sum
+        return _finish_int_mean if kind == "mean" else _finish_int_sum
     if isinstance(algebra, FloatSum):
         return _float_sum_finisher(algebra, is_mean=kind == "mean")
     if isinstance(algebra, MinMax):
@@ -84,11 +84,11 @@ def _generic_finisher(algebra: Algebra) -> Finisher:
     return finish
 
 
-def _count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
+def _finish_count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     total = 0
     for i, data in enumerate(buffers):
         offset = offsets[i]
-        count = data[offset] - _ZERO
+        count = data[offset] - _INLINE_BIAS
         offsets[i] = offset + 1
         if count >= _INLINE_LIMIT:
             count, offsets[i] = _read_large_int(data, offset)
@@ -96,30 +96,30 @@ def _count(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     return (total, "value") if total else (0, "empty")
 
 
-def _int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
+def _finish_int_sum(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     count, total = _read_count_and_sum(buffers, offsets)
     if not count:
-        return _EMPTY
+        return _EMPTY_RESULT
     try:
         return check_int64(total), "value"
     except ValueStateError:
-        return _ERROR
+        return _ERROR_RESULT
 
 
-def _int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
+def _finish_int_mean(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
     count, total = _read_count_and_sum(buffers, offsets)
-    return (exact.ratio(total, count), "value") if count else _EMPTY
+    return (exact.rounded_ratio(total, count), "value") if count else _EMPTY_RESULT
 
 
 def _read_count_and_sum(buffers: list[bytes], offsets: list[int]) -> tuple[int, int]:
     total_count = total = 0
     for i, data in enumerate(buffers):
         offset = offsets[i]
-        count = data[offset] - _ZERO
+        count = data[offset] - _INLINE_BIAS
         offset += 1
         if count >= _INLINE_LIMIT:
             count, offset = _read_large_int(data, offset - 1)
-        subtotal = data[offset] - _ZERO
+        subtotal = data[offset] - _INLINE_BIAS
         offset += 1
         if subtotal >= _INLINE_LIMIT:
             subtotal, offset = _read_large_int(data, offset - 1)
@@ -137,22 +137,22 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
         total_count = total = min_exponent = 0
         for i, data in enumerate(buffers):
             offset = offsets[i]
-            count = data[offset] - _ZERO
+            count = data[offset] - _INLINE_BIAS
             offset += 1
             if count >= _INLINE_LIMIT:
                 count, offset = _read_large_int(data, offset - 1)
-            mantissa = data[offset] - _ZERO
+            mantissa = data[offset] - _INLINE_BIAS
             offset += 1
-            if _INLINE_LIMIT <= mantissa < _LONG:  # the common case, inlined for speed
+            if _INLINE_LIMIT <= mantissa < _LONG_INT_MARKER:  # the common case, inlined for speed
                 end = offset + mantissa - _INLINE_LIMIT
                 mantissa, offset = _from_bytes(data[offset:end], "little", signed=True), end
-            elif mantissa == _LONG:
+            elif mantissa == _LONG_INT_MARKER:
                 mantissa, offset = _read_large_int(data, offset - 1)
-            exponent = data[offset] - _ZERO
+            exponent = data[offset] - _INLINE_BIAS
             offset += 1
             if exponent >= _INLINE_LIMIT:
                 exponent, offset = _read_large_int(data, offset - 1)
-            if data[offset] != _ZERO:  # NaN or an infinity
+            if data[offset] != _INLINE_BIAS:  # NaN or an infinity
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
             offsets[i] = offset + 1
@@ -162,8 +162,8 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
             else:
                 total, min_exponent = (total << (min_exponent - exponent)) + mantissa, exponent
         if not total_count:
-            return _EMPTY
-        return exact.ratio(total, total_count if is_mean else 1, min_exponent), "value"
+            return _EMPTY_RESULT
+        return exact.rounded_ratio(total, total_count if is_mean else 1, min_exponent), "value"
 
     return finish
 
@@ -177,19 +177,19 @@ def _min_max_finisher(algebra: MinMax, *, is_max: bool) -> Finisher:
         for i, data in enumerate(buffers):
             offset = offsets[i]
             kind = data[offset]
-            if kind == _NONE:
+            if kind == _NONE_TAG:
                 offsets[i] = offset + 1
                 continue
-            if kind != _FLOAT:
+            if kind != _FLOAT_TAG:
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
-            (value,) = _float_at(data, offset + 1)
+            (value,) = _unpack_float(data, offset + 1)
             offsets[i] = offset + 9
             if value != value:
                 best_value = math.nan
             elif best_value is None or (value > best_value if is_max else value < best_value):
                 best_value = value
-        return _EMPTY if best_value is None else (best_value, "value")
+        return _EMPTY_RESULT if best_value is None else (best_value, "value")
 
     return finish
 
@@ -202,20 +202,20 @@ def _first_last_finisher(algebra: FirstLast, *, is_last: bool) -> Finisher:
         best_time, best_value = None, None
         for i, data in enumerate(buffers):
             offset = offsets[i]
-            if data[offset] == _ZERO:
+            if data[offset] == _INLINE_BIAS:
                 offsets[i] = offset + 1
                 continue
-            if len(data) < offset + _EVENT.size:
+            if len(data) < offset + _EVENT_STRUCT.size:
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
-            time, type_tags, value = _event_at(data, offset)
+            time, type_tags, value = _unpack_event(data, offset)
             if type_tags != _PLAIN_TAGS or time == best_time:  # a sequence, no float, or a tie
                 offsets[:] = start_offsets
                 return fallback(buffers, offsets)
-            offsets[i] = offset + _EVENT.size
+            offsets[i] = offset + _EVENT_STRUCT.size
             if best_time is None or (time > best_time) == is_last:
                 best_time, best_value = time, value
-        return _EMPTY if best_time is None else (best_value, "value")
+        return _EMPTY_RESULT if best_time is None else (best_value, "value")
 
     return finish
 
@@ -223,7 +223,7 @@ def _first_last_finisher(algebra: FirstLast, *, is_last: bool) -> Finisher:
 def _read_large_int(data: bytes, offset: int) -> tuple[int, int]:
     """Decodes a multi-byte integer and returns (value, next offset)."""
     source = BinaryReader(data, offset)
-    return source.whole(), source.offset
+    return source.integer(), source.offset
 
 
 class GroupReader:
@@ -238,13 +238,13 @@ class GroupReader:
         self.window, self.hop = group.window or 0, group.hop or 1
         self.members = [group.members[index] for index in indexes]
         self._indexes = indexes
-        self._finishers = [finisher_for(slots[i]) for i in group.members[: max(indexes) + 1]]
+        self._finishers = [create_finisher(slots[i]) for i in group.members[: max(indexes) + 1]]
         self._reads_all = len(indexes) == len(group.members)
         algebras = [group.algebras[index] for index in indexes]
         self._empty_values: list[ValueAndState] = [finish_partial(a, a.empty()) for a in algebras]
-        self._times = struct.Struct(f"<{len(group.members)}q")
+        self._times_struct = struct.Struct(f"<{len(group.members)}q")
 
-    def since(self, cells: Sequence[OpenCell], start: int) -> list[ValueAndState]:
+    def read_window(self, cells: Sequence[OpenCell], start: int) -> list[ValueAndState]:
         """Aggregates the events at or after ``start`` (µs). Raises DamagedData if corrupt."""
         buffers: list[bytes] = []
         offsets: list[int] = []
@@ -255,7 +255,7 @@ class GroupReader:
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
 
-    def whole(
+    def read_unwindowed(
         self, cells: Sequence[OpenCell], q: int, ttl: int | None
     ) -> tuple[list[ValueAndState], int]:
         """Returns the unwindowed values at query time ``q`` and the next TTL expiry (µs)."""
@@ -267,7 +267,9 @@ class GroupReader:
             return self._empty_values, FOREVER
         try:
             latest_times = () if ttl is None else self._latest_event_times(buffers, offsets)
-            values = self._finish_all(buffers, [offset + self._times.size for offset in offsets])
+            values = self._finish_all(
+                buffers, [offset + self._times_struct.size for offset in offsets]
+            )
         except _DECODE_ERRORS:
             raise damaged_partial_error() from None
         return (values, FOREVER) if ttl is None else self._apply_ttl(values, latest_times, q, ttl)
@@ -298,6 +300,8 @@ class GroupReader:
         return results, next_expiry
 
     def _latest_event_times(self, buffers: list[bytes], offsets: list[int]) -> Sequence[int]:
-        times = [self._times.unpack_from(*pair) for pair in zip(buffers, offsets, strict=True)]
+        times = [
+            self._times_struct.unpack_from(*pair) for pair in zip(buffers, offsets, strict=True)
+        ]
         latest_times = times[0] if len(times) == 1 else tuple(map(max, *times))
         return latest_times if self._reads_all else [latest_times[index] for index in self._indexes]

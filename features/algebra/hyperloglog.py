@@ -19,18 +19,18 @@ from numpy.typing import NDArray
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, damaged_partial_error
 from tondo.features.algebra.collections import nan_to_none
-from tondo.features.algebra.kinds import Algebra, Order, Partial
+from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 
 Registers = NDArray[np.uint8]
 Floats = NDArray[np.float64]
 
-_BITS = 12
-REGISTERS = 1 << _BITS
-_RANK_BITS = 64 - _BITS
-RANKS = _RANK_BITS + 2
+_PRECISION_BITS = 12
+REGISTER_COUNT = 1 << _PRECISION_BITS
+_RANK_BITS = 64 - _PRECISION_BITS
+RANK_COUNT = _RANK_BITS + 2
 """The number of possible register values, from 0 (empty) to 53."""
-_PAIR = np.dtype([("register", "<u2"), ("rank", "u1")])
-_MAX_SPARSE_REGISTERS = REGISTERS // _PAIR.itemsize
+_PAIR_DTYPE = np.dtype([("register", "<u2"), ("rank", "u1")])
+_MAX_SPARSE_REGISTERS = REGISTER_COUNT // _PAIR_DTYPE.itemsize
 """The maximum number of nonzero registers for which the sparse encoding saves space."""
 _ALPHA = 0.7213475204444817  # 1 / (2 ln 2)
 
@@ -41,30 +41,30 @@ class HyperLogLog(Algebra):
     def empty(self) -> Partial:
         return b""
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         register, rank = register_and_rank(value)
-        registers = _unpack(partial)
+        registers = _unpack_registers(partial)
         if registers[register] >= rank:
             return partial
         registers[register] = rank
-        return _pack(registers)
+        return _pack_registers(registers)
 
     def merge(self, a: Partial, b: Partial) -> Partial:
         if not a or not b:
             return a or b
-        return _pack(np.maximum(_unpack(a), _unpack(b)))
+        return _pack_registers(np.maximum(_unpack_registers(a), _unpack_registers(b)))
 
     def finish(self, partial: Partial) -> int:
         if not partial:
             return 0
-        counts = np.bincount(_unpack(partial), minlength=RANKS)
+        counts = np.bincount(_unpack_registers(partial), minlength=RANK_COUNT)
         return int(estimate_cardinalities(counts[np.newaxis, :])[0])
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.raw(partial)
 
     def read(self, data: BinaryReader) -> Partial:
-        return _validate(data.raw())
+        return _validate_sketch(data.raw())
 
 
 def register_and_rank(value: Any) -> tuple[int, int]:
@@ -82,11 +82,11 @@ def estimate_cardinalities(counts: NDArray[np.int64]) -> NDArray[np.int64]:
     Each row is a histogram of a sketch's register ranks, from 0 to 53.
     """
     histograms = counts.astype(np.float64)
-    total = REGISTERS * _tau(1.0 - histograms[:, -1] / REGISTERS)
+    total = REGISTER_COUNT * _tau(1.0 - histograms[:, -1] / REGISTER_COUNT)
     for rank in range(_RANK_BITS, 0, -1):
         total = 0.5 * (total + histograms[:, rank])
-    total = total + REGISTERS * _sigma(histograms[:, 0] / REGISTERS)
-    return np.floor(_ALPHA * REGISTERS * REGISTERS / total + 0.5).astype(np.int64)
+    total = total + REGISTER_COUNT * _sigma(histograms[:, 0] / REGISTER_COUNT)
+    return np.floor(_ALPHA * REGISTER_COUNT * REGISTER_COUNT / total + 0.5).astype(np.int64)
 
 
 def _sigma(x: Floats) -> Floats:
@@ -109,32 +109,32 @@ def _tau(x: Floats) -> Floats:
     return np.where(is_boundary, 0.0, total / 3.0)
 
 
-def _unpack(partial: bytes) -> Registers:
-    if len(partial) == REGISTERS:
+def _unpack_registers(partial: bytes) -> Registers:
+    if len(partial) == REGISTER_COUNT:
         return np.frombuffer(partial, dtype=np.uint8).copy()
-    pairs = np.frombuffer(partial, dtype=_PAIR)
-    registers = np.zeros(REGISTERS, dtype=np.uint8)
+    pairs = np.frombuffer(partial, dtype=_PAIR_DTYPE)
+    registers = np.zeros(REGISTER_COUNT, dtype=np.uint8)
     registers[pairs["register"]] = pairs["rank"]
     return registers
 
 
-def _pack(registers: Registers) -> bytes:
+def _pack_registers(registers: Registers) -> bytes:
     indexes = np.flatnonzero(registers)
     if len(indexes) > _MAX_SPARSE_REGISTERS:
         return registers.tobytes()
-    pairs = np.empty(len(indexes), dtype=_PAIR)
+    pairs = np.empty(len(indexes), dtype=_PAIR_DTYPE)
     pairs["register"], pairs["rank"] = indexes, registers[indexes]
     return pairs.tobytes()
 
 
-def _validate(partial: bytes) -> bytes:
-    if len(partial) != REGISTERS:
-        pair_count, remainder = divmod(len(partial), _PAIR.itemsize)
+def _validate_sketch(partial: bytes) -> bytes:
+    if len(partial) != REGISTER_COUNT:
+        pair_count, remainder = divmod(len(partial), _PAIR_DTYPE.itemsize)
         if remainder or pair_count > _MAX_SPARSE_REGISTERS:
             raise damaged_partial_error()
-        if (np.frombuffer(partial, dtype=_PAIR)["register"] >= REGISTERS).any():
+        if (np.frombuffer(partial, dtype=_PAIR_DTYPE)["register"] >= REGISTER_COUNT).any():
             raise damaged_partial_error()
-    registers = _unpack(partial)
-    if registers.max(initial=0) >= RANKS or _pack(registers) != partial:
+    registers = _unpack_registers(partial)
+    if registers.max(initial=0) >= RANK_COUNT or _pack_registers(registers) != partial:
         raise damaged_partial_error()
     return partial

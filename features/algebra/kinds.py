@@ -16,7 +16,7 @@ from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ALL_FINITE, ZERO, NonFiniteCounts, ScaledInt
 from tondo.features.language.scalar_functions import check_int64
 
-Order = tuple[int, int, Any]
+EventOrder = tuple[int, int, Any]
 """An event's sort key: (event time in µs, available time in µs, sequence number)."""
 Partial = Any
 
@@ -28,7 +28,7 @@ class Algebra(Protocol):
         """Returns an empty partial."""
         ...
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         """Returns a new partial that also includes ``value``."""
         ...
 
@@ -55,7 +55,7 @@ class Count(Algebra):
     def empty(self) -> int:
         return 0
 
-    def add(self, partial: int, value: Any, order: Order) -> int:
+    def add(self, partial: int, value: Any, order: EventOrder) -> int:
         return partial + 1
 
     def merge(self, a: int, b: int) -> int:
@@ -65,22 +65,22 @@ class Count(Algebra):
         return partial
 
     def write(self, partial: int, out: BinaryWriter) -> None:
-        out.whole(partial)
+        out.integer(partial)
 
     def read(self, data: BinaryReader) -> int:
-        return data.whole()
+        return data.integer()
 
 
 class IntSum(Algebra):
     """The exact sum or mean of integers, as (count, sum); booleans count as 1 and 0."""
 
     def __init__(self, kind: str) -> None:
-        self._mean = kind == "mean"
+        self._is_mean = kind == "mean"
 
     def empty(self) -> tuple[int, int]:
         return 0, 0
 
-    def add(self, partial: tuple[int, int], value: int, order: Order) -> tuple[int, int]:
+    def add(self, partial: tuple[int, int], value: int, order: EventOrder) -> tuple[int, int]:
         return partial[0] + 1, partial[1] + int(value)
 
     def merge(self, a: tuple[int, int], b: tuple[int, int]) -> tuple[int, int]:
@@ -91,7 +91,7 @@ class IntSum(Algebra):
         count, total = partial
         if count == 0:
             return None
-        return exact.ratio(total, count) if self._mean else check_int64(total)
+        return exact.rounded_ratio(total, count) if self._is_mean else check_int64(total)
 
     def write(self, partial: tuple[int, int], out: BinaryWriter) -> None:
         out.integers(*partial)
@@ -105,12 +105,12 @@ class FloatSum(Algebra):
     """The sum or mean of floats. Partials are (count, exact finite sum, non-finite counts)."""
 
     def __init__(self, kind: str) -> None:
-        self._mean = kind == "mean"
+        self._is_mean = kind == "mean"
 
     def empty(self) -> tuple[int, ScaledInt, NonFiniteCounts]:
         return 0, ZERO, ALL_FINITE
 
-    def add(self, partial: Partial, value: float, order: Order) -> Partial:
+    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
         count, total, non_finite = partial
         if math.isfinite(value):
             return count + 1, exact.add_scaled(total, to_scaled_int(value)), non_finite
@@ -127,7 +127,7 @@ class FloatSum(Algebra):
         non_finite_total = exact.non_finite_sum(non_finite)
         if non_finite_total is not None:
             return non_finite_total
-        return exact.ratio(total.mantissa, count if self._mean else 1, total.exponent)
+        return exact.rounded_ratio(total.mantissa, count if self._is_mean else 1, total.exponent)
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         count, total, non_finite = partial
@@ -151,7 +151,7 @@ class Variance(Algebra):
     def empty(self) -> Partial:
         return 0, ZERO, ZERO, ALL_FINITE
 
-    def add(self, partial: Partial, value: float, order: Order) -> Partial:
+    def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
         count, total, squares, non_finite = partial
         if isinstance(value, float) and not math.isfinite(value):
             return count + 1, total, squares, count_non_finite(non_finite, value)
@@ -201,7 +201,7 @@ class MinMax(Algebra):
     def empty(self) -> tuple[Any, ...]:
         return ()
 
-    def add(self, partial: tuple[Any, ...], value: Any, order: Order) -> tuple[Any, ...]:
+    def add(self, partial: tuple[Any, ...], value: Any, order: EventOrder) -> tuple[Any, ...]:
         return self.merge(partial, (value,))
 
     def merge(self, a: tuple[Any, ...], b: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -232,14 +232,14 @@ class FirstLast(Algebra):
         self, kind: str, k: int | None, unpack: Callable[[bytes], Any] | None = None
     ) -> None:
         self._newest_first = kind == "last"
-        self._single = k is None
+        self._is_scalar = k is None
         self._k = k or 1
         self._unpack = unpack
 
     def empty(self) -> tuple[Any, ...]:
         return ()
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         return self.merge(partial, ((*order, value),))
 
     def merge(self, a: Partial, b: Partial) -> Partial:
@@ -248,9 +248,9 @@ class FirstLast(Algebra):
         if self._k == 1:
             left, right = a[0], b[0]
             if left[0] == right[0]:
-                left, right = event_key(left), event_key(right)
+                left, right = event_sort_key(left), event_sort_key(right)
             return a if (left >= right) == self._newest_first else b
-        events = sorted(a + b, key=event_key, reverse=self._newest_first)
+        events = sorted(a + b, key=event_sort_key, reverse=self._newest_first)
         return tuple(events[: self._k])
 
     def finish(self, partial: Partial) -> Any:
@@ -259,18 +259,20 @@ class FirstLast(Algebra):
             return None
         if self._unpack is not None:
             return self._unpack(partial[0][3])
-        return partial[0][3] if self._single else [event[3] for event in partial]
+        return partial[0][3] if self._is_scalar else [event[3] for event in partial]
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
-        out.whole(len(partial))
+        out.integer(len(partial))
         for event_time, available_at, sequence, value in partial:
             out.times(event_time, available_at)
             out.value(sequence)
             out.value(value)
 
     def read(self, data: BinaryReader) -> Partial:
-        size = data.whole()
-        return (data.event(),) if size == 1 else tuple([data.event() for _ in range(size)])
+        size = data.integer()
+        return (
+            (data.event_entry(),) if size == 1 else tuple([data.event_entry() for _ in range(size)])
+        )
 
 
 class TopK(Algebra):
@@ -282,11 +284,11 @@ class TopK(Algebra):
     def empty(self) -> tuple[Any, ...]:
         return ()
 
-    def add(self, partial: Partial, value: Any, order: Order) -> Partial:
+    def add(self, partial: Partial, value: Any, order: EventOrder) -> Partial:
         return self.merge(partial, (value,))
 
     def merge(self, a: Partial, b: Partial) -> Partial:
-        return tuple(sorted(a + b, key=value_key, reverse=True)[: self._k])
+        return tuple(sorted(a + b, key=value_sort_key, reverse=True)[: self._k])
 
     def finish(self, partial: Partial) -> list[Any] | None:
         return list(partial) or None
@@ -322,16 +324,16 @@ def is_nan(value: Any) -> bool:
     return isinstance(value, float) and value != value
 
 
-def value_key(value: Any) -> tuple[bool, Any]:
+def value_sort_key(value: Any) -> tuple[bool, Any]:
     """Returns a sort key that orders NaN first and other values in their natural order."""
     return (False, 0) if is_nan(value) else (True, value)
 
 
-def event_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
+def event_sort_key(event: tuple[int, int, Any, Any]) -> tuple[Any, ...]:
     """Returns a sort key of event time, available time, sequence (nulls first) and value."""
     event_time, available_at, sequence, value = event
     sequence_key = (False, 0) if sequence is None else (True, sequence)
-    return event_time, available_at, sequence_key, value_key(value)
+    return event_time, available_at, sequence_key, value_sort_key(value)
 
 
 def encode_non_finite(counts: NonFiniteCounts) -> tuple[int, ...]:

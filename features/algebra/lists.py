@@ -17,11 +17,11 @@ import pyarrow.compute as pc
 
 from tondo.features.values.dtypes import DType
 
-_SIGN, _MAGNITUDE_MASK = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
-_NULL, _NAN = 0, 1
+_SIGN_BIT, _MAGNITUDE_MASK = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
+_NULL_CODE, _NAN_CODE = 0, 1
 """The encodings of null and NaN, which sort before every other float."""
 _NULLABLE_INT = np.dtype([("valid", "u1"), ("number", ">u8")])
-_STRING_TAG, _NULL_TAG, _ZERO, _END = b"\2", b"\1", b"\0\xff", b"\0\1"
+_STRING_TAG, _NULL_TAG, _ESCAPED_ZERO_BYTE, _STRING_TERMINATOR = b"\2", b"\1", b"\0\xff", b"\0\1"
 """The first byte of a string and of a null, an escaped zero byte, and the end of an element."""
 
 
@@ -44,28 +44,28 @@ def pack_lists(lists: pa.Array) -> list[bytes | None]:
     ]
 
 
-def sortable(values: pa.Array) -> pa.Array:
+def to_sortable_array(values: pa.Array) -> pa.Array:
     """Packs a list array into bytes so that Arrow can sort it. Other arrays are unchanged."""
     return (
         pa.array(pack_lists(values), pa.large_binary()) if pa.types.is_list(values.type) else values
     )
 
 
-def unpacker(dtype: DType) -> Callable[[bytes], list[Any]]:
+def get_list_decoder(dtype: DType) -> Callable[[bytes], list[Any]]:
     """Returns the decoder for packed lists of ``dtype``. Timestamps are decoded as µs."""
-    return _UNPACK.get(dtype, _unpack_ints)
+    return _DECODERS_BY_DTYPE.get(dtype, _unpack_ints)
 
 
 def _pack_string(text: str | None) -> bytes:
     if text is None:
-        return _NULL_TAG + _END
-    return _STRING_TAG + text.encode().replace(b"\0", _ZERO) + _END
+        return _NULL_TAG + _STRING_TERMINATOR
+    return _STRING_TAG + text.encode().replace(b"\0", _ESCAPED_ZERO_BYTE) + _STRING_TERMINATOR
 
 
 def _unpack_strings(data: bytes) -> list[Any]:
-    encoded_strings = data.split(_END)[:-1]
+    encoded_strings = data.split(_STRING_TERMINATOR)[:-1]
     return [
-        None if text == _NULL_TAG else text[1:].replace(_ZERO, b"\0").decode()
+        None if text == _NULL_TAG else text[1:].replace(_ESCAPED_ZERO_BYTE, b"\0").decode()
         for text in encoded_strings
     ]
 
@@ -74,20 +74,20 @@ def _pack_floats(items: pa.Array) -> npt.NDArray[Any]:
     """Encodes floats as order-preserving unsigned integers, normalizing −0.0 to 0.0."""
     values = items.fill_null(0.0).to_numpy(zero_copy_only=False) + 0.0
     bits = values.view(np.uint64)
-    encodings: npt.NDArray[Any] = np.where(bits & _SIGN, ~bits, bits | _SIGN).astype(">u8")
-    encodings[np.isnan(values)] = _NAN
-    encodings[items.is_null().to_numpy(zero_copy_only=False)] = _NULL
+    encodings: npt.NDArray[Any] = np.where(bits & _SIGN_BIT, ~bits, bits | _SIGN_BIT).astype(">u8")
+    encodings[np.isnan(values)] = _NAN_CODE
+    encodings[items.is_null().to_numpy(zero_copy_only=False)] = _NULL_CODE
     return encodings
 
 
 def _unpack_floats(data: bytes) -> list[Any]:
     encodings = np.frombuffer(data, ">u8").astype(np.uint64)
     values: list[Any] = (
-        np.where(encodings & _SIGN, encodings & _MAGNITUDE_MASK, ~encodings)
+        np.where(encodings & _SIGN_BIT, encodings & _MAGNITUDE_MASK, ~encodings)
         .view(np.float64)
         .tolist()
     )
-    for index in np.flatnonzero(encodings == _NULL).tolist():
+    for index in np.flatnonzero(encodings == _NULL_CODE).tolist():
         values[index] = None
     return values
 
@@ -98,13 +98,13 @@ def _pack_ints(items: pa.Array) -> npt.NDArray[Any]:
     is_valid = items.is_valid().to_numpy(zero_copy_only=False)
     numbers = items.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
     encodings["valid"] = is_valid
-    encodings["number"] = np.where(is_valid, numbers.view(np.uint64) ^ _SIGN, 0)
+    encodings["number"] = np.where(is_valid, numbers.view(np.uint64) ^ _SIGN_BIT, 0)
     return encodings
 
 
 def _unpack_ints(data: bytes) -> list[Any]:
     encodings = np.frombuffer(data, _NULLABLE_INT)
-    numbers = (encodings["number"].astype(np.uint64) ^ _SIGN).view(np.int64).tolist()
+    numbers = (encodings["number"].astype(np.uint64) ^ _SIGN_BIT).view(np.int64).tolist()
     return [
         number if is_valid else None
         for number, is_valid in zip(numbers, encodings["valid"].tolist(), strict=True)
@@ -115,7 +115,7 @@ def _unpack_bools(data: bytes) -> list[Any]:
     return [None if number is None else bool(number) for number in _unpack_ints(data)]
 
 
-_UNPACK: dict[DType, Callable[[bytes], list[Any]]] = {
+_DECODERS_BY_DTYPE: dict[DType, Callable[[bytes], list[Any]]] = {
     "list<bool>": _unpack_bools,
     "list<float>": _unpack_floats,
     "list<str>": _unpack_strings,

@@ -23,20 +23,20 @@ from typing import Any
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.compiled import FAILED, AggregationGroup, CompiledAggregation, Slots
-from tondo.features.algebra.kinds import Algebra, Order, Partial
+from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.view import EventRow
 from tondo.features.errors import DamagedData
-from tondo.features.values.windows import floor_to, window_start
+from tondo.features.values.windows import floor_to_hop, window_start
 
 FORMAT, HEAD_FORMAT = 1, 2
 """Format tags for tail cells and head cells. A head cell stores its latest hop separately."""
 NEVER = -(1 << 63)
-_HINT = "Materialize the view again."
+_REMATERIALIZE_HINT = "Materialize the view again."
 _HOP_BYTES, _OFFSET_BYTES = 8, 4
-_OFFSET = struct.Struct("<I")
+_OFFSET_STRUCT = struct.Struct("<I")
 _HOPS_HEADER = struct.Struct("<Iq")
 """The hop count and the first hop's start time."""
-FutureEvents = list[tuple[Order, tuple[Any, ...]]]
+FutureEvents = list[tuple[EventOrder, tuple[Any, ...]]]
 Tiles = Sequence[dict[int, Partial]]
 """Partials, indexed by aggregation and then by hop start (µs)."""
 
@@ -47,14 +47,14 @@ class EntityState:
     ``newest`` is the latest available_at of any added event, in µs.
     """
 
-    __slots__ = ("_closed", "_slots", "newest", "tiles", "waiting")
+    __slots__ = ("_closed_hops_cache", "_slots", "newest", "tiles", "waiting")
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
         self.newest = NEVER
         self.tiles: list[dict[int, Partial]] = [{} for _ in slots]
         self.waiting: FutureEvents = []
-        self._closed: dict[int, ClosedHops] = {}
+        self._closed_hops_cache: dict[int, ClosedHops] = {}
 
     def add(self, row: EventRow) -> None:
         """Adds an event, or buffers it if its event time is later than its available_at."""
@@ -105,24 +105,24 @@ class EntityState:
                 for hop in expired_hops:
                     del tiles[hop]
                 if expired_hops:  # may include the latest hop, if an event arrived very late
-                    self._closed.pop(self._slots.places[slot_index][0], None)
+                    self._closed_hops_cache.pop(self._slots.places[slot_index][0], None)
 
-    def _aggregate_event(self, order: Order, values: tuple[Any, ...]) -> None:
+    def _aggregate_event(self, order: EventOrder, values: tuple[Any, ...]) -> None:
         for slot_index, value in enumerate(values):
             if value is not None:
                 slot = self._slots[slot_index]
                 self._invalidate(
-                    slot_index, 0 if slot.hop is None else floor_to(order[0], slot.hop)
+                    slot_index, 0 if slot.hop is None else floor_to_hop(order[0], slot.hop)
                 )
                 add_to_tiles(slot, self.tiles[slot_index], value, order)
 
     def _invalidate(self, slot_index: int, hop: int) -> None:
         """Drops the cached bytes of a group if a hop other than the latest is about to change."""
-        if self._closed:
+        if self._closed_hops_cache:
             group_index = self._slots.places[slot_index][0]
-            closed_hops = self._closed.get(group_index)
+            closed_hops = self._closed_hops_cache.get(group_index)
             if closed_hops is not None and closed_hops.latest != hop:
-                del self._closed[group_index]
+                del self._closed_hops_cache[group_index]
 
     def pack(self) -> bytes:
         """Packs the state as a tail cell."""
@@ -152,9 +152,9 @@ class EntityState:
         return closed_hops.packed + out.done()
 
     def _closed_hops(self, group_index: int) -> ClosedHops:
-        closed_hops = self._closed.get(group_index)
+        closed_hops = self._closed_hops_cache.get(group_index)
         if closed_hops is None:
-            closed_hops = self._closed[group_index] = pack_closed_hops(
+            closed_hops = self._closed_hops_cache[group_index] = pack_closed_hops(
                 self._slots.groups[group_index], self.tiles
             )
         return closed_hops
@@ -164,7 +164,7 @@ class EntityState:
         out = BinaryWriter()
         out.time(self.newest)
         for index, (slot, tiles) in enumerate(zip(self._slots, self.tiles, strict=True)):
-            out.whole(len(tiles))
+            out.integer(len(tiles))
             latest_hop: int | None = 0
             if slot.hop is not None:
                 group_index, member_index = self._slots.places[index]
@@ -172,7 +172,7 @@ class EntityState:
                 latest_hop = closed_hops.latest
                 out.written(closed_hops.dumped[member_index])
             if latest_hop is not None and latest_hop in tiles:
-                out.whole(latest_hop)
+                out.integer(latest_hop)
                 _write_tile(slot, tiles[latest_hop], out)
         _write_future_events(self.waiting, out)
         return out.done()
@@ -183,15 +183,15 @@ class EntityState:
         state, reader = cls(slots), BinaryReader(data)
         state.newest = reader.time()
         for slot, tiles in zip(slots, state.tiles, strict=True):
-            for _ in range(reader.whole()):
-                hop = reader.whole()
+            for _ in range(reader.integer()):
+                hop = reader.integer()
                 tiles[hop] = _read_tile(slot, reader)
         state.waiting = _read_future_events(reader)
         return state
 
 
 def add_to_tiles(
-    slot: CompiledAggregation, tiles: dict[int, Partial], value: Any, order: Order
+    slot: CompiledAggregation, tiles: dict[int, Partial], value: Any, order: EventOrder
 ) -> None:
     """Adds a value to the tile for the hop that contains its event time.
 
@@ -204,14 +204,14 @@ def add_to_tiles(
             newest_event_time(newest_time, value, order),
         )
         return
-    hop = floor_to(order[0], slot.hop)
+    hop = floor_to_hop(order[0], slot.hop)
     partial = tiles.get(hop)
     tiles[hop] = slot.algebra.add(
         slot.algebra.empty() if partial is None else partial, value, order
     )
 
 
-def newest_event_time(newest_time: int, value: Any, order: Order) -> int:
+def newest_event_time(newest_time: int, value: Any, order: EventOrder) -> int:
     """Returns the latest event time (µs) after adding a value, ignoring grouped nulls."""
     if isinstance(value, tuple) and value[1] is None:
         return newest_time
@@ -221,63 +221,64 @@ def newest_event_time(newest_time: int, value: Any, order: Order) -> int:
 class OpenCell:
     """A lazily decoded view of a packed cell. Raises DamagedData if the cell is corrupt."""
 
-    __slots__ = ("_blocks", "_data", "_decoded", "_is_head", "slots", "waiting")
+    __slots__ = ("_block_offsets", "_data", "_decode_cache", "_is_head", "slots", "waiting")
 
     def __init__(self, slots: Slots, data: bytes) -> None:
         try:
             cell_format, count, *block_offsets = slots.header.unpack_from(data)
         except struct.error:
-            raise DamagedData("a stored cell is truncated", _HINT) from None
+            raise DamagedData("a stored cell is truncated", _REMATERIALIZE_HINT) from None
         if count != len(block_offsets) or (cell_format != HEAD_FORMAT and cell_format != FORMAT):
             raise DamagedData(
-                "a stored cell belongs to another view or has an unknown format", _HINT
+                "a stored cell belongs to another view or has an unknown format",
+                _REMATERIALIZE_HINT,
             )
         self.slots = slots
         self._is_head = cell_format == HEAD_FORMAT
         self._data = data
-        self._blocks = block_offsets
-        self._decoded: dict[Any, Any] = {}
+        self._block_offsets = block_offsets
+        self._decode_cache: dict[Any, Any] = {}
         future_events_start = block_offsets[-1]
         is_empty = data[future_events_start : future_events_start + 1] == _NO_FUTURE_EVENTS
         self.waiting: FutureEvents = (
             [] if is_empty else _read_future_events(BinaryReader(data, future_events_start))
         )
 
-    def whole(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
+    def unwindowed_partials(self, number: int) -> tuple[list[Partial], tuple[int, ...]] | None:
         """Returns an unwindowed group's partials and latest event times (µs), or None if empty."""
-        if number not in self._decoded:
-            self._decoded[number] = self._read_unwindowed(number)
-        decoded_group: tuple[list[Partial], tuple[int, ...]] | None = self._decoded[number]
+        if number not in self._decode_cache:
+            self._decode_cache[number] = self._read_unwindowed(number)
+        decoded_group: tuple[list[Partial], tuple[int, ...]] | None = self._decode_cache[number]
         return decoded_group
 
-    def since(self, group_index: int, start: int) -> list[Partial] | None:
+    def partials_since(self, group_index: int, start: int) -> list[Partial] | None:
         """Merges a group's partials for hops at or after ``start`` (µs); None if there are none."""
-        hops, offset_table = self._decoded.get(group_index) or self._read_hops(group_index)
+        hops, offset_table = self._decode_cache.get(group_index) or self._read_hops(group_index)
         index = bisect_left(hops, start)
         if index == len(hops):
             return None
         key = (group_index, index)
-        partials: list[Partial] | None = self._decoded.get(key)
+        partials: list[Partial] | None = self._decode_cache.get(key)
         if partials is None:
-            (offset,) = _OFFSET.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
+            (offset,) = _OFFSET_STRUCT.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
             reader = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
             algebras = self.slots.groups[group_index].algebras
             partials = [algebra.read(reader) for algebra in algebras]
             if self._is_head and index + 1 < len(hops):
-                latest_partials = self.since(group_index, hops[-1]) or ()
+                latest_partials = self.partials_since(group_index, hops[-1]) or ()
                 partials = [
                     a.merge(x, y)
                     for a, x, y in zip(algebras, partials, latest_partials, strict=True)
                 ]
-            self._decoded[key] = partials
+            self._decode_cache[key] = partials
         return partials
 
     def locate_since(
         self, group_index: int, start: int, buffers: list[bytes], offsets: list[int]
     ) -> None:
         """Appends the location of each partial from ``start`` on to ``buffers`` and ``offsets``."""
-        data, block_start = self._data, self._blocks[group_index]
-        if block_start + _OFFSET_BYTES == self._blocks[group_index + 1]:
+        data, block_start = self._data, self._block_offsets[group_index]
+        if block_start + _OFFSET_BYTES == self._block_offsets[group_index + 1]:
             return
         count, earliest_hop = _HOPS_HEADER.unpack_from(data, block_start)
         offset_table = block_start + _OFFSET_BYTES + _HOP_BYTES * count
@@ -291,12 +292,13 @@ class OpenCell:
                 return
         buffers.append(data)
         offsets.append(
-            partials_start + _OFFSET.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0]
+            partials_start
+            + _OFFSET_STRUCT.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0]
         )
         if self._is_head and index + 1 < count:
             buffers.append(data)
             offsets.append(
-                partials_start + _OFFSET.unpack_from(data, partials_start - _OFFSET_BYTES)[0]
+                partials_start + _OFFSET_STRUCT.unpack_from(data, partials_start - _OFFSET_BYTES)[0]
             )
 
     def locate_unwindowed(self, group_index: int, buffers: list[bytes], offsets: list[int]) -> None:
@@ -304,27 +306,27 @@ class OpenCell:
 
         The group's data starts with the newest event times.
         """
-        start = self._blocks[group_index]
-        if start != self._blocks[group_index + 1]:
+        start = self._block_offsets[group_index]
+        if start != self._block_offsets[group_index + 1]:
             buffers.append(self._data)
             offsets.append(start)
 
     def _read_unwindowed(self, group_index: int) -> tuple[list[Partial], tuple[int, ...]] | None:
-        start = self._blocks[group_index]
-        if start == self._blocks[group_index + 1]:
+        start = self._block_offsets[group_index]
+        if start == self._block_offsets[group_index + 1]:
             return None
         reader, algebras = BinaryReader(self._data, start), self.slots.groups[group_index].algebras
-        newest_times = reader.many_times(len(algebras))
+        newest_times = reader.timestamps(len(algebras))
         return [algebra.read(reader) for algebra in algebras], newest_times
 
     def _read_hops(self, group_index: int) -> tuple[Sequence[int], int]:
         """Returns a group's hop start times (µs) and the location of its offset table."""
-        block_start, data = self._blocks[group_index], self._data
+        block_start, data = self._block_offsets[group_index], self._data
         count = int.from_bytes(data[block_start : block_start + 4], "little")
         offset_table = block_start + 4 + _HOP_BYTES * count
         if offset_table + _OFFSET_BYTES * count > len(data):
-            raise DamagedData("a stored cell is truncated", _HINT)
-        hops = self._decoded[group_index] = (
+            raise DamagedData("a stored cell is truncated", _REMATERIALIZE_HINT)
+        hops = self._decode_cache[group_index] = (
             _decode_hops(data[block_start + 4 : offset_table]),
             offset_table,
         )
@@ -340,7 +342,7 @@ def _decode_hops(data: bytes) -> Sequence[int]:
 def _pack_group(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) -> bytes:
     if group.hop is None:
         return _pack_unwindowed(group, tiles)
-    hops = hops_of(group, tiles)
+    hops = non_empty_hops(group, tiles)
     return pack_hops(hops, pack_suffix_aggregates(group, tiles, hops))
 
 
@@ -378,18 +380,18 @@ def _read_tile(slot: CompiledAggregation, reader: BinaryReader) -> Partial:
 
 
 def _write_future_events(future_events: FutureEvents, out: BinaryWriter) -> None:
-    out.whole(len(future_events))
+    out.integer(len(future_events))
     for order, values in sorted(future_events, key=lambda event: (event[0][:2], repr(event))):
         out.value(list(order))
-        out.whole(len(values))
+        out.integer(len(values))
         for value in values:
             out.value("!" if value is FAILED else [value] if value is not None else None)
 
 
 def _read_future_events(reader: BinaryReader) -> FutureEvents:
     return [
-        (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.whole())))
-        for _ in range(reader.whole())
+        (tuple(reader.value()), tuple(_read_value(reader) for _ in range(reader.integer())))
+        for _ in range(reader.integer())
     ]
 
 
@@ -426,7 +428,7 @@ class ClosedHops:
 
 def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     """Encodes all of a group's hops except the latest."""
-    hops = hops_of(group, tiles)
+    hops = non_empty_hops(group, tiles)
     earlier_hops = hops[:-1]
     packed_hops = pack_hops(hops, pack_suffix_aggregates(group, tiles, earlier_hops))
     dumped_tiles = [
@@ -436,7 +438,7 @@ def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     return ClosedHops(hops[-1] if hops else None, packed_hops, tuple(dumped_tiles))
 
 
-def hops_of(group: AggregationGroup, tiles: Tiles) -> list[int]:
+def non_empty_hops(group: AggregationGroup, tiles: Tiles) -> list[int]:
     """Returns the sorted start times of a group's non-empty hops."""
     return sorted({hop for index in group.members for hop in tiles[index]})
 
@@ -488,6 +490,6 @@ def _dump_tiles(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]
     out = BinaryWriter()
     for hop in hops:
         if hop in tiles:
-            out.whole(hop)
+            out.integer(hop)
             algebra.write(tiles[hop], out)
     return out.done()

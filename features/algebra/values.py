@@ -54,7 +54,7 @@ def _compute_value(
     start = NEVER if slot.window is None else window_start(query_time, slot.window, slot.hop or 1)
     for cell in cells:
         if slot.window is None:
-            unwindowed_group = cell.whole(group_index)
+            unwindowed_group = cell.unwindowed_partials(group_index)
             partials = None if unwindowed_group is None else unwindowed_group[0]
             newest_time = (
                 newest_time
@@ -62,7 +62,7 @@ def _compute_value(
                 else max(newest_time, unwindowed_group[1][member_index])
             )
         else:
-            partials = cell.since(group_index, start)
+            partials = cell.partials_since(group_index, start)
         if partials is not None:
             merged_partial = algebra.merge(merged_partial, partials[member_index])
     for cell in cells:

@@ -15,11 +15,11 @@ from tondo.features.algebra.compiled import (
     AggregationInput,
     Slots,
     compile_aggregation,
-    plain_values,
+    to_input_values,
     to_plain_list,
 )
-from tondo.features.algebra.kinds import Order
-from tondo.features.algebra.lists import sortable
+from tondo.features.algebra.kinds import EventOrder
+from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
@@ -35,7 +35,7 @@ class EventRow:
     """An event reduced to its entity key, sort key and one input value per aggregation."""
 
     key: bytes
-    order: Order
+    order: EventOrder
     values: tuple[Any, ...]
 
 
@@ -65,7 +65,7 @@ class ViewAlgebra:
         """Yields a row for each event with a non-null key. The events must be well-formed."""
         columns = typed_columns(events, self.source, self.columns)
         slot_inputs = [
-            plain_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
+            to_input_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
         ]
         values = zip(*slot_inputs, strict=True) if slot_inputs else iter([()] * events.num_rows)
         keys = zip(*(to_plain_list(columns[key], "") for key in self.view.entity.keys), strict=True)
@@ -83,7 +83,7 @@ def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dic
     return {name: as_dtype(events.column(name), types[name]) for name in names}
 
 
-def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[Order]:
+def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[EventOrder]:
     """Yields each event's sort key: (event time, available time, sequence)."""
     event_times = to_plain_list(columns[source.event_time], "")
     available_times = to_plain_list(columns[source.available_at], "")
@@ -93,7 +93,7 @@ def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator
     return zip(event_times, available_times, sequence_numbers, strict=True)
 
 
-def micros(column: pa.Array | pa.ChunkedArray) -> Times:
+def to_micros_array(column: pa.Array | pa.ChunkedArray) -> Times:
     """Converts a non-null timestamp column to int64 microseconds."""
     integers = as_dtype(column, "time").cast(pa.int64())
     return np.asarray(integers.to_numpy(zero_copy_only=False))
@@ -132,7 +132,7 @@ def late_event_mask(events: pa.Table, source: Source) -> Mask:
     """Returns a mask of the events that exceed the source's allowed lateness."""
     if source.lateness is None:
         return np.zeros(events.num_rows, dtype=bool)
-    lateness_us = micros(events.column(source.available_at)) - micros(
+    lateness_us = to_micros_array(events.column(source.available_at)) - to_micros_array(
         events.column(source.event_time)
     )
     return np.asarray(lateness_us > source.lateness)
@@ -154,7 +154,10 @@ def duplicate_mask(events: pa.Table, source: Source) -> Mask | None:
 
 def _sort_by_id(events: pa.Table, source: Source, codes: Times) -> Times:
     """Returns row indexes sorted by id, with the winning duplicate first."""
-    keys = (micros(events.column(source.event_time)), micros(events.column(source.available_at)))
+    keys = (
+        to_micros_array(events.column(source.event_time)),
+        to_micros_array(events.column(source.available_at)),
+    )
     order = np.lexsort((*keys, codes))
     ties = codes[order][1:] >= 0
     for key in (*keys, codes):
@@ -174,7 +177,8 @@ def _order_by_content(order: Times, ties: Mask, events: pa.Table, source: Source
     names = [name for name in source.deciding_columns(column_names) if name in column_names]
     tied_events = events.select(names).take(pa.array(order[indexes]))
     columns = {
-        n: sortable(column) for n, column in typed_columns(tied_events, source, names).items()
+        n: to_sortable_array(column)
+        for n, column in typed_columns(tied_events, source, names).items()
     }
     tie_groups = np.cumsum(np.concatenate([[True], ~ties]))[indexes]
     content = pa.table({"": tie_groups, **columns})

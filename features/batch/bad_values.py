@@ -9,11 +9,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.batch.kernel import AsOf
+from tondo.features.batch.kernel import PointInTimeFeatures
 
 
 @dataclass(frozen=True, slots=True)
-class BadValues:
+class BadValueCounts:
     """Counts of error and NaN values, keyed by ``view:feature``."""
 
     errors: Counter[str] = field(default_factory=Counter)
@@ -22,7 +22,7 @@ class BadValues:
     def __bool__(self) -> bool:
         return bool(self.errors or self.nans)
 
-    def count(self, view: str, features: AsOf) -> None:
+    def count(self, view: str, features: PointInTimeFeatures) -> None:
         """Counts the errors and NaNs in a view's computed features."""
         for name, mask in features.errors.items():
             if error_count := int(np.count_nonzero(mask)):
@@ -31,7 +31,7 @@ class BadValues:
             if pa.types.is_floating(values.type) and (nan_count := pc.is_nan(values).true_count):
                 self.nans[f"{view}:{name}"] += nan_count
 
-    def update(self, *others: BadValues) -> None:
+    def update(self, *others: BadValueCounts) -> None:
         """Merges the counts from ``others`` into this instance."""
         for other in others:
             self.errors.update(other.errors)

@@ -19,7 +19,7 @@ def count(intervals: Intervals) -> Ints:
     return np.cumsum(deltas[:-1])
 
 
-def total(intervals: Intervals, weights: Ints) -> Ints:
+def sum_weights(intervals: Intervals, weights: Ints) -> Ints:
     """Sums the weights of the intervals that cover each query.
 
     Arithmetic is modulo 2**64, so the result is exact if the sum fits in int64.
@@ -30,7 +30,7 @@ def total(intervals: Intervals, weights: Ints) -> Ints:
     return np.cumsum(deltas[:-1])
 
 
-def latest(intervals: Intervals) -> Ints:
+def last_interval_indexes(intervals: Intervals) -> Ints:
     """Returns the index of the last interval that covers each query, or −1 if none does.
 
     Among the intervals that start before a query, the last one also ends last. If it has already

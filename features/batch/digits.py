@@ -15,14 +15,14 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from tondo.features.batch.order import blocks
+from tondo.features.batch.order import block_slices
 from tondo.features.batch.queries import Ints, Mask
 
 Floats = npt.NDArray[np.float64]
-BITS = 26
-_MASK = (1 << BITS) - 1
+DIGIT_BITS = 26
+_DIGIT_MASK = (1 << DIGIT_BITS) - 1
 _SAFE_BITS = 62
-_FRACTION_BITS, _BIAS = 52, 1_075
+_FRACTION_BITS, _EXPONENT_BIAS = 52, 1_075
 _HIDDEN_BIT = 1 << _FRACTION_BITS
 _SPLIT_BATCH_SIZE = 1 << 17
 """Values to split per batch, chosen to fit in the CPU cache."""
@@ -61,7 +61,7 @@ class ScaledIntegers:
 def scale_floats(values: Floats) -> ScaledIntegers:
     """Converts finite floats to integer multiples of a common power of two."""
     block_ranges = (
-        _exponent_range(values[block]) for block in blocks(len(values), _SPLIT_BATCH_SIZE)
+        _exponent_range(values[block]) for block in block_slices(len(values), _SPLIT_BATCH_SIZE)
     )
     exponent_ranges = [block_range for block_range in block_ranges if block_range is not None]
     if not exponent_ranges:
@@ -75,7 +75,7 @@ def scale_floats(values: Floats) -> ScaledIntegers:
     min_exponent = min(s.least for s in exponent_ranges)
     parts = tuple(np.empty(len(values), dtype=np.int32) for _ in range(3))
     digit_offset = np.empty(len(values), dtype=np.int16)
-    for block in blocks(len(values), _SPLIT_BATCH_SIZE):
+    for block in block_slices(len(values), _SPLIT_BATCH_SIZE):
         digit_offset[block] = _fill_digits(
             [part[block] for part in parts], values[block], min_exponent
         )
@@ -119,7 +119,7 @@ class _ExponentRange(NamedTuple):
 
 
 def _exponent_range(values: Floats) -> _ExponentRange | None:
-    mantissas, exponents = _split(values)
+    mantissas, exponents = _decompose_floats(values)
     is_nonzero = mantissas != 0
     mantissas, exponents = mantissas[is_nonzero], exponents[is_nonzero]
     if not len(mantissas):
@@ -129,26 +129,28 @@ def _exponent_range(values: Floats) -> _ExponentRange | None:
     return _ExponentRange(int((exponents + trailing_zeros).min()), int(exponents.min()), top_bit)
 
 
-def _split(values: Floats) -> tuple[Ints, Ints]:
+def _decompose_floats(values: Floats) -> tuple[Ints, Ints]:
     """Returns unsigned mantissas (< 2**53) and exponents: |value| = mantissa · 2**exponent."""
     bits = np.ascontiguousarray(values).view(np.int64)
     exponents = (bits >> _FRACTION_BITS) & 0x7FF
     mantissas = bits & (_HIDDEN_BIT - 1)
     mantissas += np.where(exponents > 0, _HIDDEN_BIT, 0)
-    return mantissas, np.maximum(exponents, 1) - _BIAS
+    return mantissas, np.maximum(exponents, 1) - _EXPONENT_BIAS
 
 
 def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, min_exponent: int) -> Ints:
     """Fills ``parts`` with digits in units of ``2**low`` and returns the digit offsets."""
-    mantissas, exponents = _split(values)
+    mantissas, exponents = _decompose_floats(values)
     digit_offset, bit_offset = np.divmod(
-        np.where(mantissas == 0, 0, exponents - min_exponent), BITS
+        np.where(mantissas == 0, 0, exponents - min_exponent), DIGIT_BITS
     )
-    low_bits = (mantissas & _MASK) << bit_offset
-    high_bits = ((mantissas >> BITS) << bit_offset) + (low_bits >> BITS)
+    low_bits = (mantissas & _DIGIT_MASK) << bit_offset
+    high_bits = ((mantissas >> DIGIT_BITS) << bit_offset) + (low_bits >> DIGIT_BITS)
     signs = np.where(values < 0, -1, 1)
     for part, digit in zip(
-        parts, (low_bits & _MASK, high_bits & _MASK, high_bits >> BITS), strict=True
+        parts,
+        (low_bits & _DIGIT_MASK, high_bits & _DIGIT_MASK, high_bits >> DIGIT_BITS),
+        strict=True,
     ):
         np.multiply(digit, signs, out=part, casting="unsafe")
     return digit_offset
@@ -157,8 +159,11 @@ def _fill_digits(parts: Sequence[npt.NDArray[np.int32]], values: Floats, min_exp
 def _split_into_digits(values: Ints) -> tuple[npt.NDArray[np.int32], ...]:
     magnitudes = np.abs(values).view(np.uint64)  # |−2**63| is 2**63 without a sign
     signs = np.where(values < 0, -1, 1)
-    digits = magnitudes & np.uint64(_MASK), (magnitudes >> np.uint64(BITS)) & np.uint64(_MASK)
-    top_digit = magnitudes >> np.uint64(2 * BITS)
+    digits = (
+        magnitudes & np.uint64(_DIGIT_MASK),
+        (magnitudes >> np.uint64(DIGIT_BITS)) & np.uint64(_DIGIT_MASK),
+    )
+    top_digit = magnitudes >> np.uint64(2 * DIGIT_BITS)
     return tuple((d.astype(np.int64) * signs).astype(np.int32) for d in (*digits, top_digit))
 
 
@@ -166,14 +171,14 @@ def _square_digits(parts: Sequence[npt.NDArray[Any]]) -> tuple[npt.NDArray[np.in
     """Squares three-digit numbers and returns the six result digits."""
     size = len(parts[0])
     digits = tuple(np.empty(size, dtype=np.int32) for _ in range(6))
-    for block in blocks(size, _SPLIT_BATCH_SIZE):
+    for block in block_slices(size, _SPLIT_BATCH_SIZE):
         a, b, c = (part[block].astype(np.int64) for part in parts)
         terms = (a * a, 2 * a * b, 2 * a * c + b * b, 2 * b * c, c * c)
         carry = np.zeros(len(a), dtype=np.int64)
         for digit, term in zip(digits, terms, strict=False):
             carry += term
-            digit[block] = carry & _MASK
-            carry >>= BITS
+            digit[block] = carry & _DIGIT_MASK
+            carry >>= DIGIT_BITS
         digits[-1][block] = carry
     return digits
 
@@ -205,31 +210,31 @@ def _propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
     carry = np.zeros_like(columns[0])
     for column in columns:
         carry = carry + column
-        digits.append(carry & _MASK)
-        carry >>= BITS
+        digits.append(carry & _DIGIT_MASK)
+        carry >>= DIGIT_BITS
     while not bool(((carry == 0) | (carry == -1)).all()):
-        digits.append(carry & _MASK)
-        carry >>= BITS
+        digits.append(carry & _DIGIT_MASK)
+        carry >>= DIGIT_BITS
     return np.stack(digits), carry
 
 
 def map_blocks(size: int, compute_block: Callable[[slice], Floats]) -> Floats:
     """Applies ``compute_block`` to slices of ``range(size)`` and concatenates the results."""
     floats = np.empty(size, dtype=np.float64)
-    for block in blocks(size, _ROUND_BATCH_SIZE):
+    for block in block_slices(size, _ROUND_BATCH_SIZE):
         floats[block] = compute_block(block)
     return floats
 
 
-def quotient(number: SignedDigits, exponent: int, divisors: Sequence[Ints] = ()) -> Floats:
+def divide_and_round(number: SignedDigits, exponent: int, divisors: Sequence[Ints] = ()) -> Floats:
     """Divides ``number · 2**exponent`` by all divisors, rounding only once.
 
     Each divisor must be between 1 and 2**37. Overflow yields ±inf.
     """
     digits, digit_offset, has_remainder = _leading_digits(number.digits)
     for divisor in divisors:
-        has_remainder |= _divide(digits, divisor)
-    size = _round_digits(digits, exponent + BITS * digit_offset, has_remainder)
+        has_remainder |= _divide_in_place(digits, divisor)
+    size = _round_digits(digits, exponent + DIGIT_BITS * digit_offset, has_remainder)
     return np.where(number.negative, -size, size)
 
 
@@ -255,11 +260,11 @@ def _leading_digits(digits: Ints) -> tuple[Ints, Ints, Mask]:
     return leading_digits, lowest_index - _SIGNIFICANT_DIGITS, has_remainder
 
 
-def _divide(digits: Ints, divisor: Ints) -> Mask:
+def _divide_in_place(digits: Ints, divisor: Ints) -> Mask:
     """Divides in place, highest digit first. Returns whether there is a remainder."""
     remainder = np.zeros(digits.shape[1], dtype=np.int64)
     for i in range(len(digits)):
-        dividend = (remainder << BITS) | digits[i]
+        dividend = (remainder << DIGIT_BITS) | digits[i]
         digits[i] = dividend // divisor
         remainder = dividend - digits[i] * divisor
     return np.asarray(remainder != 0)
@@ -282,15 +287,16 @@ def _round_digits(digits: Ints, exponent: Ints, has_remainder: Mask) -> Floats:
             has_nonzero_below, np.minimum(leading_index + 4, size + 3)[None], axis=0
         )[0]
     )
-    high_bits, low_bits = (a << BITS) | b, (c << BITS) | d
+    high_bits, low_bits = (a << DIGIT_BITS) | b, (c << DIGIT_BITS) | d
     bit_length = np.frexp(high_bits.astype(np.float64))[1].astype(np.int64)
-    shift = np.minimum(_SAFE_BITS - bit_length, 2 * BITS)
-    dropped_bits = 2 * BITS - shift
+    shift = np.minimum(_SAFE_BITS - bit_length, 2 * DIGIT_BITS)
+    dropped_bits = 2 * DIGIT_BITS - shift
     mantissa = (high_bits << shift) | (low_bits >> dropped_bits)
     has_remainder |= (low_bits & ((1 << dropped_bits) - 1)) != 0
     with np.errstate(over="ignore"):  # beyond the range is infinite
         return _apply_exponent(
-            mantissa | has_remainder, exponent + BITS * (size - 4 - leading_index) + dropped_bits
+            mantissa | has_remainder,
+            exponent + DIGIT_BITS * (size - 4 - leading_index) + dropped_bits,
         )
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.collections import value_text
+from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.hyperloglog import (
-    RANKS,
-    REGISTERS,
+    RANK_COUNT,
+    REGISTER_COUNT,
     estimate_cardinalities,
     register_and_rank,
 )
@@ -21,17 +21,17 @@ from tondo.features.batch import covering
 from tondo.features.batch.order import argsort_by_pair
 from tondo.features.batch.queries import Intervals, Ints
 from tondo.features.batch.sums import AggregateResult
-from tondo.features.language.aggregations import MAX_DISTINCT
+from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
 
 _BATCH_SIZE = 4_096
 
 
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts distinct values per query. A count above 10,000 is an error."""
-    codes, _ = text_codes(values)
+    codes, _ = encode_as_strings(values)
     order, pair_codes = argsort_by_pair(entities, codes)
     counts = covering.count(_remove_overlaps(intervals.chosen(order), pair_codes))
-    error_mask = counts > MAX_DISTINCT
+    error_mask = counts > MAX_DISTINCT_VALUES
     return AggregateResult(
         pa.array(counts, mask=error_mask), error_mask if error_mask.any() else None
     )
@@ -55,7 +55,10 @@ def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> A
     """Estimates the distinct count per query from HyperLogLog registers."""
     unique_values = values.unique()
     register_ranks = np.array(
-        [register_and_rank(v) for v in to_plain_list(unique_values, float_or_none(unique_values))]
+        [
+            register_and_rank(v)
+            for v in to_plain_list(unique_values, conversion_dtype(unique_values))
+        ]
         or [(0, 0)]
     )
     codes = values.dictionary_encode().indices.to_numpy(zero_copy_only=False)
@@ -90,22 +93,22 @@ def _find_register_changes(
         disjoint_intervals = disjoint_intervals.chosen(
             disjoint_intervals.first < disjoint_intervals.end
         )
-        starts.append(disjoint_intervals.first * RANKS + min_rank)
-        stops.append(disjoint_intervals.end * RANKS + min_rank)
+        starts.append(disjoint_intervals.first * RANK_COUNT + min_rank)
+        stops.append(disjoint_intervals.end * RANK_COUNT + min_rank)
     return np.sort(np.concatenate(starts)), np.sort(np.concatenate(stops)), intervals.size
 
 
 def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
     """Computes the HyperLogLog cardinality estimate for each query, in batches."""
     counts = np.empty(size, dtype=np.int64)
-    previous_counts = np.zeros(RANKS, dtype=np.int64)
+    previous_counts = np.zeros(RANK_COUNT, dtype=np.int64)
     for start in range(0, size, _BATCH_SIZE):
         end = min(start + _BATCH_SIZE, size)
         register_counts = _count_changes(entries, start, end) - _count_changes(exits, start, end)
         register_counts[0] += previous_counts
         np.cumsum(register_counts, axis=0, out=register_counts)
         previous_counts = register_counts[-1].copy()
-        register_counts[:, 0] = REGISTERS
+        register_counts[:, 0] = REGISTER_COUNT
         register_counts[:, :-1] -= register_counts[:, 1:]
         counts[start:end] = estimate_cardinalities(register_counts)
     return counts
@@ -113,17 +116,17 @@ def _estimate_counts(entries: Ints, exits: Ints, size: int) -> Ints:
 
 def _count_changes(changes: Ints, start: int, end: int) -> Ints:
     """Counts register changes for queries in ``[start, end)``; the shape is (queries, RANKS)."""
-    start_index, end_index = np.searchsorted(changes, [start * RANKS, end * RANKS])
-    cells = changes[start_index:end_index] - start * RANKS
-    return np.bincount(cells, minlength=(end - start) * RANKS).reshape(-1, RANKS)
+    start_index, end_index = np.searchsorted(changes, [start * RANK_COUNT, end * RANK_COUNT])
+    cells = changes[start_index:end_index] - start * RANK_COUNT
+    return np.bincount(cells, minlength=(end - start) * RANK_COUNT).reshape(-1, RANK_COUNT)
 
 
-def text_codes(values: pa.Array) -> tuple[Ints, pa.Array]:
+def encode_as_strings(values: pa.Array) -> tuple[Ints, pa.Array]:
     """Dictionary-encodes values as strings. Returns the codes and the sorted dictionary."""
     unique_values = values.unique()
     strings = [
-        value_text(None if v != v else v)
-        for v in to_plain_list(unique_values, float_or_none(unique_values))
+        format_map_key(None if v != v else v)
+        for v in to_plain_list(unique_values, conversion_dtype(unique_values))
     ]
     sorted_strings = sorted(set(strings))
     code_by_string = {text: i for i, text in enumerate(sorted_strings)}
@@ -134,6 +137,6 @@ def text_codes(values: pa.Array) -> tuple[Ints, pa.Array]:
     return code_by_index[indexes], pa.array(sorted_strings, pa.string())
 
 
-def float_or_none(values: pa.Array) -> str:
+def conversion_dtype(values: pa.Array) -> str:
     """Returns "float" for a float array and "" otherwise, as the dtype for value conversion."""
     return "float" if pa.types.is_floating(values.type) else ""

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.collections import bucket_midpoint, bucket_of, nearest_rank
+from tondo.features.algebra.collections import bucket_index, bucket_midpoint, nearest_rank
 from tondo.features.batch import covering
-from tondo.features.batch.distinct import text_codes
+from tondo.features.batch.distinct import encode_as_strings
 from tondo.features.batch.order import argsort_by_code_and_time, argsort_by_pair, run_starts
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import AggregateResult
-from tondo.features.language.aggregations import MAX_GROUPS, MAX_HISTOGRAM
+from tondo.features.language.aggregations import MAX_GROUPS, MAX_HISTOGRAM_ENTRIES
 
 _CELLS = 1 << 20
 """Maximum (group, query) pairs per batch, unless there are more events than this.
@@ -46,7 +46,7 @@ class GroupRows:
     failed: Mask | None
 
 
-def expand(
+def expand_groups(
     intervals: Intervals, groups: Ints, entities: Ints, aggregate_group: GroupAggregator | None
 ) -> Iterator[GroupRows]:
     """Yields batches of rows, with one row per (query, group) pair that has events.
@@ -140,8 +140,8 @@ def aggregate_by_group(
     is_count: bool,
 ) -> AggregateResult:
     """Returns a map from group to aggregate for each query, omitting null entries."""
-    codes, labels = text_codes(groups)
-    batches = expand(intervals, codes, entities, aggregate_group)
+    codes, labels = encode_as_strings(groups)
+    batches = expand_groups(intervals, codes, entities, aggregate_group)
     return _concat_results(_build_group_maps(batch, labels, is_count) for batch in batches)
 
 
@@ -152,22 +152,22 @@ def _build_group_maps(group_rows: GroupRows, labels: pa.Array, is_count: bool) -
         errors[group_rows.question[group_rows.failed]] = True
     is_valid = np.asarray(group_rows.values.is_valid().to_numpy(zero_copy_only=False))
     items = group_rows.values.filter(pa.array(is_valid))
-    return _as_map(
+    return _build_map_array(
         group_rows.question[is_valid], labels, group_rows.group[is_valid], items, errors, is_count
     )
 
 
 def histogram(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts each value's occurrences. More than 1,000 distinct values is an error."""
-    codes, labels = text_codes(values)
+    codes, labels = encode_as_strings(values)
     return _concat_results(
-        _histogram(batch, labels) for batch in expand(intervals, codes, entities, None)
+        _batch_histogram(batch, labels) for batch in expand_groups(intervals, codes, entities, None)
     )
 
 
-def _histogram(group_rows: GroupRows, labels: pa.Array) -> AggregateResult:
-    errors = _exceeds_limit(group_rows, MAX_HISTOGRAM)
-    return _as_map(
+def _batch_histogram(group_rows: GroupRows, labels: pa.Array) -> AggregateResult:
+    errors = _exceeds_limit(group_rows, MAX_HISTOGRAM_ENTRIES)
+    return _build_map_array(
         group_rows.question, labels, group_rows.group, pa.array(group_rows.counts), errors, True
     )
 
@@ -176,14 +176,14 @@ def quantiles(
     shares: tuple[float, ...], intervals: Intervals, values: pa.Array, entities: Ints
 ) -> AggregateResult:
     """Returns nearest-rank quantiles as bucket midpoints, or null if a query has no values."""
-    buckets = np.array([bucket_of(v) for v in values.to_pylist()], dtype=np.int64)
+    buckets = np.array([bucket_index(v) for v in values.to_pylist()], dtype=np.int64)
     distinct_buckets, codes = np.unique(buckets, return_inverse=True)
     midpoints = np.array([bucket_midpoint(int(b)) for b in distinct_buckets], dtype=np.float64)
-    batches = expand(intervals, codes, entities, None)
-    return _concat_results(_quantiles(shares, batch, midpoints) for batch in batches)
+    batches = expand_groups(intervals, codes, entities, None)
+    return _concat_results(_batch_quantiles(shares, batch, midpoints) for batch in batches)
 
 
-def _quantiles(
+def _batch_quantiles(
     fractions: tuple[float, ...], group_rows: GroupRows, midpoints: Floats
 ) -> AggregateResult:
     totals = np.bincount(group_rows.question, weights=group_rows.counts, minlength=group_rows.size)
@@ -239,7 +239,7 @@ def _exceeds_limit(group_rows: GroupRows, limit: int) -> Mask:
     return np.asarray(np.bincount(group_rows.question, minlength=group_rows.size) > limit)
 
 
-def _as_map(
+def _build_map_array(
     query_indexes: Ints,
     labels: pa.Array,
     group_codes: Ints,

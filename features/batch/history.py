@@ -8,16 +8,16 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.batch.covering import latest
-from tondo.features.batch.order import argsort_by_code_and_time, resort_runs
-from tondo.features.batch.picks import numbers_or_ranks
+from tondo.features.batch.covering import last_interval_indexes
+from tondo.features.batch.order import argsort_by_code_and_time, sort_tied_runs
+from tondo.features.batch.picks import to_sort_keys
 from tondo.features.batch.queries import (
     Intervals,
     Ints,
     Mask,
     SpineQueries,
-    bounds_of,
-    count_up_to,
+    cumulative_counts,
+    entity_bounds,
     search_ranges,
 )
 from tondo.features.values.windows import window_start
@@ -51,26 +51,26 @@ class EventHistory:
     _covering: dict[tuple[int | None, int | None], VisibleEvents] = field(default_factory=dict)
 
     @classmethod
-    def of(
+    def build(
         cls, codes: Ints, moments: EventTimings, questions: SpineQueries, *, inclusive: bool
     ) -> EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
         rows = _sort_events(codes, moments.happened)
         codes, times = codes[rows], moments.happened[rows]
         is_tied = _order_ties(rows, codes, times, moments)
-        bounds = bounds_of(codes, len(questions.bounds) - 1)
+        bounds = entity_bounds(codes, len(questions.bounds) - 1)
         events_before = _count_events_before(
             questions, bounds, times, questions.times, after_equal=inclusive
         )
         # An event counts from the first query with more events before it than its number.
-        first_queries = count_up_to(events_before, len(rows))
+        first_queries = cumulative_counts(events_before, len(rows))
         if moments.entered is not moments.happened:
             _delay_late_events(
                 first_queries, codes, times, moments.entered[rows], questions, inclusive
             )
         return cls(rows, codes, times, is_tied, first_queries, questions, bounds)
 
-    def covering(self, window: int | None, hop: int | None) -> VisibleEvents:
+    def visible_events(self, window: int | None, hop: int | None) -> VisibleEvents:
         """Returns the events visible to at least one query. ``window`` and ``hop`` are in µs."""
         if (window, hop) not in self._covering:
             end = self._end(window, hop)
@@ -85,7 +85,7 @@ class EventHistory:
             return np.repeat(self.questions.bounds[1:], np.diff(self._bounds))
         starts = window_start(self.questions.times, window, hop)
         expired_counts = _count_events_before(self.questions, self._bounds, self.times, starts)
-        return count_up_to(expired_counts, len(self.rows))
+        return cumulative_counts(expired_counts, len(self.rows))
 
 
 @dataclass(frozen=True)
@@ -113,7 +113,7 @@ class VisibleEvents:
     @cached_property
     def latest(self) -> Ints:
         """The index of each query's latest visible event, or −1 if no event is visible."""
-        return latest(self.intervals)
+        return last_interval_indexes(self.intervals)
 
     @cached_property
     def latest_rows(self) -> pa.Array:
@@ -141,9 +141,9 @@ def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> 
     keys: tuple[Ints | Mask, ...] = (timings.available,)
     if timings.sequence is not None:
         has_sequence = np.asarray(timings.sequence.is_valid().to_numpy(zero_copy_only=False))
-        keys = (numbers_or_ranks(timings.sequence), has_sequence, *keys)
+        keys = (to_sort_keys(timings.sequence), has_sequence, *keys)
     if is_tied.any():
-        resort_runs(rows, is_tied, lambda tied_rows: [key[tied_rows] for key in keys])
+        sort_tied_runs(rows, is_tied, lambda tied_rows: [key[tied_rows] for key in keys])
         for key in keys:
             is_tied &= _equals_previous(key[rows])
     return is_tied

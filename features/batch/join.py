@@ -8,14 +8,19 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import micros, valid_events
-from tondo.features.batch.bad_values import BadValues
-from tondo.features.batch.kernel import AS_OF, AsOf, derive, features_as_of
+from tondo.features.algebra.view import to_micros_array, valid_events
+from tondo.features.batch.bad_values import BadValueCounts
+from tondo.features.batch.kernel import (
+    AS_OF_COLUMN,
+    PointInTimeFeatures,
+    compute_derived_feature,
+    features_as_of,
+)
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
-_ERROR = "__error__"
+_ERROR_PREFIX = "__error__"
 
 
 def join_in_memory(
@@ -24,7 +29,7 @@ def join_in_memory(
     spine: pa.Table,
     time_column: str,
     inclusive: bool = False,
-    bad_values: BadValues | None = None,
+    bad_values: BadValueCounts | None = None,
 ) -> pa.Table:
     """Returns the spine, in its original order, with a ``view__feature`` column per output.
 
@@ -37,18 +42,18 @@ def join_in_memory(
     for view in plan.views:
         keys = key_table(view, spine, time_column, plan.lag)
         rows = events[view.view.source.name]
-        available_times = micros(rows.column(view.view.source.available_at))
+        available_times = to_micros_array(rows.column(view.view.source.available_at))
         features = features_as_of(
             view, rows, keys, inclusive=inclusive, lag=plan.lag, known_from=available_times
         )
         if bad_values is not None:
             bad_values.count(view.role, features)
-        stored_features[view.role] = stored_table(plan, view, features)
-    return assemble(plan, spine, time_column, stored_features, bad_values)
+        stored_features[view.role] = stored_features_table(plan, view, features)
+    return assemble_output_table(plan, spine, time_column, stored_features, bad_values)
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
-    """Extracts the view's key columns from a spine, plus the time as ``AS_OF``.
+    """Extracts the view's key columns from a spine, plus the time as ``AS_OF_COLUMN``.
 
     Raises BadInput if a key or time column has the wrong type. Columns are never cast.
     """
@@ -57,7 +62,7 @@ def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa
     times = spine_column(spine, time_column, "time")
     if lag:
         times = pc.subtract(times, pa.scalar(lag, pa.duration("us")))
-    return pa.table({**columns, AS_OF: times})
+    return pa.table({**columns, AS_OF_COLUMN: times})
 
 
 def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
@@ -82,26 +87,28 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
         ) from None
 
 
-def stored_table(plan: ServicePlan, view: ViewPlan, features: AsOf) -> pa.Table:
+def stored_features_table(
+    plan: ServicePlan, view: ViewPlan, features: PointInTimeFeatures
+) -> pa.Table:
     """Returns a view's features, plus error masks for the features that request views read."""
     rows = len(next(iter(features.columns.values())))
     referenced_names = {
         name for request in plan.requests for _, e in request.derived for name in e.names()
     }
     error_masks = {
-        f"{_ERROR}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
+        f"{_ERROR_PREFIX}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
         for name in view.features
         if f"@{view.role}:{name}" in referenced_names
     }
     return pa.table({**features.columns, **error_masks})
 
 
-def assemble(
+def assemble_output_table(
     plan: ServicePlan,
     spine: pa.Table,
     time_column: str,
     stored: Mapping[str, pa.Table],
-    bad: BadValues | None = None,
+    bad: BadValueCounts | None = None,
 ) -> pa.Table:
     """Appends stored features (keyed by role, in spine order) and request features to a spine.
 
@@ -112,9 +119,9 @@ def assemble(
     for role, table in stored.items():
         for name, column in zip(table.column_names, table.columns, strict=True):
             values = column.combine_chunks()
-            if name.startswith(_ERROR):
+            if name.startswith(_ERROR_PREFIX):
                 mask = values.to_numpy(zero_copy_only=False)
-                errors[f"{role}:{name.removeprefix(_ERROR)}"] = mask
+                errors[f"{role}:{name.removeprefix(_ERROR_PREFIX)}"] = mask
             else:
                 features[f"@{role}:{name}"] = values
     query_times = spine_column(spine, time_column, "time")
@@ -124,13 +131,15 @@ def assemble(
         columns |= {name: features[name] for name in request.schema if name in features}
         request_errors = dict(errors)
         for name, expr in request.derived:
-            values, mask = derive(expr, request.schema, columns, request_errors, query_times)
+            values, mask = compute_derived_feature(
+                expr, request.schema, columns, request_errors, query_times
+            )
             if mask is not None:
                 request_errors[name] = errors[f"{request.view.name}:{name}"] = mask
             columns[f"@{name}"] = features[f"@{request.view.name}:{name}"] = values
             if bad is not None:
                 masks = {} if mask is None else {name: mask}
-                bad.count(request.view.name, AsOf({name: values}, masks))
+                bad.count(request.view.name, PointInTimeFeatures({name: values}, masks))
     for output in plan.outputs:
         if output.column in spine.column_names:
             raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")

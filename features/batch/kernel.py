@@ -11,25 +11,25 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.fact_rows import deduplicate_facts
-from tondo.features.algebra.view import ViewAlgebra, micros, typed_columns, valid_events
+from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
-from tondo.features.batch.queries import Ints, Mask, SpineQueries, entity_codes, numbers_of
+from tondo.features.batch.queries import Ints, Mask, SpineQueries, entity_codes, to_int64_array
 from tondo.features.batch.series import WindowSeries
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.compile_columns import compile_columns
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
 from tondo.features.values.dtypes import DType, to_arrow
 
-AS_OF = "__as_of"
+AS_OF_COLUMN = "__as_of"
 """Name of the column containing each row's as-of timestamp."""
 
 
 @dataclass(frozen=True, slots=True)
-class AsOf:
+class PointInTimeFeatures:
     """Point-in-time feature columns, with masks for the values that could not be computed."""
 
     columns: dict[str, pa.Array]
@@ -44,12 +44,12 @@ def features_as_of(
     inclusive: bool = False,
     lag: int = 0,
     known_from: Ints | None = None,
-) -> AsOf:
-    """Computes a view's features for each spine row (key columns and ``AS_OF``), in order.
+) -> PointInTimeFeatures:
+    """Computes a view's features for each spine row (key columns and ``AS_OF_COLUMN``), in order.
 
     Rows with a null key or timestamp get null features. Values that fail to compute are null and
     flagged in ``errors``. With ``inclusive``, events at exactly the as-of time are included.
-    ``lag`` is the offset in µs from ``AS_OF`` to the row's own timestamp.
+    ``lag`` is the offset in µs from ``AS_OF_COLUMN`` to the row's own timestamp.
 
     ``known_from`` gives each event's arrival time in µs. If it is passed, the caller must already
     have removed malformed, late and duplicate events.
@@ -57,11 +57,11 @@ def features_as_of(
     events = events.combine_chunks()  # once, because several steps read the same columns
     if known_from is None:
         events = valid_events(events, plan.view.source)
-        known_from = micros(events.column(plan.view.source.available_at))
+        known_from = to_micros_array(events.column(plan.view.source.available_at))
     if plan.view.source.has_facts:
         events = deduplicate_facts(events, plan.view)
-        known_from = micros(events.column(plan.view.source.available_at))
-    times = spine.column(AS_OF).combine_chunks()
+        known_from = to_micros_array(events.column(plan.view.source.available_at))
+    times = spine.column(AS_OF_COLUMN).combine_chunks()
     queries, block, history = _prepare_join(plan, events, known_from, spine, times, inclusive)
     rows = spine.num_rows
     columns, errors = {}, {}
@@ -69,22 +69,24 @@ def features_as_of(
         ViewAlgebra(plan.view, plan.aggregations), block, history
     ):
         dtype = to_arrow(plan.dtypes[slot.name])
-        columns[slot.name] = queries.spread(result.values.cast(dtype), rows)
+        columns[slot.name] = queries.scatter(result.values.cast(dtype), rows)
         if result.errors is not None:
-            errors[slot.name] = queries.spread_mask(result.errors, rows)
+            errors[slot.name] = queries.scatter_mask(result.errors, rows)
     query_times = times if lag == 0 else pc.add(times, pa.scalar(lag, pa.duration("us")))
-    has_query = queries.spread_mask(np.ones(queries.size, dtype=bool), rows)
+    has_query = queries.scatter_mask(np.ones(queries.size, dtype=bool), rows)
     for name, expr in plan.derived:
         inputs = {f"@{feature}": column for feature, column in columns.items()}
-        values, error_mask = derive(expr, plan.schema, inputs, errors, query_times)
+        values, error_mask = compute_derived_feature(expr, plan.schema, inputs, errors, query_times)
         columns[name] = pc.if_else(pa.array(has_query), values, pa.scalar(None, values.type))
         if error_mask is not None:
             errors[name] = error_mask & has_query
     names = plan.features
-    return AsOf({n: columns[n] for n in names}, {n: errors[n] for n in names if n in errors})
+    return PointInTimeFeatures(
+        {n: columns[n] for n in names}, {n: errors[n] for n in names if n in errors}
+    )
 
 
-def derive(
+def compute_derived_feature(
     expr: Expr,
     schema: Mapping[str, DType],
     columns: Mapping[str, pa.Array],
@@ -97,7 +99,7 @@ def derive(
     input features to their masks. Error values are null.
     """
     result = compile_columns(expr, schema)(columns, query_times)
-    masks = [errors[name] for name in read_features(expr) if name in errors]
+    masks = [errors[name] for name in feature_references(expr) if name in errors]
     if result.errors is not None:
         masks.append(result.errors)
     if not masks:
@@ -120,22 +122,22 @@ def _prepare_join(
     spine_keys = [spine.column(name).combine_chunks() for name in plan.key_columns]
     spine_codes, event_codes, entity_count = entity_codes(spine_keys, list(keys.values()))
     is_valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
-    queries = SpineQueries(spine_codes, numbers_of(times), is_valid, entity_count)
+    queries = SpineQueries(spine_codes, to_int64_array(times), is_valid, entity_count)
     if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
         # Most events are of entities that the spine does not have: drop them before computing.
         rows = np.flatnonzero(event_codes >= 0)
         events = events.take(pa.array(rows))
         event_codes, visible_from = event_codes[rows], visible_from[rows]
     timings = _event_timings(source, events, visible_from)
-    return queries, events, EventHistory.of(event_codes, timings, queries, inclusive=inclusive)
+    return queries, events, EventHistory.build(event_codes, timings, queries, inclusive=inclusive)
 
 
 def _event_timings(source: Source, events: pa.Table, visible_from: Ints) -> EventTimings:
     sequence = None
     if source.sequence is not None:
         sequence = typed_columns(events, source, [source.sequence])[source.sequence]
-    event_times = micros(events.column(source.event_time))
-    available_at = micros(events.column(source.available_at))
+    event_times = to_micros_array(events.column(source.event_time))
+    available_at = to_micros_array(events.column(source.available_at))
     has_delays = (visible_from > event_times).any()
     visible_at = np.maximum(event_times, visible_from) if has_delays else event_times
     return EventTimings(event_times, available_at, visible_at, sequence)

@@ -33,7 +33,7 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     row_bits = size.bit_length()
     dropped_bits = max(0, keys.bit_length() + row_bits - _KEY_BITS)
     packed_keys = np.empty(size, dtype=np.int64)
-    for block in blocks(size):
+    for block in block_slices(size):
         key = codes[block] * span + (times[block] - min_time)
         packed_keys[block] = ((key >> dropped_bits) << row_bits) | np.arange(
             block.start, block.stop
@@ -42,7 +42,7 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     is_tied = _find_ties(packed_keys, row_bits) if dropped_bits else None
     packed_keys &= (1 << row_bits) - 1
     if is_tied is not None:
-        resort_runs(packed_keys, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
+        sort_tied_runs(packed_keys, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
     return packed_keys
 
 
@@ -70,18 +70,18 @@ def _change_mask(*columns: Ints) -> Mask:
 def _find_ties(packed_keys: Ints, row_bits: int) -> Mask:
     """Returns a mask of adjacent row pairs with equal keys."""
     is_tied = np.empty(len(packed_keys) - 1, dtype=bool)
-    for block in blocks(len(is_tied)):
+    for block in block_slices(len(is_tied)):
         next_keys = packed_keys[block.start + 1 : block.stop + 1]
         is_tied[block] = (packed_keys[block] ^ next_keys) >> row_bits == 0
     return is_tied
 
 
-def blocks(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
+def block_slices(size: int, max_rows: int = _BLOCK_ROWS) -> Iterator[slice]:
     """Splits ``size`` rows into slices of at most ``max_rows`` rows."""
     return (slice(i, min(i + max_rows, size)) for i in range(0, size, max_rows))
 
 
-def resort_runs(
+def sort_tied_runs(
     order: Ints, is_tied: Mask, get_sort_keys: Callable[[Ints], Sequence[Ints | Mask]]
 ) -> None:
     """Sorts runs of tied rows in place. ``is_tied`` marks rows tied with the previous row.

@@ -9,19 +9,19 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.lists import sortable
+from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.batch import covering
-from tondo.features.batch.queries import Intervals, Ints, Mask, numbers_of
+from tondo.features.batch.queries import Intervals, Ints, Mask, to_int64_array
 from tondo.features.batch.sums import AggregateResult
 
-_SIGN = np.int64(np.iinfo(np.int64).max)
+_NON_SIGN_BITS = np.int64(np.iinfo(np.int64).max)
 
 
-def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResult:
+def min_or_max(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResult:
     """Returns the minimum or maximum per query. Values must not be null; NaN propagates."""
     is_float = pa.types.is_floating(values.type)
     if is_float and (is_nan := np.isnan(values.to_numpy(zero_copy_only=False))).any():
-        result_without_nans = extreme(
+        result_without_nans = min_or_max(
             kind, intervals.chosen(~is_nan), values.filter(pa.array(~is_nan))
         )
         has_nan = covering.count(intervals.chosen(is_nan)) > 0
@@ -31,7 +31,7 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
     if pa.types.is_string(values.type):
         dictionary = values.unique()
         dictionary = dictionary.take(pc.sort_indices(dictionary))
-    keys = numbers_or_ranks(values, dictionary)
+    keys = to_sort_keys(values, dictionary)
     is_covered = covering.count(intervals) > 0
     if kind == "min":
         extreme_keys = ~covering.max_keys(intervals, ~keys)
@@ -42,7 +42,7 @@ def extreme(kind: str, intervals: Intervals, values: pa.Array) -> AggregateResul
 
 def _flip_negative_bits(bits: Ints) -> Ints:
     """Maps float bit patterns to order-preserving int64 keys. It is its own inverse."""
-    return bits ^ ((bits >> 63) & _SIGN)
+    return bits ^ ((bits >> 63) & _NON_SIGN_BITS)
 
 
 def _decode_keys(
@@ -69,7 +69,7 @@ def values_at(rows: pa.Array, values: pa.Array) -> pa.Array:
     return values
 
 
-def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
+def first_or_last_events(kind: str, k: int, intervals: Intervals) -> Ints:
     """Returns the first or last ``k`` event indices, shaped (queries, k) and padded with −1.
 
     The events must be sorted from first to last.
@@ -86,15 +86,15 @@ def end_events(kind: str, k: int, intervals: Intervals) -> Ints:
     return np.where(events < 0, -1, len(ranks) - 1 - events)
 
 
-def top(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
+def top_k_values(k: int, intervals: Intervals, values: pa.Array) -> AggregateResult:
     """Returns the top ``k`` values in descending order, with duplicates. NaN ranks lowest."""
     sort_order = np.argsort(value_ranks(values), kind="stable")
     ranks = np.empty(len(sort_order), dtype=np.int64)
     ranks[sort_order] = np.arange(len(sort_order))
     top_ranks = covering.top_ranks(intervals, ranks, k)
     if not len(sort_order):
-        return AggregateResult(as_lists(top_ranks, values))
-    return AggregateResult(as_lists(np.where(top_ranks < 0, -1, sort_order[top_ranks]), values))
+        return AggregateResult(gather_lists(top_ranks, values))
+    return AggregateResult(gather_lists(np.where(top_ranks < 0, -1, sort_order[top_ranks]), values))
 
 
 def value_ranks(values: pa.Array) -> Ints:
@@ -106,16 +106,16 @@ def value_ranks(values: pa.Array) -> Ints:
         numbers = values.fill_null(0.0).to_numpy(zero_copy_only=False)
         keys = _flip_negative_bits(numbers.view(np.int64))
         return np.where(np.isnan(numbers), covering.NO_VALUE, keys)
-    return numbers_or_ranks(sortable(values))
+    return to_sort_keys(to_sortable_array(values))
 
 
-def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> Ints:
+def to_sort_keys(values: pa.Array, dictionary: pa.Array | None = None) -> Ints:
     """Converts values to int64 sort keys, ranking strings within ``dictionary``. Null is 0."""
     if pa.types.is_string(values.type) or pa.types.is_large_binary(values.type):
         if dictionary is None:
             dictionary = values.unique().drop_null()
             dictionary = dictionary.take(pc.sort_indices(dictionary))
-        return numbers_of(
+        return to_int64_array(
             pc.index_in(values, value_set=dictionary, skip_nulls=True).cast(pa.int64())
         )
     if pa.types.is_boolean(values.type):
@@ -123,10 +123,10 @@ def numbers_or_ranks(values: pa.Array, dictionary: pa.Array | None = None) -> In
     if pa.types.is_floating(values.type):
         values = pc.add(values.fill_null(0.0), 0.0)
         return _flip_negative_bits(values.to_numpy(zero_copy_only=False).view(np.int64))
-    return numbers_of(values)
+    return to_int64_array(values)
 
 
-def as_lists(event_indexes: Ints, values: pa.Array) -> pa.Array:
+def gather_lists(event_indexes: Ints, values: pa.Array) -> pa.Array:
     """Gathers one list of values per query from −1-padded event indices. Empty lists are null."""
     is_present = event_indexes >= 0
     sizes = is_present.sum(axis=1)

@@ -43,14 +43,14 @@ class Intervals:
         """Returns each query's event range ``[low, high)``, or None if not contiguous."""
         if not (_is_sorted(self.first) and _is_sorted(self.end)):
             return None
-        return count_up_to(self.end, self.size), count_up_to(self.first, self.size)
+        return cumulative_counts(self.end, self.size), cumulative_counts(self.first, self.size)
 
 
 def _is_sorted(numbers: Ints) -> bool:
     return bool((numbers[1:] >= numbers[:-1]).all())
 
 
-def count_up_to(numbers: Ints, size: int) -> Ints:
+def cumulative_counts(numbers: Ints, size: int) -> Ints:
     """Returns cumulative counts: how many ``numbers`` are <= i, for each i in ``range(size)``."""
     counts = np.bincount(numbers, minlength=size + 1)[:size]
     return np.cumsum(counts, out=counts)
@@ -70,10 +70,10 @@ class SpineQueries:
         self.codes = codes[self.rows]
         self.times = times[self.rows]
         self.size = len(self.rows)
-        self.bounds = bounds_of(self.codes, entity_count)
+        self.bounds = entity_bounds(self.codes, entity_count)
         self._query_index: pa.Array | None = None
 
-    def spread(self, values: pa.Array, row_count: int) -> pa.Array:
+    def scatter(self, values: pa.Array, row_count: int) -> pa.Array:
         """Scatters per-query values to spine rows. Rows without a query are null."""
         if self._query_index is None:
             indices = np.full(row_count, -1, dtype=np.int64)
@@ -81,14 +81,14 @@ class SpineQueries:
             self._query_index = pa.array(indices, mask=indices < 0)
         return values.take(self._query_index)
 
-    def spread_mask(self, mask: Mask, row_count: int) -> Mask:
+    def scatter_mask(self, mask: Mask, row_count: int) -> Mask:
         """Scatters a per-query mask to spine rows. Rows without a query are false."""
         spine_mask = np.zeros(row_count, dtype=bool)
         spine_mask[self.rows] = mask
         return spine_mask
 
 
-def bounds_of(codes: Ints, entity_count: int) -> Ints:
+def entity_bounds(codes: Ints, entity_count: int) -> Ints:
     """Returns each entity's start index in the sorted codes, followed by the total length."""
     return np.searchsorted(codes, np.arange(entity_count + 1))
 
@@ -160,7 +160,7 @@ def _renumber(codes: Ints, distinct_codes: Ints) -> Ints:
     return np.where((codes >= 0) & (distinct_codes[indices] == codes), indices, -1)
 
 
-def numbers_of(array: Any) -> Ints:
+def to_int64_array(array: Any) -> Ints:
     """Converts an Arrow integer or timestamp column to int64, replacing nulls with 0."""
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())

@@ -12,9 +12,9 @@ import pyarrow.compute as pc
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
 from tondo.features.batch import covering, distinct, groups, picks
 from tondo.features.batch.history import EventHistory, VisibleEvents
-from tondo.features.batch.order import resort_runs
+from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
-from tondo.features.batch.sums import AggregateResult, Sums, count_events
+from tondo.features.batch.sums import AggregateResult, SumAggregator, count_events
 from tondo.features.language.aggregations import Aggregation
 
 
@@ -36,7 +36,7 @@ class WindowSeries:
         self._inputs = inputs
         self._history = history
         self._ttl = ttl
-        self._events = history.covering(window, hop)
+        self._events = history.visible_events(window, hop)
         if not inputs.chosen.all():
             self._events = self._events.chosen(inputs.chosen[self._events.rows])
 
@@ -51,7 +51,7 @@ class WindowSeries:
             return count_events(
                 self._events.intervals, _select_signs(self._inputs.signs, self._events)
             )
-        return _KINDS[spec.kind](spec, self._values)
+        return _AGGREGATORS_BY_KIND[spec.kind](spec, self._values)
 
     def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
         assert self._inputs.groups is not None
@@ -66,7 +66,9 @@ class WindowSeries:
             if self._inputs.values is None:
                 return count_events(group_intervals)
             group_events = visible_events.chosen(events).over(group_intervals)
-            return _KINDS[slot.spec.kind](slot.spec, self._with_values(group_events))
+            return _AGGREGATORS_BY_KIND[slot.spec.kind](
+                slot.spec, self._select_values(group_events)
+            )
 
         entities = self._history.codes[visible_events.events]
         return groups.aggregate_by_group(
@@ -75,9 +77,9 @@ class WindowSeries:
 
     @cached_property
     def _values(self) -> EventValues:
-        return self._with_values(self._events)
+        return self._select_values(self._events)
 
-    def _with_values(self, visible_events: VisibleEvents) -> EventValues:
+    def _select_values(self, visible_events: VisibleEvents) -> EventValues:
         assert self._inputs.values is not None
         non_null_events = self._drop_nulls(visible_events)
         signs = _select_signs(self._inputs.signs, non_null_events)
@@ -115,15 +117,17 @@ class WindowSeries:
         """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None
-        newest_indexes = self._newest(self._drop_nulls(self._events))
+        newest_indexes = self._newest_event_indexes(self._drop_nulls(self._events))
         if self._failed_events is not None:
-            newest_indexes = np.maximum(newest_indexes, self._newest(self._failed_events))
+            newest_indexes = np.maximum(
+                newest_indexes, self._newest_event_indexes(self._failed_events)
+            )
         if not len(self._history.times):
             return newest_indexes >= 0
         age = self._history.questions.times - self._history.times[newest_indexes]
         return np.asarray((newest_indexes >= 0) & (age > self._ttl))
 
-    def _newest(self, visible_events: VisibleEvents) -> Ints:
+    def _newest_event_indexes(self, visible_events: VisibleEvents) -> Ints:
         newest_indexes = visible_events.latest
         if isinstance(visible_events.events, slice) or not len(visible_events.events):
             return newest_indexes
@@ -142,32 +146,32 @@ class EventValues:
     ) -> None:
         self.intervals = visible_events.intervals
         self.signs = signs
-        self._covered = visible_events
+        self._visible_events = visible_events
         self._history = history
-        self._by_row = values
+        self._values_by_row = values
 
     @cached_property
     def column(self) -> pa.Array:
         """Each event's value, with −0.0 normalized to 0.0."""
-        values = self._by_row.take(pa.array(self._covered.rows))
+        values = self._values_by_row.take(pa.array(self._visible_events.rows))
         return pc.add(values, 0.0) if pa.types.is_floating(values.type) else values
 
     @cached_property
-    def sums(self) -> Sums:
+    def sums(self) -> SumAggregator:
         """The accumulator for sums, means and variances."""
-        return Sums(self.intervals, self.column, self.signs)
+        return SumAggregator(self.intervals, self.column, self.signs)
 
     @property
     def entities(self) -> Ints:
         """Each event's entity code."""
-        return self._history.codes[self._covered.events]
+        return self._history.codes[self._visible_events.events]
 
     def ends(self, kind: str, k: int | None) -> AggregateResult:
         """Returns the first or last value per query, or a list of ``k`` values."""
         visible_events = self._sorted_events
         if kind == "last" and k is None:
-            return AggregateResult(picks.values_at(visible_events.latest_rows, self._by_row))
-        events = picks.end_events(kind, k or 1, visible_events.intervals)
+            return AggregateResult(picks.values_at(visible_events.latest_rows, self._values_by_row))
+        events = picks.first_or_last_events(kind, k or 1, visible_events.intervals)
         rows = (
             np.where(events < 0, -1, visible_events.rows[events])
             if len(visible_events.rows)
@@ -175,45 +179,45 @@ class EventValues:
         )
         if k is None:
             row = pa.array(rows[:, 0], mask=rows[:, 0] < 0)
-            return AggregateResult(picks.values_at(row, self._by_row))
-        return AggregateResult(picks.as_lists(rows, self._by_row))
+            return AggregateResult(picks.values_at(row, self._values_by_row))
+        return AggregateResult(picks.gather_lists(rows, self._values_by_row))
 
     @cached_property
     def _sorted_events(self) -> VisibleEvents:
         """The events in chronological order, with ties broken by value."""
         is_tied = self._find_ties()
         if not is_tied.any():
-            return self._covered
-        order = np.arange(len(self._covered.rows))
-        resort_runs(order, is_tied, self._ranks)
-        return self._covered.chosen(order)
+            return self._visible_events
+        order = np.arange(len(self._visible_events.rows))
+        sort_tied_runs(order, is_tied, self._value_sort_keys)
+        return self._visible_events.chosen(order)
 
     def _find_ties(self) -> Mask:
         """Marks events that tie with the previous event and must be ordered by value."""
         is_tied = self._history.joined
         if not is_tied.any():
-            return np.zeros(max(len(self._covered.rows) - 1, 0), dtype=bool)
-        run_ids = np.cumsum(np.concatenate([[0], ~is_tied]))[self._covered.events]
+            return np.zeros(max(len(self._visible_events.rows) - 1, 0), dtype=bool)
+        run_ids = np.cumsum(np.concatenate([[0], ~is_tied]))[self._visible_events.events]
         return np.asarray(run_ids[1:] == run_ids[:-1])
 
-    def _ranks(self, events: Ints) -> Sequence[Ints]:
-        values = self._by_row.take(pa.array(self._covered.rows[events]))
+    def _value_sort_keys(self, events: Ints) -> Sequence[Ints]:
+        values = self._values_by_row.take(pa.array(self._visible_events.rows[events]))
         if pa.types.is_floating(values.type):
             values = pc.add(values, 0.0)
         return (picks.value_ranks(values),)
 
 
-_KINDS: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {
+_AGGREGATORS_BY_KIND: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {
     "count": lambda spec, values: count_events(values.intervals, values.signs),
     "sum": lambda spec, values: values.sums.sum(),
     "mean": lambda spec, values: values.sums.mean(),
     "variance": lambda spec, values: values.sums.variance(),
     "stddev": lambda spec, values: values.sums.stddev(),
-    "min": lambda spec, values: picks.extreme("min", values.intervals, values.column),
-    "max": lambda spec, values: picks.extreme("max", values.intervals, values.column),
+    "min": lambda spec, values: picks.min_or_max("min", values.intervals, values.column),
+    "max": lambda spec, values: picks.min_or_max("max", values.intervals, values.column),
     "first": lambda spec, values: values.ends("first", spec.k),
     "last": lambda spec, values: values.ends("last", spec.k),
-    "top_k": lambda spec, values: picks.top(spec.k or 1, values.intervals, values.column),
+    "top_k": lambda spec, values: picks.top_k_values(spec.k or 1, values.intervals, values.column),
     "distinct": lambda spec, values: distinct.distinct(
         values.intervals, values.column, values.entities
     ),

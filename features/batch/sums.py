@@ -14,11 +14,11 @@ import pyarrow as pa
 
 from tondo.features.batch import covering
 from tondo.features.batch.digits import (
-    BITS,
+    DIGIT_BITS,
     ScaledIntegers,
     SignedDigits,
+    divide_and_round,
     map_blocks,
-    quotient,
     resolve_carries,
     scale_floats,
     scale_integers,
@@ -45,14 +45,14 @@ class AggregateResult:
 
 def count_events(intervals: Intervals, signs: Ints | None = None) -> AggregateResult:
     """Counts the events that cover each query, minus retractions."""
-    return AggregateResult(pa.array(_count(intervals, signs)))
+    return AggregateResult(pa.array(_net_counts(intervals, signs)))
 
 
-def _count(intervals: Intervals, signs: Ints | None) -> Ints:
-    return covering.count(intervals) if signs is None else covering.total(intervals, signs)
+def _net_counts(intervals: Intervals, signs: Ints | None) -> Ints:
+    return covering.count(intervals) if signs is None else covering.sum_weights(intervals, signs)
 
 
-class Sums:
+class SumAggregator:
     """Computes sums, means and variances of non-null numbers, caching shared results.
 
     Booleans count as 1 and 0. ``signs`` are −1 for values to subtract.
@@ -68,7 +68,7 @@ class Sums:
         """Returns the sum per query. An integer sum that overflows 64 bits is an error."""
         if self._is_float:
             return AggregateResult(pa.array(self._float_sums(()), mask=self._counts == 0))
-        return _to_int64(self._totals, self._counts == 0)
+        return _to_int64(self._digit_sums, self._counts == 0)
 
     def mean(self) -> AggregateResult:
         """Returns the mean per query, or null if the query has no values."""
@@ -79,19 +79,19 @@ class Sums:
     def variance(self) -> AggregateResult:
         """Returns the sample variance, or null with fewer than two values."""
         counts = np.maximum(self._counts, 2)
-        exponent = 2 * self._integers.exponent
-        squares = _totals(self._intervals, square_exactly(self._integers))
+        exponent = 2 * self._scaled_integers.exponent
+        squares = _sum_digits(self._intervals, square_exactly(self._scaled_integers))
 
         def block_variance(block: slice) -> Floats:
             n = counts[block]
             numerator = _variance_numerator(
-                n, _slice_columns(self._totals, block), _slice_columns(squares, block)
+                n, _slice_columns(self._digit_sums, block), _slice_columns(squares, block)
             )
-            return quotient(resolve_carries(numerator), exponent, (n, n - 1))
+            return divide_and_round(resolve_carries(numerator), exponent, (n, n - 1))
 
         variances = map_blocks(len(counts), block_variance)
-        if not self._finite.all():
-            has_non_finite = covering.count(self._intervals.chosen(~self._finite)) > 0
+        if not self._finite_mask.all():
+            has_non_finite = covering.count(self._intervals.chosen(~self._finite_mask)) > 0
             variances = np.where(has_non_finite, math.nan, variances)
         return AggregateResult(pa.array(variances, mask=self._counts < 2))
 
@@ -103,10 +103,10 @@ class Sums:
 
     @cached_property
     def _counts(self) -> Ints:
-        return _count(self._intervals, self._signs)
+        return _net_counts(self._intervals, self._signs)
 
     @cached_property
-    def _finite(self) -> Mask:
+    def _finite_mask(self) -> Mask:
         if not self._is_float:
             return np.ones(len(self._values), dtype=bool)
         return np.asarray(np.isfinite(self._numbers))
@@ -117,26 +117,26 @@ class Sums:
         return np.asarray(values.to_numpy(zero_copy_only=False))
 
     @cached_property
-    def _integers(self) -> ScaledIntegers:
+    def _scaled_integers(self) -> ScaledIntegers:
         if not self._is_float:
             return scale_integers(self._numbers)
-        is_finite = self._finite
+        is_finite = self._finite_mask
         return scale_floats(
             self._numbers if is_finite.all() else np.where(is_finite, self._numbers, 0.0)
         )
 
     @cached_property
-    def _totals(self) -> list[Ints]:
-        return _totals(self._intervals, self._integers, self._signs)
+    def _digit_sums(self) -> list[Ints]:
+        return _sum_digits(self._intervals, self._scaled_integers, self._signs)
 
     def _float_sums(self, divisors: Sequence[Ints]) -> Floats:
-        sums = _quotients(self._totals, self._integers.exponent, divisors)
-        return sums if self._finite.all() else self._apply_non_finite(sums)
+        sums = _scale_and_divide(self._digit_sums, self._scaled_integers.exponent, divisors)
+        return sums if self._finite_mask.all() else self._apply_non_finite(sums)
 
     def _apply_non_finite(self, sums: Floats) -> Floats:
         signs = self._signs
         has_nan, has_pos_inf, has_neg_inf = (
-            _count(self._intervals.chosen(mask), None if signs is None else signs[mask]) > 0
+            _net_counts(self._intervals.chosen(mask), None if signs is None else signs[mask]) > 0
             for mask in (
                 np.isnan(self._numbers),
                 np.isposinf(self._numbers),
@@ -147,16 +147,16 @@ class Sums:
         return np.where(has_nan | (has_pos_inf & has_neg_inf), math.nan, sums)
 
 
-def _totals(
+def _sum_digits(
     intervals: Intervals, integers: ScaledIntegers, signs: Ints | None = None
 ) -> list[Ints]:
     return [
-        covering.total(intervals, digit if signs is None else digit * signs)
+        covering.sum_weights(intervals, digit if signs is None else digit * signs)
         for digit in integers.digits()
     ]
 
 
-def _quotients(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) -> Floats:
+def _scale_and_divide(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) -> Floats:
     """Scales digit sums by ``2**exponent`` and divides by all divisors, rounding once."""
     sums = totals[0]
     fits_in_float = len(totals) == 1 and (
@@ -167,7 +167,7 @@ def _quotients(totals: Sequence[Ints], exponent: int, divisors: Sequence[Ints]) 
         return np.ldexp(floats / divisors[0] if divisors else floats, exponent)
     return map_blocks(
         len(sums),
-        lambda block: quotient(
+        lambda block: divide_and_round(
             resolve_carries(_slice_columns(totals, block)),
             exponent,
             _slice_columns(divisors, block),
@@ -198,7 +198,7 @@ def _to_int64(totals: Sequence[Ints], is_empty: Mask) -> AggregateResult:
     """Combines digit sums into int64 values, marking overflows as errors."""
     sums = np.zeros_like(totals[0])
     for i, total in enumerate(totals):
-        sums += total << (BITS * i)  # correct modulo 2**64
+        sums += total << (DIGIT_BITS * i)  # correct modulo 2**64
     errors = (
         np.zeros(len(sums), dtype=bool)
         if len(totals) == 1
@@ -210,7 +210,7 @@ def _to_int64(totals: Sequence[Ints], is_empty: Mask) -> AggregateResult:
 
 def _fits_int64(number: SignedDigits) -> Mask:
     """Returns a mask of the numbers that fit in int64. Digit 2 starts at bit 52."""
-    digits, limit = number.digits, 1 << (63 - 2 * BITS)
+    digits, limit = number.digits, 1 << (63 - 2 * DIGIT_BITS)
     is_int64_min = number.negative & (digits[2] == limit) & (digits[:2] == 0).all(axis=0)
     is_in_range = (digits[2] < limit) | is_int64_min
     return np.asarray(is_in_range & (digits[3:] == 0).all(axis=0))

@@ -12,25 +12,25 @@ from uuid import UUID
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.definitions.facts import ALWAYS, ARRIVAL_COLUMN, VALID_FROM_COLUMN
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
+from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.definitions.sources import APPENDED, Source
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND, from_timedelta, to_plain_number
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.frames.frame import is_table, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.derivation import read_features
-from tondo.features.language.types import NULL, infer
+from tondo.features.language.derivation import feature_references
+from tondo.features.language.types import NULL, infer_dtype
 from tondo.features.language.units import Units, quantity_of_test_value
-from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
+from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
 from tondo.features.language.values import validate_value
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import BadColumn, Column
+from tondo.features.reading.column import BadColumn, ColumnContext
 from tondo.features.reading.format import Format
 from tondo.features.system.boundary import boundary
-from tondo.features.values.dtypes import DType, dtype_of, element_of, to_arrow
+from tondo.features.values.dtypes import DType, dtype_of, element_dtype, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
@@ -53,8 +53,8 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     columns = dict(zip(view.entity.keys, _resolve_key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
-    spine[AS_OF] = pa.array([_parse_as_of(at)], to_arrow("time"))
-    plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
+    spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at)], to_arrow("time"))
+    plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine))
     return {name: _first_value(column) for name, column in result.columns.items()}
 
@@ -63,7 +63,7 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
 def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     """Computes a request's features; see ``RequestView.test``. Invalid rows raise BadInput."""
     referenced_features = {
-        name for f in view.features.values() for name in read_features(f) if ":" in name
+        name for f in view.features.values() for name in feature_references(f) if ":" in name
     }
     row = read_row("row", row, {*view.request, *referenced_features})
     for name in (*view.request, *sorted(referenced_features)):
@@ -78,7 +78,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         if isinstance(row[name], timedelta)
     }
     schema = dict(view.request)
-    schema |= {f"@{name}": _dtype_of_value(row[name]) for name in referenced_features}
+    schema |= {f"@{name}": _infer_dtype(row[name]) for name in referenced_features}
     values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     query_time = _parse_as_of(at)
     failed_columns: set[str] = set()
@@ -92,7 +92,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
         expr, column = features[name], f"@{name}"
-        schema[column], values[column] = infer(expr, schema), None
+        schema[column], values[column] = infer_dtype(expr, schema), None
         try:
             if failed_columns.isdisjoint(expr.names()):
                 values[column] = compile_row(expr, schema)(values, query_time)
@@ -124,7 +124,7 @@ def _parse_as_of(at: Any) -> int:
     timestamp: int | None = _coerce_value("at", python_value(at), "time")
     if timestamp is None:
         raise BadInput(f"at: expected a timestamp, got {at!r}", "Use a datetime with a time zone.")
-    min_time, max_time = PLAUSIBLE_TIMES
+    min_time, max_time = PLAUSIBLE_TIME_RANGE
     if isinstance(at, int) and timestamp % SECOND and min_time < timestamp * SECOND < max_time:
         raise BadInput(
             f"at: {at} looks like seconds, but numeric timestamps must be in epoch microseconds",
@@ -136,7 +136,7 @@ def _parse_as_of(at: Any) -> int:
 def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
     """Validates and converts a value, accepting the same forms as ingestion."""
     if dtype.startswith("list<") and isinstance(value, list):
-        return [_coerce_value(field, item, element_of(dtype), format) for item in value]
+        return [_coerce_value(field, item, element_dtype(dtype), format) for item in value]
     if dtype != "float" and is_nan(value):
         return None
     is_timezone_aware = isinstance(value, datetime) and value.utcoffset() is not None
@@ -146,19 +146,19 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
         return str(value)
     if dtype == "float" and isinstance(value, Decimal):
         return float(value)
-    if dtype == "int" and isinstance(value, float | Decimal) and _is_whole(value):
+    if dtype == "int" and isinstance(value, float | Decimal) and _is_exact_integer(value):
         return int(value)
     return validate_value(field, value, dtype)
 
 
-def _is_whole(number: float | Decimal) -> bool:
+def _is_exact_integer(number: float | Decimal) -> bool:
     limit = 2**53 if isinstance(number, float) else 2**63  # larger floats may have been rounded
     return -limit <= number < limit and number == int(number)
 
 
 def _parse_time(field: str, value: str | date, format: Format) -> int | None:
     try:
-        times = cast_column(Column("rows", field, format=format), pa.array([value]), "time")
+        times = cast_column(ColumnContext("rows", field, format=format), pa.array([value]), "time")
     except BadColumn:
         reason = (
             "is not a valid timestamp, or has no time zone"
@@ -171,14 +171,14 @@ def _parse_time(field: str, value: str | date, format: Format) -> int | None:
     return micros
 
 
-def _dtype_of_value(value: Any) -> DType:
+def _infer_dtype(value: Any) -> DType:
     """Infers the dtype of a referenced feature from the test value supplied for it."""
     if isinstance(value, np.ndarray):
         value = value.tolist()
     if value is None:
         return NULL
     if isinstance(value, list):
-        item_dtypes = {_dtype_of_value(item) for item in value} - {NULL}
+        item_dtypes = {_infer_dtype(item) for item in value} - {NULL}
         return f"list<{item_dtypes.pop() if len(item_dtypes) == 1 else 'float'}>"
     if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
         return "time" if isinstance(value, datetime) else "float"
@@ -209,9 +209,11 @@ def events_table(
     arrays = {}
     for name, dtype in types.items():
         if name in (VALID_FROM_COLUMN, ARRIVAL_COLUMN):  # each row replaces those before it
-            arrays[name] = pa.array(range(ALWAYS, ALWAYS + len(rows)), to_arrow(dtype))
+            arrays[name] = pa.array(
+                range(EARLIEST_VALID_FROM, EARLIEST_VALID_FROM + len(rows)), to_arrow(dtype)
+            )
             continue
-        field = time_column if name == APPENDED else name
+        field = time_column if name == APPENDED_AT_COLUMN else name
         values = [_coerce_value(field, row.get(field), dtype, source.format) for row in rows]
         arrays[name] = pa.array(values, to_arrow(dtype))
     return pa.table(arrays)

@@ -34,7 +34,7 @@ _creations: ContextVar[list[Creation] | None] = ContextVar("creations", default=
 
 
 @contextmanager
-def recording(creations: list[Creation] | None) -> Iterator[None]:
+def collect_creations(creations: list[Creation] | None) -> Iterator[None]:
     """Collects definitions created inside the block. Pass None to disable recording."""
     token = _creations.set(creations)
     try:
@@ -43,7 +43,7 @@ def recording(creations: list[Creation] | None) -> Iterator[None]:
         _creations.reset(token)
 
 
-def record(definition: Any) -> None:
+def record_creation(definition: Any) -> None:
     """Adds a valid definition to the current recording, if any. Call it in ``__post_init__``."""
     creations = _creations.get()
     if creations is None:

@@ -11,12 +11,12 @@ from tondo.features.language.aggregations import Aggregation
 
 VALID_FROM_COLUMN, ARRIVAL_COLUMN = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
-ALWAYS = -8_520_336_000_000_000
+EARLIEST_VALID_FROM = -8_520_336_000_000_000
 """The valid-from time of the first load (µs): the year 1700, as some tools reject earlier times."""
 _FACT_AGGREGATIONS = ("first", "last")
 
 
-def with_times(rows: pa.Table, valid_from: int, now: int) -> pa.Table:
+def with_fact_timestamps(rows: pa.Table, valid_from: int, now: int) -> pa.Table:
     """Returns the rows with their valid-from and arrival columns set. Both times are in µs."""
     for name, time in ((VALID_FROM_COLUMN, valid_from), (ARRIVAL_COLUMN, now + 1)):
         column = pa.repeat(pa.scalar(time, pa.timestamp("us", tz="UTC")), rows.num_rows)

@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.features.definitions.joined import joined_column, with_features
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import canonical, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView
 
@@ -24,7 +24,7 @@ _LAYOUT_FIELDS = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"
 
 def fingerprint_of(definition: Any) -> str:
     """Hashes a definition's computation and returns a 12-digit SHA-256 hex prefix."""
-    return hashlib.sha256(canonical(fingerprint_data(definition))).hexdigest()[:12]
+    return hashlib.sha256(to_canonical_json(fingerprint_data(definition))).hexdigest()[:12]
 
 
 def matches_fingerprint(view: FeatureView | RequestView, fingerprint: str) -> bool:
@@ -33,7 +33,7 @@ def matches_fingerprint(view: FeatureView | RequestView, fingerprint: str) -> bo
     return is_open or view.fingerprint == fingerprint
 
 
-def covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
+def plan_covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
     """Checks whether plan ``wide`` computes all of plan ``narrow``'s outputs identically."""
     return _plan_signature(narrow) <= _plan_signature(wide)
 

@@ -14,7 +14,7 @@ from tondo.features.language.derivation import with_dependencies
 from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean, short_name
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
 
 def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[ViewRole, ...]:
@@ -60,7 +60,7 @@ def _has_enough_retention(view: FeatureView, retention: int | None) -> bool:
     if view.source.keep is None:
         return True
     windows = [each.window for each in view.aggregations.values() if each.window is not None]
-    lookback = max((window + hop_of(window, view.hop) for window in windows), default=0)
+    lookback = max((window + resolve_hop(window, view.hop) for window in windows), default=0)
     return retention is not None and retention + lookback <= view.source.keep
 
 
@@ -79,7 +79,7 @@ def joined_column(role: str, feature: str) -> str:
     return f"{role}__{feature}"
 
 
-def check_keys(source: Source, columns: Mapping[str, DType]) -> None:
+def check_join_keys(source: Source, columns: Mapping[str, DType]) -> None:
     """Raises DefinitionError if a join key is missing or mistyped, or column names clash."""
     context = f"source {source.name!r}"
     for join in source.joined_views:
@@ -108,7 +108,7 @@ def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
         features = tuple(name for name, column in column_names.items() if column in columns)
         if features:
             view = with_features(join.view, features)
-            views.append(ViewPlan.of(join.role, view, join.key_columns, features))
+            views.append(ViewPlan.from_view(join.role, view, join.key_columns, features))
             outputs += [
                 OutputFeature(
                     column_names[name], join.role, name, source.joined[column_names[name]]

@@ -9,7 +9,11 @@ from typing import Any, TypeVar
 
 from tondo.features.definitions.fingerprint import matches_fingerprint, strip_metadata
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import ServiceMembers, resolve_service, service_of
+from tondo.features.definitions.resolution import (
+    ServiceMembers,
+    resolve_service,
+    to_feature_service,
+)
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import (
@@ -26,7 +30,7 @@ from tondo.features.values.naming import did_you_mean
 
 ContextFactory = Callable[[Definition], AbstractContextManager[Any]]
 Kind = TypeVar("Kind", Entity, Source, FeatureView, RequestView, FeatureService)
-_KINDS = {
+_KIND_LABELS = {
     Entity: ("entity", "entities"),
     Source: ("source", "sources"),
     FeatureView: ("feature view", "feature views"),
@@ -43,7 +47,7 @@ class Library:
 
     def __init__(self) -> None:
         self._definitions: dict[tuple[type, str], Definition] = {}
-        self._earlier: list[FeatureView] = []
+        self._previous_views: list[FeatureView] = []
 
     @classmethod
     def from_definitions(
@@ -70,7 +74,7 @@ class Library:
                 existing_definition, definition
             ):
                 raise DefinitionError(
-                    f"{_KINDS[kind][0]} {name!r} has two conflicting definitions",
+                    f"{_KIND_LABELS[kind][0]} {name!r} has two conflicting definitions",
                     "Rename one of them.",
                 )
 
@@ -92,13 +96,15 @@ class Library:
         checked_roles: set[str] = set()
         for service in self.services():
             with within(service):
-                checked_roles |= self._resolve(f"service {service.name!r}", service)
+                checked_roles |= self._validate_service(f"service {service.name!r}", service)
         for view in self.request_views():
             if view.name not in checked_roles:
                 with within(view):
-                    self._resolve(f"request view {view.name!r}", FeatureService(view.name, [view]))
+                    self._validate_service(
+                        f"request view {view.name!r}", FeatureService(view.name, [view])
+                    )
 
-    def _resolve(self, context: str, service: FeatureService) -> set[str]:
+    def _validate_service(self, context: str, service: FeatureService) -> set[str]:
         """Validates a service and returns the role names of its views."""
         try:
             members = ServiceMembers(self, service)
@@ -115,7 +121,7 @@ class Library:
         """
         library = Library()
         library.add(*(_with_schema(definition, schemas) for definition in self.definitions()))
-        library.remember(*self._earlier)
+        library.remember(*self._previous_views)
         return library
 
     def remember(self, *views: FeatureView) -> None:
@@ -123,7 +129,7 @@ class Library:
 
         Views from other projects can also be referenced by their ``project/view`` name.
         """
-        self._earlier += views
+        self._previous_views += views
 
     def earlier_views(self) -> list[FeatureView]:
         """Returns the distinct previous view versions.
@@ -131,7 +137,9 @@ class Library:
         Versions that can no longer be computed because their source has changed are omitted.
         """
         sources = {source.name: source for source in self.sources()}
-        views = (_rebind_source(view, sources.get(view.source.name)) for view in self._earlier)
+        views = (
+            _rebind_source(view, sources.get(view.source.name)) for view in self._previous_views
+        )
         previous_views = {(view.name, view.fingerprint): view for view in views if view is not None}
         names = {name for name, _ in previous_views}
         current_versions = {
@@ -143,7 +151,7 @@ class Library:
         definition = self._definitions.get((kind, name))
         if isinstance(definition, kind):
             return definition
-        names, (singular, plural) = [each.name for each in self._all(kind)], _KINDS[kind]
+        names, (singular, plural) = [each.name for each in self._all(kind)], _KIND_LABELS[kind]
         raise NotFound(f"{singular} {name!r} not found", did_you_mean(name, names, plural))
 
     def _all(self, kind: type[Kind]) -> list[Kind]:
@@ -183,7 +191,7 @@ class Library:
             view = self._definitions.get((kind, name))
             if isinstance(view, (FeatureView, RequestView)):
                 return view
-        for previous_view in self._earlier if "/" in name else ():
+        for previous_view in self._previous_views if "/" in name else ():
             if previous_view.name == name:
                 return previous_view
         names = [each.name for kind in (self.views(), self.request_views()) for each in kind]
@@ -291,4 +299,4 @@ def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
     DefinitionError for incompatible definitions.
     """
     check_type("resolve()", "library", library, Library)
-    return resolve_service(library, service_of(library, refs))
+    return resolve_service(library, to_feature_service(library, refs))

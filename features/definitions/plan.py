@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.derivation import read_features, with_dependencies
+from tondo.features.language.derivation import feature_references, with_dependencies
 from tondo.features.language.expressions import Expr
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
@@ -52,7 +52,7 @@ class ViewPlan(ByValue):
     dtypes: dict[str, DType]
 
     @classmethod
-    def of(
+    def from_view(
         cls, role: str, view: FeatureView, key_columns: tuple[str, ...], features: tuple[str, ...]
     ) -> ViewPlan:
         """Builds the plan for these features of a view, including their dependencies."""
@@ -142,7 +142,9 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     for request in reversed(plan.requests):  # each may read features of earlier ones
         request_plans.insert(0, _prune_request(request, required_refs))
         required_refs |= {
-            dependency for _, expr in request_plans[0].derived for dependency in read_features(expr)
+            dependency
+            for _, expr in request_plans[0].derived
+            for dependency in feature_references(expr)
         }
     views = [_prune_view(view, required_refs) for view in plan.views]
     dependency = tuple(view for view in views if view.features)
@@ -159,7 +161,7 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
 
 def _prune_view(plan: ViewPlan, required_refs: Collection[str]) -> ViewPlan:
     features = tuple(name for name in plan.features if f"{plan.role}:{name}" in required_refs)
-    return ViewPlan.of(plan.role, plan.view, plan.key_columns, features)
+    return ViewPlan.from_view(plan.role, plan.view, plan.key_columns, features)
 
 
 def _prune_request(plan: RequestPlan, required_refs: Collection[str]) -> RequestPlan:

@@ -19,8 +19,8 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.errors import BadInput, DefinitionError, NotFound
 from tondo.features.language.derivation import (
-    infer_in_order,
-    read_features,
+    feature_references,
+    infer_derived_types,
     rename_refs,
     with_dependencies,
 )
@@ -34,12 +34,12 @@ from tondo.features.values.naming import did_you_mean, short_name
 if TYPE_CHECKING:
     from tondo.features.definitions.library import Library
 
-Member = ViewRole | RequestView
+ResolvedMember = ViewRole | RequestView
 Features = dict[str, dict[str, None]]
 """Maps each role to an ordered set of feature names."""
 
 
-def service_of(library: Library, refs: str | FeatureService) -> FeatureService:
+def to_feature_service(library: Library, refs: str | FeatureService) -> FeatureService:
     """Converts a service name or refs such as ``view:feature,view:*`` to a FeatureService."""
     if isinstance(refs, FeatureService):
         return refs
@@ -95,17 +95,17 @@ class ServiceMembers:
     def __init__(self, library: Library, service: FeatureService) -> None:
         self._library = library
         self._context = f"service {service.name!r}"
-        self.by_role: dict[str, Member] = {}
+        self.by_role: dict[str, ResolvedMember] = {}
         self.outputs: Features = {}
         self.needed: Features = {}
         for member in service.views:
             if not isinstance(member, str):
-                self._add(*_with_role(member))
+                self._add_member(*_with_role(member))
         for member in service.views:
             self._add_outputs(member)
         self._follow_references()
 
-    def _add(self, role: str, member: Member) -> Member:
+    def _add_member(self, role: str, member: ResolvedMember) -> ResolvedMember:
         existing_member = self.by_role.setdefault(role, member)
         if existing_member != member:
             raise DefinitionError(
@@ -119,7 +119,7 @@ class ServiceMembers:
             role, features = self._parse_ref(member)
         else:
             role, view = _with_role(member)
-            features = tuple(_features(view))
+            features = tuple(_member_features(view))
         self.outputs.setdefault(role, {}).update(dict.fromkeys(features))
         self.needed.setdefault(role, {}).update(dict.fromkeys(features))
 
@@ -127,18 +127,18 @@ class ServiceMembers:
         name, colon, feature = text.partition(":")
         if not (name and colon and feature):
             raise BadInput(f"{text!r} is not a feature reference", "Use view:feature or view:*.")
-        role, member = self._find(name)
+        role, member = self._find_member(name)
         if feature == "*":
-            return role, tuple(_features(member))
+            return role, tuple(_member_features(member))
         self._check_feature(role, member, feature)
         return role, (feature,)
 
-    def _check_feature(self, role: str, member: Member, feature: str) -> None:
-        if feature not in _features(member):
-            hint = did_you_mean(feature, _features(member), "features")
+    def _check_feature(self, role: str, member: ResolvedMember, feature: str) -> None:
+        if feature not in _member_features(member):
+            hint = did_you_mean(feature, _member_features(member), "features")
             raise NotFound(f"view {role} has no feature {feature!r}", hint)
 
-    def _find(self, address: str) -> tuple[str, Member]:
+    def _find_member(self, address: str) -> tuple[str, ResolvedMember]:
         """Looks up the role and view for ``name`` or ``name@fingerprint``."""
         name, _, fingerprint = address.partition("@")
         role = short_name(name)
@@ -146,7 +146,7 @@ class ServiceMembers:
         if member is None or (role != name and not fingerprint):
             library = self._library
             version = library.meaning(name, fingerprint) if fingerprint else library.any_view(name)
-            member = self._add(*_with_role(version))
+            member = self._add_member(*_with_role(version))
         view = member.view if isinstance(member, ViewRole) else member
         if fingerprint and not matches_fingerprint(view, fingerprint):
             self._library.meaning(view.name, fingerprint)
@@ -172,7 +172,7 @@ class ServiceMembers:
         member = self.by_role[role]
         if isinstance(member, ViewRole):
             return
-        for ref in read_features(member.features[feature]):
+        for ref in feature_references(member.features[feature]):
             yield self._resolve_reference(role, feature, ref)
 
     def _resolve_reference(self, role: str, feature: str, ref: str) -> tuple[str, str]:
@@ -180,7 +180,7 @@ class ServiceMembers:
         if not colon:
             return role, ref
         try:
-            target_role, member = self._find(address)
+            target_role, member = self._find_member(address)
             self._check_feature(target_role, member, name)
         except NotFound as error:
             raise DefinitionError(f"{role}:{feature}: {error.what}", error.hint) from None
@@ -192,7 +192,7 @@ class ServiceMembers:
         for role, member in self.by_role.items():
             if isinstance(member, ViewRole) and role in self.needed:
                 features = tuple(self.needed[role])
-                yield ViewPlan.of(role, member.view, member.key_columns, features)
+                yield ViewPlan.from_view(role, member.view, member.key_columns, features)
 
     def request_views(self) -> dict[str, RequestView]:
         """Returns the request views in dependency order. Raises DefinitionError for a cycle."""
@@ -213,9 +213,9 @@ class ServiceMembers:
                 f"{self._context}: request views depend on each other: {' → '.join((*path, role))}",
                 "Move the shared feature into a separate view.",
             )
-        for ref in chain(*map(read_features, member.features.values())):
+        for ref in chain(*map(feature_references, member.features.values())):
             if ":" in ref:
-                self._visit(_role(ref), (*path, role), ordered_views)
+                self._visit(_role_from_ref(ref), (*path, role), ordered_views)
         ordered_views[role] = member
 
     def sources_without_schema(self) -> list[str]:
@@ -224,7 +224,7 @@ class ServiceMembers:
         return sorted({v.source.name for v in views if v.source.is_open})
 
 
-def _with_role(member: FeatureView | ViewRole | RequestView) -> tuple[str, Member]:
+def _with_role(member: FeatureView | ViewRole | RequestView) -> tuple[str, ResolvedMember]:
     """Pairs a service's view with its role name, by default the unqualified view name."""
     if isinstance(member, ViewRole):
         return member.role, member
@@ -234,7 +234,7 @@ def _with_role(member: FeatureView | ViewRole | RequestView) -> tuple[str, Membe
     return role, member if role == member.name else replace(member, name=role)
 
 
-def _features(member: Member) -> Mapping[str, Any]:
+def _member_features(member: ResolvedMember) -> Mapping[str, Any]:
     return member.view.features if isinstance(member, ViewRole) else member.features
 
 
@@ -290,9 +290,9 @@ def _convert_view_units(
     """
     order = view.evaluation_order()
     external_refs = {
-        ref for expr in view.features.values() for ref in read_features(expr) if ":" in ref
+        ref for expr in view.features.values() for ref in feature_references(expr) if ":" in ref
     }
-    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
+    names = {ref: f"{_role_from_ref(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
     units = Units(view.request, {r: quantities[n] for r, n in names.items() if n in quantities})
     converted_features = units.convert_all(view.name, view.features, order)
     quantities |= {f"{view.name}:{name}": units.features[name] for name in features}
@@ -314,19 +314,19 @@ def _build_request_plan(
         **view.request,
         **{n: dtype for n, dtype in external_dtypes.items() if n in external_refs},
     }
-    dtypes = infer_in_order(view.name, expressions, tuple(expressions), schema)
+    dtypes = infer_derived_types(view.name, expressions, tuple(expressions), schema)
     schema |= {f"@{name}": dtype for name, dtype in dtypes.items()}
     return RequestPlan(view, features, tuple(expressions.items()), schema)
 
 
 def _strip_fingerprints(expr: Expr) -> Expr:
     """Replaces validated ``view@fingerprint:feature`` references with ``role:feature``."""
-    external_refs = [ref for ref in read_features(expr) if ":" in ref]
-    names = {ref: f"{_role(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
+    external_refs = [ref for ref in feature_references(expr) if ":" in ref]
+    names = {ref: f"{_role_from_ref(ref)}:{ref.rpartition(':')[2]}" for ref in external_refs}
     return rename_refs(expr, names) if any(a != b for a, b in names.items()) else expr
 
 
-def _role(ref: str) -> str:
+def _role_from_ref(ref: str) -> str:
     """Extracts the role name from a ``view@fingerprint:feature`` reference."""
     return short_name(ref.partition(":")[0].partition("@")[0])
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
@@ -30,7 +30,7 @@ _OPTIONAL_FIELDS = frozenset(
     | {"sheet", "units", "read_as", "optional", "unique"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
-_PLAIN_MAPS = ("defaults", "read_as")
+_SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
@@ -38,7 +38,7 @@ _DURATION_FIELDS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness
 
 def to_data(obj: Any) -> Any:
     """Serializes a definition, expression or plan to JSON-compatible data."""
-    form = _FORMS.get(type(obj))
+    form = _FORMS_BY_TYPE.get(type(obj))
     if form is None:
         return int(obj) if type(obj) is BareNumber else obj
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
@@ -67,7 +67,7 @@ def from_data(data: Any) -> Any:
         raise DamagedData(f"cannot deserialize the stored definition: {error}") from error
 
 
-def canonical(data: Any) -> bytes:
+def to_canonical_json(data: Any) -> bytes:
     """Serializes data to canonical JSON with sorted keys."""
     return orjson.dumps(data, option=orjson.OPT_SORT_KEYS)
 
@@ -76,7 +76,7 @@ def _encode_field(field: str, value: Any) -> Any:
     if field in ("value", "default"):
         return _encode_scalar(value)
     if isinstance(value, Mapping):
-        convert = _encode_scalar if field in _PLAIN_MAPS else to_data
+        convert = _encode_scalar if field in _SCALAR_MAP_FIELDS else to_data
         return [[name, convert(entry)] for name, entry in value.items()]
     if isinstance(value, (tuple, list)):
         return [_encode_field("", entry) for entry in value]
@@ -89,7 +89,7 @@ def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
     if field in _DURATION_FIELDS and type(data) is int and form.name != "plan":
         return Duration(data)
     if field in form.maps and data is not None:
-        convert = _decode_scalar if field in _PLAIN_MAPS else from_data
+        convert = _decode_scalar if field in _SCALAR_MAP_FIELDS else from_data
         return {name: convert(entry) for name, entry in data}
     if isinstance(data, list):
         return tuple(_decode_field("", entry, form) for entry in data)
@@ -148,11 +148,11 @@ def _decode_literal(value: Any, dtype: str | None, unit: int | None = None) -> L
 def _decode_view_plan(
     role: str, view: Any, keys: tuple[str, ...], features: tuple[str, ...]
 ) -> ViewPlan:
-    return ViewPlan.of(role, view, keys, features)
+    return ViewPlan.from_view(role, view, keys, features)
 
 
 _METADATA_FIELDS = {name: name for name in ("name", "description", "owner", "tags")}
-_FORMS: dict[type, _StoredForm] = {
+_FORMS_BY_TYPE: dict[type, _StoredForm] = {
     Aggregation: _build_stored_form("aggregation", Aggregation),
     Call: _build_stored_form("call", Call),
     Col: _build_stored_form("col", Col),
@@ -179,5 +179,5 @@ _FORMS: dict[type, _StoredForm] = {
     ViewRole: _build_stored_form("role", ViewRole, "key"),
     **{kind: _build_stored_form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
-_FORMS_BY_NAME = {form.name: form for form in _FORMS.values()}
-_FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS[DurationLit].fields)
+_FORMS_BY_NAME = {form.name: form for form in _FORMS_BY_TYPE.values()}
+_FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS_BY_TYPE[DurationLit].fields)

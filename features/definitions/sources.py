@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.features.definitions.creations import record
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.creations import record_creation
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
-from tondo.features.outside.places import Outside
-from tondo.features.reading.format import PER_COLUMN_OPTIONS, SERIAL, Format
-from tondo.features.stream.topics.place import SCHEME, parse_topic_url
+from tondo.features.outside.places import ExternalLocation
+from tondo.features.reading.format import PER_COLUMN_OPTIONS, SERIAL_DATES, Format
+from tondo.features.stream.topics.place import KAFKA_SCHEME, parse_topic_url
 from tondo.features.values.checks import (
     as_name_tuple,
     check_strings,
@@ -37,11 +37,11 @@ from tondo.features.values.naming import (
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, ViewRole
 
-DEAD_LETTERS = "_dead_letters"
+DEAD_LETTERS_SUFFIX = "_dead_letters"
 """The name suffix of the table that holds a source's rejected rows."""
-APPENDED = "__appended_at"
+APPENDED_AT_COLUMN = "__appended_at"
 """The log append timestamp column, which is a streamed source's default ``available_at``."""
-_SYSTEM_COLUMNS = frozenset({APPENDED, VALID_FROM_COLUMN, ARRIVAL_COLUMN})
+_SYSTEM_COLUMNS = frozenset({APPENDED_AT_COLUMN, VALID_FROM_COLUMN, ARRIVAL_COLUMN})
 """Columns that Tondo adds, which input rows do not contain."""
 _EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "keep", "joins")
 
@@ -79,7 +79,7 @@ class Entity(ByValue):
         )
         set_fields(self, keys=keys, types=types, tags=as_name_tuple(self.tags))
         self._check_keys()
-        record(self)
+        record_creation(self)
 
     def _check_keys(self) -> None:
         context = f"entity {self.name!r}"
@@ -156,7 +156,7 @@ class Source(ByValue):
     dates: str | None = None
     decimal: str | None = None
     encoding: str | None = None
-    at: Outside | None = None
+    at: ExternalLocation | None = None
     topic: str | None = None
     expect: Expect | Mapping[str, Expr] | None = None
     joins: Sequence[FeatureView | ViewRole] | None = None
@@ -191,8 +191,8 @@ class Source(ByValue):
                 "Set partitions= to a positive integer.",
             )
         if self.event_time in ("", VALID_FROM_COLUMN):
-            self._set_facts()
-        available_at = self.event_time if self.stream is None else APPENDED
+            self._configure_fact_source()
+        available_at = self.event_time if self.stream is None else APPENDED_AT_COLUMN
         set_fields(self, available_at=self.available_at or available_at)
         self._set_event_id()
         self._check_times()
@@ -203,7 +203,7 @@ class Source(ByValue):
         self._set_joins()
         if self.schema is not None:
             self._set_schema(self.schema)
-        record(self)
+        record_creation(self)
 
     def _set_format(self) -> None:
         context = f"source {self.name!r}"
@@ -215,7 +215,7 @@ class Source(ByValue):
         for name, value in format.given().items():
             is_file_option = name in (*PER_COLUMN_OPTIONS, "sheet") or (name, value) == (
                 "dates",
-                SERIAL,
+                SERIAL_DATES,
             )
             if is_file_option and self.at is not None:
                 raise DefinitionError(
@@ -235,7 +235,7 @@ class Source(ByValue):
             validate_table_name(self.table)
             return
         context = f"source {self.name!r}"
-        check_type(context, "at", self.at, Outside)
+        check_type(context, "at", self.at, ExternalLocation)
         if self.table not in ("", str(self.at)):
             raise DefinitionError(
                 f"{context} cannot have both table= and at=", "Remove one of them."
@@ -252,7 +252,7 @@ class Source(ByValue):
         """Validates ``stream``. An external topic is copied to a stream named after the source."""
         if self.stream is not None:
             check_type(f"source {self.name!r}", "stream", self.stream, str)
-        if self.stream is not None and self.stream.startswith(SCHEME):
+        if self.stream is not None and self.stream.startswith(KAFKA_SCHEME):
             set_fields(self, topic=self.stream, stream=self.name)
         if self.topic is not None:
             check_strings(f"source {self.name!r}", topic=self.topic)
@@ -307,7 +307,7 @@ class Source(ByValue):
             )
         set_fields(self, joins=joins, joined=FrozenMap(joined_types(joins)))
 
-    def _set_facts(self) -> None:
+    def _configure_fact_source(self) -> None:
         for name in _EVENT_ONLY_OPTIONS:
             if getattr(self, name) is not None:
                 raise DefinitionError(
@@ -355,8 +355,8 @@ class Source(ByValue):
             validate_column_name(context, name): dtype_of(kind)
             for name, kind in declared_types.items()
         }
-        if self.available_at == APPENDED:
-            columns[APPENDED] = "time"
+        if self.available_at == APPENDED_AT_COLUMN:
+            columns[APPENDED_AT_COLUMN] = "time"
         if self.has_facts:
             columns |= dict.fromkeys((VALID_FROM_COLUMN, ARRIVAL_COLUMN), "time")
         set_fields(self, schema=FrozenMap(columns))
@@ -389,9 +389,9 @@ class Source(ByValue):
                     "Use an int or str column.",
                 )
         if self.joins:
-            from tondo.features.definitions.joined import check_keys
+            from tondo.features.definitions.joined import check_join_keys
 
-            check_keys(self, columns)
+            check_join_keys(self, columns)
 
     def unexpected(self, columns: Mapping[str, pa.Array]) -> dict[int, str]:
         """Checks rows against ``expect`` and returns violation messages keyed by row index."""

@@ -33,11 +33,11 @@ class Subject:
     known_rows: tuple[pa.Table, ...] = field(default=(), compare=False)
 
     @classmethod
-    def of(cls, entity: Entity, values: Sequence[Any]) -> Subject:
+    def from_key(cls, entity: Entity, values: Sequence[Any]) -> Subject:
         """Creates a subject that matches on the entity's key columns."""
         return cls(entity, tuple(values), (entity.keys,))
 
-    def within(self, columns: Iterable[tuple[str, ...]]) -> Subject:
+    def with_key_columns(self, columns: Iterable[tuple[str, ...]]) -> Subject:
         """Returns a copy that matches only on these columns."""
         return replace(self, columns=tuple(dict.fromkeys(columns)))
 
@@ -49,7 +49,9 @@ class Subject:
         if len(self.values) > 1:
             return self
         string_columns = frozenset(name for name, is_number in features.items() if not is_number)
-        return replace(self.within([*self.columns, *zip(features)]), text_only=string_columns)
+        return replace(
+            self.with_key_columns([*self.columns, *zip(features)]), text_only=string_columns
+        )
 
     def with_known_rows(self, rows: Iterable[pa.Table]) -> Subject:
         """Returns a copy that also matches any row identical to one of the given rows."""
@@ -68,7 +70,7 @@ class Subject:
         assert key is not None, "an entity key must not contain nulls"
         return key
 
-    def values_as(self, arrow_types: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
+    def cast_key(self, arrow_types: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
         """Casts the key to the given Arrow types (e.g. "7" to 7), or returns None on failure."""
         values = tuple(map(_convert_key_part, self.values, self.entity.types, arrow_types))
         return None if None in values else values
@@ -81,11 +83,11 @@ class Subject:
         }
         available_keys = (names for names in available_keys if numeric_columns.isdisjoint(names))
         keys = {
-            names: self.values_as([schema.field(n).type for n in names]) for names in available_keys
+            names: self.cast_key([schema.field(n).type for n in names]) for names in available_keys
         }
         return {names: values for names, values in keys.items() if values is not None}
 
-    def columns_in(self, schema: pa.Schema) -> list[str]:
+    def required_columns(self, schema: pa.Schema) -> list[str]:
         """Returns the columns in ``schema`` that are needed to match rows."""
         extra_columns = (rows.column_names for rows in self._known_rows_for(schema))
         return list(
@@ -94,17 +96,17 @@ class Subject:
             )
         )
 
-    def rows_of(self, rows: pa.Table) -> Any:
+    def row_mask(self, rows: pa.Table) -> Any:
         """Returns a boolean mask, without nulls, of the rows that belong to this entity."""
         masks = [self._key_mask(rows, *item) for item in self.keys_by_columns(rows.schema).items()]
-        masks += [is_among(rows, table) for table in self._known_rows_for(rows.schema)]
+        masks += [match_known_rows(rows, table) for table in self._known_rows_for(rows.schema)]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
         """Whether a row of Python values belongs to this entity; key parts may be strings."""
         return any(
             all(
-                _matches(row.get(name), value)
+                _cell_matches(row.get(name), value)
                 for name, value in zip(names, self.values, strict=True)
             )
             for names in self.columns
@@ -119,7 +121,8 @@ class Subject:
             column = rows.column(name)
             if is_compound(column.type):
                 matches = (
-                    _matches(cell, value, name in self.text_only) for cell in column.to_pylist()
+                    _cell_matches(cell, value, name in self.text_only)
+                    for cell in column.to_pylist()
                 )
                 masks.append(pa.array(matches, pa.bool_()))
             else:
@@ -127,7 +130,7 @@ class Subject:
         return pc.fill_null(reduce(pc.and_, masks), False)
 
 
-def is_among(rows: pa.Table, known_rows: pa.Table) -> Any:
+def match_known_rows(rows: pa.Table, known_rows: pa.Table) -> Any:
     """Returns a mask of the rows that equal a known row in all columns. Null equals null."""
     rows = rows.select(known_rows.column_names)
     column_masks = (
@@ -176,10 +179,10 @@ def _convert_key_part(value: Any, dtype: DType, arrow_type: pa.DataType) -> Any:
     return None
 
 
-def _matches(cell: Any, value: Any, is_text_only: bool = False) -> bool:
+def _cell_matches(cell: Any, value: Any, is_text_only: bool = False) -> bool:
     """Whether a cell matches a key part, even if it is stored as a different type."""
     if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
-        return any(_matches(element, value, is_text_only) for element in cell)
+        return any(_cell_matches(element, value, is_text_only) for element in cell)
     if is_text_only and not isinstance(cell, str):
         return False
     if isinstance(cell, float):

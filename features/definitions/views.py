@@ -10,26 +10,26 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
 from tondo.features.definitions.computed import Computed
-from tondo.features.definitions.creations import record
+from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import (
     Aggregation,
+    check_aggregation_inputs,
     check_infallible,
-    check_parts,
     check_reversible,
     output_dtype,
 )
 from tondo.features.language.derivation import (
-    check_size,
+    check_expr_size,
     error_context,
     evaluation_order,
-    infer_in_order,
+    infer_derived_types,
 )
 from tondo.features.language.expressions import Expr, reject_incomplete_when
-from tondo.features.language.units import Quantity, Units, says_microseconds
+from tondo.features.language.units import Quantity, Units, has_microsecond_suffix
 from tondo.features.values.checks import (
     as_name_tuple,
     check_choice,
@@ -41,7 +41,7 @@ from tondo.features.values.checks import (
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.frozen import ByValue, FrozenMap
 from tondo.features.values.naming import did_you_mean, validate_column_name, validate_name
-from tondo.features.values.windows import default_hop, hop_of
+from tondo.features.values.windows import default_hop, resolve_hop
 
 Feature = Aggregation | Expr
 
@@ -104,12 +104,12 @@ class FeatureView(Computed):
             features = units.convert_all(self.name, self.features, self.evaluation_order())
             set_fields(self, features=FrozenMap(features))
             self.dtypes()
-        record(self)
+        record_creation(self)
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
             with error_context(f"{self.name}:{name}"):
-                check_parts(feature)
+                check_aggregation_inputs(feature)
             return
         columns = [operand for operand in feature.names() if not operand.startswith("@")]
         if columns:
@@ -143,7 +143,7 @@ class FeatureView(Computed):
             return
         for name, aggregation in self.aggregations.items():
             window = aggregation.window
-            if window is None or window + hop_of(window, self.hop) > retention:
+            if window is None or window + resolve_hop(window, self.hop) > retention:
                 raise DefinitionError(
                     f"feature {self.name}:{name} requires more history than source "
                     f"{self.source.name!r} retains",
@@ -175,7 +175,7 @@ class FeatureView(Computed):
                     check_infallible(aggregation, columns)
                 dtypes[name] = output_dtype(aggregation, columns)
         schema = {f"@{name}": dtype for name, dtype in dtypes.items()}
-        dtypes |= infer_in_order(self.name, self.derived, self.evaluation_order(), schema)
+        dtypes |= infer_derived_types(self.name, self.derived, self.evaluation_order(), schema)
         return {name: dtypes[name] for name in self.features}
 
     def _check_keys(self, columns: Mapping[str, DType]) -> None:
@@ -255,7 +255,7 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
                 "Use an aggregation such as mean(col('x')), or an expression with ref('…').",
             )
         for expr in feature.expressions() if isinstance(feature, Aggregation) else (feature,):
-            check_size(f"{view}:{name}", expr)
+            check_expr_size(f"{view}:{name}", expr)
     return FrozenMap(features)
 
 
@@ -324,8 +324,8 @@ class RequestView(Computed):
         set_fields(self, features=FrozenMap(Units(fields).convert_all(self.name, features, order)))
         if not self.reads_other_views:
             schema = dict(self.request)
-            infer_in_order(self.name, self.features, order, schema)
-        record(self)
+            infer_derived_types(self.name, self.features, order, schema)
+        record_creation(self)
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
@@ -412,7 +412,7 @@ class FeatureService(ByValue):
         )
         check_choice(context, "clock", self.clock, ("wall", "replay"))
         check_choice(context, "on_stale", self.on_stale, ("default", "error"))
-        record(self)
+        record_creation(self)
 
 
 def _validate_default(context: str, ref: str, value: Any) -> Any:
@@ -420,7 +420,7 @@ def _validate_default(context: str, ref: str, value: Any) -> Any:
     check_type(context, "a key of defaults", ref, str)
     if (duration_us := as_duration(value)) is value:
         return to_plain_number(value)  # a plan warns if it looks like a duration in the wrong unit
-    if not says_microseconds(str(ref)):
+    if not has_microsecond_suffix(str(ref)):
         raise DefinitionError(
             f"{context}: the default for {ref} must be a plain number, not a duration",
             "Convert it to the feature's unit. Time differences are in seconds, as in "

@@ -24,13 +24,13 @@ from tondo.features.durations import Duration, ScaledDuration
 from tondo.features.errors import BadInput
 from tondo.features.frames.values import (
     PLAIN_TYPES,
-    is_from,
+    classify_value,
+    is_library_instance,
     is_nan,
-    kind_of_value,
     python_value,
-    text_of,
+    value_to_string,
 )
-from tondo.features.language.units import says_microseconds
+from tondo.features.language.units import has_microsecond_suffix
 
 CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
 """The exceptions that Arrow raises for values it cannot convert."""
@@ -64,9 +64,9 @@ class FrameColumn:
 
 def read_column(name: str, values: Any) -> FrameColumn:
     """Converts a pandas or Polars series, an Arrow or NumPy array, or any other collection."""
-    if is_from("pandas", values, "Series", "Index", "ExtensionArray"):
+    if is_library_instance("pandas", values, "Series", "Index", "ExtensionArray"):
         return _from_pandas(name, values)
-    if is_from("polars", values, "Series"):
+    if is_library_instance("polars", values, "Series"):
         return _from_polars(name, values)
     if isinstance(values, pa.Array | pa.ChunkedArray):
         return _from_arrow(name, values)
@@ -78,10 +78,10 @@ def read_column(name: str, values: Any) -> FrameColumn:
 
 def _from_pandas(name: str, series: Any) -> FrameColumn:
     dtype = series.dtype
-    if is_from("pandas", dtype, "SparseDtype"):
-        return _from_pandas(name, _array_of(series).astype(object))
-    if is_from("pandas", dtype, "CategoricalDtype"):
-        return _from_categorical(name, _array_of(series))
+    if is_library_instance("pandas", dtype, "SparseDtype"):
+        return _from_pandas(name, _underlying_array(series).astype(object))
+    if is_library_instance("pandas", dtype, "CategoricalDtype"):
+        return _from_categorical(name, _underlying_array(series))
     if dtype.name != "object":
         with suppress(*CONVERSION_ERRORS):
             column = _from_arrow(name, pa.array(series, from_pandas=True))
@@ -89,7 +89,7 @@ def _from_pandas(name: str, series: Any) -> FrameColumn:
     return _from_python(name, [None if is_nan(value) else value for value in series.tolist()])
 
 
-def _array_of(series: Any) -> Any:
+def _underlying_array(series: Any) -> Any:
     return getattr(series, "array", series)
 
 
@@ -122,7 +122,7 @@ def _from_polars(name: str, series: Any) -> FrameColumn:
         return _from_python(name, series.to_list())
     try:
         column = _from_arrow(name, series.to_arrow())
-        return replace(column, was_view=is_from("polars", series.dtype, "String"))
+        return replace(column, was_view=is_library_instance("polars", series.dtype, "String"))
     except CONVERSION_ERRORS:
         return _from_python(name, series.to_list())
 
@@ -135,7 +135,7 @@ def _from_arrow(name: str, values: Any) -> FrameColumn:
         return FrameColumn(name, values, strings)
     was_string_view = pa.types.is_string_view(values.type)
     try:
-        values = _cast(values, _without_views(values.type))
+        values = _cast(values, _replace_view_types(values.type))
         stored_values = _cast(values, _stored_type(values.type))
         if not pa.types.is_primitive(stored_values.type) or pa.types.is_interval(
             stored_values.type
@@ -154,7 +154,7 @@ def _cast(values: Any, arrow_type: pa.DataType) -> Any:
     return values if values.type == arrow_type else values.cast(arrow_type)
 
 
-def _without_views(arrow_type: pa.DataType) -> pa.DataType:
+def _replace_view_types(arrow_type: pa.DataType) -> pa.DataType:
     """Replaces string and binary view types, which many Arrow functions don't support."""
     if pa.types.is_string_view(arrow_type):
         return pa.large_string()
@@ -162,9 +162,9 @@ def _without_views(arrow_type: pa.DataType) -> pa.DataType:
         return pa.large_binary()
     if pa.types.is_dictionary(arrow_type):
         return pa.dictionary(
-            arrow_type.index_type, _without_views(arrow_type.value_type), arrow_type.ordered
+            arrow_type.index_type, _replace_view_types(arrow_type.value_type), arrow_type.ordered
         )
-    return _map_child_types(arrow_type, _without_views)
+    return _map_child_types(arrow_type, _replace_view_types)
 
 
 def _stored_type(arrow_type: pa.DataType) -> pa.DataType:
@@ -198,14 +198,14 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
     if len(types) <= 1 and types <= {*PLAIN_TYPES, list, np.ndarray}:  # the usual case, and fast
         with suppress(*CONVERSION_ERRORS):
             return _from_arrow(name, pa.array(values))
-    if types & {Duration, ScaledDuration} and not says_microseconds(name):
+    if types & {Duration, ScaledDuration} and not has_microsecond_suffix(name):
         logging.getLogger("tondo").warning(
             "column %r contains durations, which are converted to microseconds. To use another "
             "unit, divide by that unit, as in days(7) / seconds(1).",
             name,
         )
     values = [python_value(value) for value in values]
-    kinds = _kinds(values)
+    kinds = _value_kinds(values)
     if not kinds <= _NUMERIC_KINDS:
         values = [None if is_nan(value) else value for value in values]
     if (array := _try_to_array(values, kinds)) is not None:
@@ -217,8 +217,8 @@ def _from_python(name: str, values: list[Any]) -> FrameColumn:
     return FrameColumn(name, strings, strings, is_text_copy=True, problem=conversion_error)
 
 
-def _kinds(values: Sequence[Any]) -> set[str]:
-    return {kind_of_value(value) for value in values if value is not None and not is_nan(value)}
+def _value_kinds(values: Sequence[Any]) -> set[str]:
+    return {classify_value(value) for value in values if value is not None and not is_nan(value)}
 
 
 def _try_to_array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
@@ -237,20 +237,20 @@ def _candidate_converters(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.
     if kinds <= _NUMERIC_KINDS:
         return [pa.array]
     if kinds <= {"decimal", *_NUMERIC_KINDS}:
-        as_floats = _elementwise(
+        as_floats = _elementwise_converter(
             lambda number: number if isinstance(number, int) else float(number)
         )
         return [as_floats] if "float" in kinds else [pa.array, as_floats]
     if kinds == {"uuid"}:
-        return [_elementwise(lambda uuid: uuid.bytes, pa.uuid())]
+        return [_elementwise_converter(lambda uuid: uuid.bytes, pa.uuid())]
     if kinds == {"uuid", "text"}:
-        return [_elementwise(str)]
+        return [_elementwise_converter(str)]
     if kinds == {"time"}:  # Arrow has no name for some zones
-        return [pa.array, _elementwise(lambda timestamp: timestamp.astimezone(UTC))]
+        return [pa.array, _elementwise_converter(lambda timestamp: timestamp.astimezone(UTC))]
     return [pa.array, nan_as_null] if len(kinds) == 1 else []
 
 
-def _elementwise(
+def _elementwise_converter(
     convert: Callable[[Any], Any], arrow_type: pa.DataType | None = None
 ) -> Callable[[Sequence[Any]], pa.Array]:
     return lambda values: pa.array([None if v is None else convert(v) for v in values], arrow_type)
@@ -258,7 +258,7 @@ def _elementwise(
 
 def _to_strings(values: Sequence[Any]) -> pa.Array:
     python_values = (None if is_nan(value) else python_value(value) for value in values)
-    return pa.array(map(text_of, python_values), pa.string())
+    return pa.array(map(value_to_string, python_values), pa.string())
 
 
 def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
@@ -266,13 +266,13 @@ def _conversion_error(name: str, values: Sequence[Any]) -> BadInput:
     low, high = 0, len(values)
     while high - low > 1:
         middle = (low + high) // 2
-        if _try_to_array(values[:middle], _kinds(values[:middle])) is None:
+        if _try_to_array(values[:middle], _value_kinds(values[:middle])) is None:
             high = middle
         else:
             low = middle
     value = values[high - 1]
     prefix = f"column {name!r}, row {high}: {_short_repr.repr(value)}"
-    if _try_to_array([value], _kinds([value])) is None:
+    if _try_to_array([value], _value_kinds([value])) is None:
         hint = "Use valid Unicode strings, timestamps, or numbers of at most 64 bits."
         return BadInput(f"{prefix} is not a supported value", hint)
     first_value = next(each for each in values if each is not None and not is_nan(each))

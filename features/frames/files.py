@@ -18,17 +18,17 @@ from tondo.features.frames.columns import FrameColumn
 from tondo.features.frames.frame import Frame
 from tondo.features.reading.names import match_columns
 
-FILE_NAMES = ("rows.parquet", "rows.json")
+FRAME_FILE_NAMES = ("rows.parquet", "rows.json")
 _ERROR_METADATA_KEY = b"tondo.problem"
 """The column metadata key that records why features cannot read the column."""
 _ROW_INDEX_COLUMN = "__row_of_frame"
 _log = logging.getLogger("tondo")
 
 
-def stored_table(frame: Frame) -> pa.Table:
+def to_storable_table(frame: Frame) -> pa.Table:
     """Returns the frame in Parquet-compatible types, omitting unnamed columns."""
     columns = [_untyped_if_empty(column) for column in frame.columns if column.name]
-    schema = pa.schema([_field(column) for column in columns])
+    schema = pa.schema([_to_arrow_field(column) for column in columns])
     return pa.Table.from_arrays([column.stored for column in columns], schema=schema)
 
 
@@ -38,7 +38,7 @@ def _untyped_if_empty(column: FrameColumn) -> FrameColumn:
     return replace(column, stored=pa.nulls(0)) if is_empty_float else column
 
 
-def _field(column: FrameColumn) -> pa.Field:
+def _to_arrow_field(column: FrameColumn) -> pa.Field:
     problem = column.problem
     metadata = problem and {_ERROR_METADATA_KEY: orjson.dumps([problem.what, problem.hint])}
     return pa.field(column.name, column.stored.type, metadata=metadata)
@@ -46,11 +46,11 @@ def _field(column: FrameColumn) -> pa.Field:
 
 def write_frame(frame: Frame, folder: Path) -> Path:
     """Writes a frame to Parquet in ``folder``, or to JSON if it has no rows and no columns."""
-    parquet_path, json_path = (folder / name for name in FILE_NAMES)
+    parquet_path, json_path = (folder / name for name in FRAME_FILE_NAMES)
     if not (frame.columns or frame.rows):
         json_path.write_text("[]")
         return json_path
-    table = stored_table(frame)
+    table = to_storable_table(frame)
     # Parquet needs a column to count the rows; the reader then names those that are missing.
     pq.write_table(
         table if table.num_columns else pa.table({"": pa.nulls(frame.rows)}), parquet_path
@@ -103,7 +103,7 @@ def restore_columns(frame: Frame, result: pa.Table) -> pa.Table:
     if not frame.columns:
         return result
     positions = result[_ROW_INDEX_COLUMN] if _ROW_INDEX_COLUMN in result.column_names else None
-    input_schema = _round_trip_schema(stored_table(frame).schema)
+    input_schema = _round_trip_schema(to_storable_table(frame).schema)
     names, arrays = result.column_names[: len(input_schema)], result.columns[: len(input_schema)]
     result_columns = iter(zip(names, arrays, input_schema.types, strict=True))
     columns: list[FrameColumn] = []

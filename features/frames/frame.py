@@ -12,9 +12,9 @@ import pyarrow as pa
 
 from tondo.features.errors import BadInput, TondoError
 from tondo.features.frames.columns import FrameColumn, read_column
-from tondo.features.frames.values import is_from, is_nan, python_value
-from tondo.features.reading.names import duplicate_names, is_index
-from tondo.features.system.boundary import is_from_user_code, summary_of
+from tondo.features.frames.values import is_library_instance, is_nan, python_value
+from tondo.features.reading.names import duplicate_names, is_pandas_index
+from tondo.features.system.boundary import is_from_user_code, summarize_exception
 
 _TABLE_HINT = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
 _ROW_HINT = "Pass each row as {'column': value}."
@@ -35,27 +35,29 @@ def read_frame(rows: Any) -> Frame:
     """
     if isinstance(rows, Frame):
         return rows
-    if is_from("pandas", rows, "Series"):
-        return read_frame([_pandas_row(rows)] if _is_pandas_row(rows) else rows.to_frame())
-    if is_from("pandas", rows, "DataFrame"):
+    if is_library_instance("pandas", rows, "Series"):
+        return read_frame([_series_to_row(rows)] if _is_pandas_row(rows) else rows.to_frame())
+    if is_library_instance("pandas", rows, "DataFrame"):
         return _from_pandas(rows)
-    if is_from("polars", rows, "LazyFrame"):
-        return read_frame(_evaluate(rows, rows.collect))
-    if is_from("polars", rows, "Series"):
-        is_struct = is_from("polars", rows.dtype, "Struct")
+    if is_library_instance("polars", rows, "LazyFrame"):
+        return read_frame(_collect_lazy_rows(rows, rows.collect))
+    if is_library_instance("polars", rows, "Series"):
+        is_struct = is_library_instance("polars", rows.dtype, "Struct")
         return read_frame(rows.struct.unnest() if is_struct else rows.to_frame())
-    if is_from("polars", rows, "DataFrame"):
+    if is_library_instance("polars", rows, "DataFrame"):
         return _from_columns([(column.name, column) for column in rows.get_columns()], rows.height)
     if isinstance(rows, Mapping):
         return _from_mapping(rows)
     if isinstance(rows, np.ndarray) and rows.dtype.names:
         return _from_mapping({name: rows[name] for name in rows.dtype.names})
-    if is_from("pyarrow", rows, "Dataset", "Scanner"):
-        return read_frame(_evaluate(rows, rows.to_table))
+    if is_library_instance("pyarrow", rows, "Dataset", "Scanner"):
+        return read_frame(_collect_lazy_rows(rows, rows.to_table))
     if _is_arrow(rows) and not isinstance(rows, Sequence):
-        table = rows if isinstance(rows, pa.Table) else _evaluate(rows, lambda: pa.table(rows))
+        table = (
+            rows if isinstance(rows, pa.Table) else _collect_lazy_rows(rows, lambda: pa.table(rows))
+        )
         columns = zip(table.column_names, table.columns, strict=True)
-        return _from_columns([(n, c) for n, c in columns if not is_index(n)], table.num_rows)
+        return _from_columns([(n, c) for n, c in columns if not is_pandas_index(n)], table.num_rows)
     if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
         return _from_rows(_to_mappings(rows))
     raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _TABLE_HINT)
@@ -67,9 +69,9 @@ def is_table(rows: Any) -> bool:
         return False
     return (
         _is_arrow(rows)
-        or is_from("pandas", rows, "DataFrame", "Series")
-        or is_from("polars", rows, "LazyFrame")
-        or is_from("pyarrow", rows, "Dataset", "Scanner")
+        or is_library_instance("pandas", rows, "DataFrame", "Series")
+        or is_library_instance("polars", rows, "LazyFrame")
+        or is_library_instance("pyarrow", rows, "Dataset", "Scanner")
         or (isinstance(rows, np.ndarray) and bool(rows.dtype.names))
     )
 
@@ -102,7 +104,7 @@ def read_row(
 
     ``name`` is the argument name to use in errors. Raises BadInput for any other input.
     """
-    if is_table(row) and not (is_from("pandas", row, "Series") and _is_pandas_row(row)):
+    if is_table(row) and not (is_library_instance("pandas", row, "Series") and _is_pandas_row(row)):
         rows = read_rows(row, required_columns)
         if len(rows) != 1:
             raise BadInput(
@@ -111,7 +113,7 @@ def read_row(
         return rows[0]
     if (mapping := _to_mapping(row)) is None:
         raise BadInput(f"{name} must be a mapping, got {type(row).__name__}", _ROW_HINT)
-    return {_name_of(column): python_value(value) for column, value in mapping.items()}
+    return {_label_to_name(column): python_value(value) for column, value in mapping.items()}
 
 
 def _floor_to_micros(values: Any) -> Any:
@@ -126,26 +128,29 @@ def _is_arrow(rows: Any) -> bool:
     return hasattr(rows, "__arrow_c_stream__") or hasattr(rows, "__arrow_c_array__")
 
 
-def _evaluate(rows: Any, evaluate: Any) -> Any:
+def _collect_lazy_rows(rows: Any, evaluate: Any) -> Any:
     """Materializes a lazy query or stream, wrapping library errors in BadInput."""
     try:
         return evaluate()
     except Exception as error:
         if isinstance(error, TondoError) or is_from_user_code(error):
             raise
-        message = f"cannot read rows of type {type(rows).__name__} as a table: {summary_of(error)}"
+        message = (
+            f"cannot read rows of type {type(rows).__name__} as a table: "
+            f"{summarize_exception(error)}"
+        )
         raise BadInput(message, f"Check that the rows can be computed. {_TABLE_HINT}") from error
 
 
-def _name_of(label: Any) -> str:
+def _label_to_name(label: Any) -> str:
     """Converts a column label to a string, as Arrow does for pandas labels."""
     if isinstance(label, tuple):
-        return str(tuple(map(_name_of, label)))
+        return str(tuple(map(_label_to_name, label)))
     return label.decode(errors="replace") if isinstance(label, bytes) else str(label)
 
 
 def _from_columns(columns: Sequence[tuple[Any, Any]], row_count: int) -> Frame:
-    names = [_name_of(label) for label, _ in columns]
+    names = [_label_to_name(label) for label, _ in columns]
     for duplicate in sorted(duplicate_names(names)):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     pairs = zip(names, columns, strict=True)
@@ -153,19 +158,22 @@ def _from_columns(columns: Sequence[tuple[Any, Any]], row_count: int) -> Frame:
 
 
 def _from_pandas(frame: Any) -> Frame:
-    index, columns = frame.index, [pair for pair in frame.items() if not is_index(str(pair[0]))]
+    index, columns = (
+        frame.index,
+        [pair for pair in frame.items() if not is_pandas_index(str(pair[0]))],
+    )
     levels = [index.get_level_values(level) for level in range(index.nlevels)]
     for label, values in zip(index.names, levels, strict=True):
         if label is None:
             continue
         same_name_columns = [
-            column for name, column in columns if _name_of(name) == _name_of(label)
+            column for name, column in columns if _label_to_name(name) == _label_to_name(label)
         ]
         if not same_name_columns:
             columns.append((label, values))
         elif not _values_equal(same_name_columns[0], values):
             raise BadInput(
-                f"index {_name_of(label)!r} differs from the column with the same name",
+                f"index {_label_to_name(label)!r} differs from the column with the same name",
                 "Keep the column with reset_index(drop=True), or rename the index.",
             )
     return _from_columns(columns, len(frame))
@@ -182,7 +190,11 @@ def _values_equal(column: Any, level: Any) -> bool:
 
 def _align_series(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
     """Reindexes all pandas series to match the first series' index."""
-    series = {n: values for n, values in columns.items() if is_from("pandas", values, "Series")}
+    series = {
+        n: values
+        for n, values in columns.items()
+        if is_library_instance("pandas", values, "Series")
+    }
     first_name = next(iter(series), None)
     aligned_columns = dict(columns)
     for name, values in series.items():
@@ -213,8 +225,8 @@ def _is_pandas_row(series: Any) -> bool:
     return not is_column and labels.nlevels == 1 and any(isinstance(n, str) for n in labels)
 
 
-def _pandas_row(series: Any) -> dict[Any, Any]:
-    for duplicate in sorted(duplicate_names(map(_name_of, series.index))):
+def _series_to_row(series: Any) -> dict[Any, Any]:
+    for duplicate in sorted(duplicate_names(map(_label_to_name, series.index))):
         raise BadInput(f"duplicate column {duplicate!r}", "Rename or drop the duplicate.")
     return {name: None if is_nan(value) else value for name, value in series.items()}
 
@@ -279,12 +291,14 @@ def _to_mapping(row: Any) -> Mapping[Any, Any] | None:
     """Converts a row to a mapping, or returns None if its fields have no names."""
     if isinstance(row, Mapping):
         return row
-    if is_from("pandas", row, "Series"):
-        return _pandas_row(row)
+    if is_library_instance("pandas", row, "Series"):
+        return _series_to_row(row)
     if hasattr(row, "_asdict"):  # a named tuple
         return dict(row._asdict())
     if dataclasses.is_dataclass(row) and not isinstance(row, type):
         return {field.name: getattr(row, field.name) for field in dataclasses.fields(row)}
-    if is_from("sqlite3", row, "Row") or is_from("pydantic", row, "BaseModel"):
+    if is_library_instance("sqlite3", row, "Row") or is_library_instance(
+        "pydantic", row, "BaseModel"
+    ):
         return dict(row)
     return None

@@ -13,8 +13,8 @@ import pyarrow as pa
 
 PLAIN_TYPES = frozenset({type(None), bool, bytes, float, int, str})
 """The types whose values need no conversion."""
-_MISSING = frozenset({"MaskedConstant", "NAType", "NaTType"})
-_KINDS: tuple[tuple[Any, str], ...] = (
+_MISSING_VALUE_TYPE_NAMES = frozenset({"MaskedConstant", "NAType", "NaTType"})
+_KINDS_BY_TYPE: tuple[tuple[Any, str], ...] = (
     (bool, "bool"),  # before int, which it derives from
     (int, "int"),
     (float, "float"),
@@ -30,7 +30,7 @@ _KINDS: tuple[tuple[Any, str], ...] = (
 )
 
 
-def is_from(library: str, value: Any, *class_names: str) -> bool:
+def is_library_instance(library: str, value: Any, *class_names: str) -> bool:
     """Like ``isinstance``, but matches by class name to avoid importing the library."""
     return any(
         base.__name__ in class_names and base.__module__.partition(".")[0] == library
@@ -42,7 +42,7 @@ def python_value(value: Any) -> Any:
     """Recursively converts a value to built-in Python types. NA and NaT become None."""
     if type(value) in PLAIN_TYPES:
         return value
-    if type(value).__name__ in _MISSING:
+    if type(value).__name__ in _MISSING_VALUE_TYPE_NAMES:
         return None
     if isinstance(value, np.datetime64 | np.timedelta64):
         # In nanoseconds, item() would return a bare number.
@@ -65,14 +65,14 @@ def is_nan(value: Any) -> bool:
     return isinstance(value, float) and value != value
 
 
-def kind_of_value(value: Any) -> str:
+def classify_value(value: Any) -> str:
     """Classifies a value as ``int``, ``local time`` and so on, defaulting to ``object``."""
     if isinstance(value, datetime):
         return "local time" if value.utcoffset() is None else "time"
-    return next((kind for classes, kind in _KINDS if isinstance(value, classes)), "object")
+    return next((kind for classes, kind in _KINDS_BY_TYPE if isinstance(value, classes)), "object")
 
 
-def text_of(value: Any) -> str | None:
+def value_to_string(value: Any) -> str | None:
     """Converts a value to a valid string, using ISO 8601 for dates. Preserves None."""
     if value is None:
         return None

@@ -11,19 +11,19 @@ from typing import Any, Never
 from tondo.features.durations import to_plain_number
 from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import SuggestsMethods, method_names
-from tondo.features.language.expressions import Expr, raising_method, uses_query_time, wrap
-from tondo.features.language.types import annotate_types, can_fail, infer
+from tondo.features.language.expressions import Expr, raising_method, to_expr, uses_query_time
+from tondo.features.language.types import annotate_types, can_fail, infer_dtype
 from tondo.features.values.checks import BareNumber, is_round_in_another_unit, validate_duration
 from tondo.features.values.dtypes import DType, is_list
 from tondo.features.values.frozen import ByValue
 from tondo.features.values.naming import did_you_mean
 
-COUNTS = frozenset({"count", "distinct", "approx_distinct"})
-NUMERIC = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})
+COUNT_AGGREGATIONS = frozenset({"count", "distinct", "approx_distinct"})
+NUMERIC_AGGREGATIONS = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})
 LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
 MAX_GROUPS = 1_000
-MAX_DISTINCT = 10_000
-MAX_HISTOGRAM = 1_000
+MAX_DISTINCT_VALUES = 10_000
+MAX_HISTOGRAM_ENTRIES = 1_000
 
 _OPERATOR_ERROR = (
     "aggregations do not support operators",
@@ -35,7 +35,7 @@ _METHOD_HINTS = {
     "rolling": "Use over(), as in over(days(7)).",
     **dict.fromkeys(("group_by", "groupby"), "Use by(), as in by('origin')."),
 }
-REVERSIBLE = ("count", "sum", "mean")
+REVERSIBLE_AGGREGATIONS = ("count", "sum", "mean")
 """Aggregations that can subtract a canceled event exactly, without storing every event."""
 
 
@@ -131,7 +131,7 @@ class Aggregation(ByValue, SuggestsMethods):
         return tuple(dict.fromkeys(names + ([] if self.group is None else [self.group])))
 
 
-def _aggregate(kind: str, value: Any, **options: Any) -> Aggregation:
+def _build_aggregation(kind: str, value: Any, **options: Any) -> Aggregation:
     if isinstance(value, str):
         raise DefinitionError(
             f"{kind}({value!r}) requires a column expression, not a string",
@@ -142,7 +142,7 @@ def _aggregate(kind: str, value: Any, **options: Any) -> Aggregation:
             f"{kind}({value.kind}(…)): aggregations cannot be nested",
             "Aggregate a column: col('…').",
         )
-    return Aggregation(kind, wrap(value), **options)
+    return Aggregation(kind, to_expr(value), **options)
 
 
 def _validate_k(kind: str, k: int) -> int:
@@ -159,12 +159,12 @@ def count(value: Any = None) -> Aggregation:
     Args:
         value: The expression to count. Omit it to count all events.
     """
-    return Aggregation("count") if value is None else _aggregate("count", value)
+    return Aggregation("count") if value is None else _build_aggregation("count", value)
 
 
 def sum(value: Any) -> Aggregation:
     """Sums the non-null values of an expression. The result is null if there are none."""
-    return _aggregate("sum", value)
+    return _build_aggregation("sum", value)
 
 
 def mean(value: Any) -> Aggregation:
@@ -172,27 +172,27 @@ def mean(value: Any) -> Aggregation:
 
     Booleans are treated as 1 and 0. The result is null if there are no values.
     """
-    return _aggregate("mean", value)
+    return _build_aggregation("mean", value)
 
 
 def min(value: Any) -> Aggregation:
     """Computes the minimum of an expression's non-null values."""
-    return _aggregate("min", value)
+    return _build_aggregation("min", value)
 
 
 def max(value: Any) -> Aggregation:
     """Computes the maximum of an expression's non-null values."""
-    return _aggregate("max", value)
+    return _build_aggregation("max", value)
 
 
 def variance(value: Any) -> Aggregation:
     """Computes the sample variance. The result is null for fewer than two values."""
-    return _aggregate("variance", value)
+    return _build_aggregation("variance", value)
 
 
 def stddev(value: Any) -> Aggregation:
     """Computes the sample standard deviation. The result is null for fewer than two values."""
-    return _aggregate("stddev", value)
+    return _build_aggregation("stddev", value)
 
 
 def first(value: Any, k: int | None = None) -> Aggregation:
@@ -202,7 +202,7 @@ def first(value: Any, k: int | None = None) -> Aggregation:
         value: The expression to aggregate.
         k: If set, the result is a list of the earliest ``k`` values, oldest first.
     """
-    return _aggregate("first", value, k=k if k is None else _validate_k("first", k))
+    return _build_aggregation("first", value, k=k if k is None else _validate_k("first", k))
 
 
 def last(value: Any, k: int | None = None) -> Aggregation:
@@ -212,7 +212,7 @@ def last(value: Any, k: int | None = None) -> Aggregation:
         value: The expression to aggregate.
         k: If set, the result is a list of the latest ``k`` values, newest first.
     """
-    return _aggregate("last", value, k=k if k is None else _validate_k("last", k))
+    return _build_aggregation("last", value, k=k if k is None else _validate_k("last", k))
 
 
 def distinct(value: Any) -> Aggregation:
@@ -221,12 +221,12 @@ def distinct(value: Any) -> Aggregation:
     The feature enters the ``error`` state above 10,000 distinct values. Use ``approx_distinct`` for
     higher cardinalities.
     """
-    return _aggregate("distinct", value)
+    return _build_aggregation("distinct", value)
 
 
 def top_k(value: Any, k: int) -> Aggregation:
     """Lists the ``k`` largest non-null values in descending order, including duplicates."""
-    return _aggregate("top_k", value, k=_validate_k("top_k", k))
+    return _build_aggregation("top_k", value, k=_validate_k("top_k", k))
 
 
 def histogram(value: Any) -> Aggregation:
@@ -234,12 +234,12 @@ def histogram(value: Any) -> Aggregation:
 
     The feature enters the ``error`` state above 1,000 distinct values.
     """
-    return _aggregate("histogram", value)
+    return _build_aggregation("histogram", value)
 
 
 def approx_distinct(value: Any) -> Aggregation:
     """Estimates the number of distinct non-null values, with a standard error of 1.6%."""
-    return _aggregate("approx_distinct", value)
+    return _build_aggregation("approx_distinct", value)
 
 
 def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
@@ -255,10 +255,10 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
             f"approx_quantiles(…, {quantiles!r}) requires a list of numbers from 0 to 1",
             "Pass a list such as [0.5, 0.9].",
         )
-    return _aggregate("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
+    return _build_aggregation("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
 
 
-def check_parts(aggregation: Aggregation) -> None:
+def check_aggregation_inputs(aggregation: Aggregation) -> None:
     """Raises DefinitionError if the aggregation reads the query time or another feature."""
     for expression in aggregation.expressions():
         if uses_query_time(expression):
@@ -279,8 +279,8 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
 
     Raises DefinitionError if the expression, filter or grouping column is invalid.
     """
-    check_parts(aggregation)
-    if aggregation.condition is not None and infer(aggregation.condition, schema) != "bool":
+    check_aggregation_inputs(aggregation)
+    if aggregation.condition is not None and infer_dtype(aggregation.condition, schema) != "bool":
         raise DefinitionError(
             "where() requires a boolean condition", "Pass a comparison like col('x') > 0."
         )
@@ -304,11 +304,11 @@ def _check_group(column: str, schema: Mapping[str, DType]) -> None:
 def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     if aggregation.of is None:
         return "int"
-    dtype = infer(aggregation.of, schema)
+    dtype = infer_dtype(aggregation.of, schema)
     if "<" in dtype:
         _check_lists(aggregation, dtype)
     allowed_types = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
-    if aggregation.kind in NUMERIC and dtype not in allowed_types:
+    if aggregation.kind in NUMERIC_AGGREGATIONS and dtype not in allowed_types:
         raise DefinitionError(
             f"{aggregation.kind} does not support type {dtype}", "Cast the input to int or float."
         )
@@ -338,7 +338,7 @@ def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType
 
 def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
     kind = aggregation.kind
-    if kind in COUNTS:
+    if kind in COUNT_AGGREGATIONS:
         return "int"
     if kind in {"mean", "variance", "stddev"}:
         return "float"
@@ -353,10 +353,10 @@ def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: in
     """Raises DefinitionError if an aggregation does not support retracting events."""
     for name, aggregation in aggregations.items():
         prefix = f"{view}:{name}: the source can retract rows (before_image=), but"
-        if aggregation.kind not in REVERSIBLE:
+        if aggregation.kind not in REVERSIBLE_AGGREGATIONS:
             raise DefinitionError(
                 f"{prefix} {aggregation.kind} cannot be reversed",
-                f"Use one of {', '.join(REVERSIBLE)}.",
+                f"Use one of {', '.join(REVERSIBLE_AGGREGATIONS)}.",
             )
         if aggregation.group is not None:
             raise DefinitionError(

@@ -34,7 +34,7 @@ from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 Array = npt.NDArray[Any]
 Mask = npt.NDArray[np.bool_]
-NUMPY: dict[DType, Any] = {
+NUMPY_DTYPES: dict[DType, Any] = {
     "bool": np.bool_,
     "float": np.float64,
     "int": np.int64,
@@ -56,7 +56,7 @@ class Column:
 
 
 @dataclass(frozen=True, slots=True)
-class Cells:
+class MaskedColumn:
     """A NumPy column with its null and error masks. Masked values are unspecified."""
 
     values: Array
@@ -64,10 +64,10 @@ class Cells:
     errors: Mask
 
 
-Environment = Mapping[str, Cells]
+Environment = Mapping[str, MaskedColumn]
 ColumnFunction = Callable[[Mapping[str, pa.Array], pa.Array], Column]
-_Step = Callable[[Environment, int], Cells]
-_QUERY_TIME = "\0q"
+_Evaluator = Callable[[Environment, int], MaskedColumn]
+_QUERY_TIME_KEY = "\0q"
 
 
 def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
@@ -87,7 +87,7 @@ def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
     def run(columns: Mapping[str, pa.Array], q: pa.Array) -> Column:
         cells = {name: from_array(columns[name], dtype) for name, dtype in input_types.items()}
         if needs_query_time:
-            cells[_QUERY_TIME] = from_array(q, "time")
+            cells[_QUERY_TIME_KEY] = from_array(q, "time")
         with np.errstate(all="ignore"):
             return _to_column(evaluate(cells, len(q)), tree.dtype)
 
@@ -102,24 +102,24 @@ def _input_names(tree: TypedExpr) -> set[str]:
     return {name for arg in tree.args for name in _input_names(arg)}
 
 
-def from_array(array: pa.Array | pa.ChunkedArray, dtype: DType) -> Cells:
+def from_array(array: pa.Array | pa.ChunkedArray, dtype: DType) -> MaskedColumn:
     """Converts an Arrow column to NumPy values and a null mask."""
     array = as_dtype(array, dtype)
     nulls = np.asarray(array.is_null().to_numpy(zero_copy_only=False), dtype=bool)
-    return Cells(_to_numpy(array, dtype), nulls, np.zeros(len(array), dtype=bool))
+    return MaskedColumn(_to_numpy(array, dtype), nulls, np.zeros(len(array), dtype=bool))
 
 
 def _to_numpy(array: pa.Array, dtype: DType) -> Array:
     if dtype in _VECTOR_TYPES and not array.values.null_count:
         return _to_vectors(array)
-    if dtype not in NUMPY:
+    if dtype not in NUMPY_DTYPES:
         return np.array([*array.to_pylist(), None], dtype=object)[:-1]
     if dtype == "time":
         array = array.cast(pa.int64())
     filled_array = (
         pc.fill_null(array, False if dtype == "bool" else 0) if array.null_count else array
     )
-    return np.asarray(filled_array.to_numpy(zero_copy_only=False), dtype=NUMPY[dtype])
+    return np.asarray(filled_array.to_numpy(zero_copy_only=False), dtype=NUMPY_DTYPES[dtype])
 
 
 def _to_vectors(lists: pa.ListArray) -> Array:
@@ -131,9 +131,9 @@ def _to_vectors(lists: pa.ListArray) -> Array:
     return vectors
 
 
-def _to_column(cells: Cells, dtype: DType) -> Column:
+def _to_column(cells: MaskedColumn, dtype: DType) -> Column:
     mask = cells.nulls | cells.errors
-    if dtype in NUMPY:
+    if dtype in NUMPY_DTYPES:
         values = pa.array(cells.values, mask=mask)
         values = values.cast(to_arrow(dtype)) if values.type != to_arrow(dtype) else values
     else:
@@ -145,12 +145,12 @@ def _to_column(cells: Cells, dtype: DType) -> Column:
     return Column(values, cells.errors if cells.errors.any() else None)
 
 
-def _compile(tree: TypedExpr) -> _Step:
+def _compile(tree: TypedExpr) -> _Evaluator:
     node = tree.node
     if isinstance(node, (Col, Ref)):
-        return _read(node.name if isinstance(node, Col) else f"@{node.name}")
+        return _compile_column_read(node.name if isinstance(node, Col) else f"@{node.name}")
     if isinstance(node, QueryTime):
-        return _read(_QUERY_TIME)
+        return _compile_column_read(_QUERY_TIME_KEY)
     if isinstance(node, Lit):
         return _compile_constant(node.value, tree.dtype)
     assert isinstance(node, Call)
@@ -159,30 +159,30 @@ def _compile(tree: TypedExpr) -> _Step:
     return lambda cells, size: operation(*(evaluate(cells, size) for evaluate in evaluators))
 
 
-def _read(name: str) -> _Step:
+def _compile_column_read(name: str) -> _Evaluator:
     return lambda cells, size: cells[name]
 
 
-def _compile_constant(value: Any, dtype: DType) -> _Step:
-    def evaluate(cells: Environment, size: int) -> Cells:
-        numpy_type = NUMPY.get(dtype, object)
+def _compile_constant(value: Any, dtype: DType) -> _Evaluator:
+    def evaluate(cells: Environment, size: int) -> MaskedColumn:
+        numpy_type = NUMPY_DTYPES.get(dtype, object)
         fill_value = value if value is not None else (None if numpy_type is object else 0)
         all_false = np.zeros(size, dtype=bool)
-        return Cells(
+        return MaskedColumn(
             np.full(size, fill_value, dtype=numpy_type), all_false | (value is None), all_false
         )
 
     return evaluate
 
 
-def _compile_strict(tree: TypedExpr) -> Callable[..., Cells]:
+def _compile_strict(tree: TypedExpr) -> Callable[..., MaskedColumn]:
     node = tree.node
     assert isinstance(node, Call)
     kernel = _find_kernel(node, tree)
     return _vectorize(kernel) if kernel else _map_rows(scalar_function_for(node, tree), tree.dtype)
 
 
-def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
+def _merge_masks(args: tuple[MaskedColumn, ...]) -> tuple[Mask, Mask]:
     nulls, errors = args[0].nulls, args[0].errors
     for arg in args[1:]:
         nulls, errors = nulls | arg.nulls, errors | arg.errors
@@ -191,23 +191,23 @@ def _merge_masks(args: tuple[Cells, ...]) -> tuple[Mask, Mask]:
 
 def _vectorize(
     kernel: Callable[..., tuple[Array, Mask | None, Mask | None]],
-) -> Callable[..., Cells]:
-    def apply(*args: Cells) -> Cells:
+) -> Callable[..., MaskedColumn]:
+    def apply(*args: MaskedColumn) -> MaskedColumn:
         nulls, errors = _merge_masks(args)
         values, kernel_nulls, kernel_errors = kernel(*(arg.values for arg in args))
         if kernel_errors is not None:
             errors = errors | (kernel_errors & ~nulls)
-        return Cells(values, nulls if kernel_nulls is None else nulls | kernel_nulls, errors)
+        return MaskedColumn(values, nulls if kernel_nulls is None else nulls | kernel_nulls, errors)
 
     return apply
 
 
-def _map_rows(function: Callable[..., Any], dtype: DType) -> Callable[..., Cells]:
+def _map_rows(function: Callable[..., Any], dtype: DType) -> Callable[..., MaskedColumn]:
     """Wraps a scalar function so that it is applied row by row."""
 
-    def apply(*args: Cells) -> Cells:
+    def apply(*args: MaskedColumn) -> MaskedColumn:
         nulls, errors = (mask.copy() for mask in _merge_masks(args))
-        values = np.zeros(len(nulls), dtype=NUMPY.get(dtype, object))
+        values = np.zeros(len(nulls), dtype=NUMPY_DTYPES.get(dtype, object))
         columns = [arg.values.tolist() for arg in args]
         for i in np.flatnonzero(~(nulls | errors)):
             try:
@@ -219,43 +219,43 @@ def _map_rows(function: Callable[..., Any], dtype: DType) -> Callable[..., Cells
                 nulls[i] = True
             else:
                 values[i] = value
-        return Cells(values, nulls, errors)
+        return MaskedColumn(values, nulls, errors)
 
     return apply
 
 
-def _is_null(arg: Cells) -> Cells:
-    return Cells(arg.nulls & ~arg.errors, np.zeros_like(arg.nulls), arg.errors)
+def _is_null(arg: MaskedColumn) -> MaskedColumn:
+    return MaskedColumn(arg.nulls & ~arg.errors, np.zeros_like(arg.nulls), arg.errors)
 
 
-def _select(mask: Mask, then: Cells, otherwise: Cells) -> Cells:
-    return Cells(
+def _select(mask: Mask, then: MaskedColumn, otherwise: MaskedColumn) -> MaskedColumn:
+    return MaskedColumn(
         np.where(mask, then.values, otherwise.values),
         np.where(mask, then.nulls, otherwise.nulls),
         np.where(mask, then.errors, otherwise.errors),
     )
 
 
-def _fill_null(value: Cells, fallback: Cells) -> Cells:
+def _fill_null(value: MaskedColumn, fallback: MaskedColumn) -> MaskedColumn:
     return _select(~value.nulls | value.errors, value, fallback)
 
 
-def _if_else(condition: Cells, then: Cells, otherwise: Cells) -> Cells:
+def _if_else(condition: MaskedColumn, then: MaskedColumn, otherwise: MaskedColumn) -> MaskedColumn:
     result = _select(condition.values & ~condition.nulls, then, otherwise)
-    return Cells(result.values, result.nulls, result.errors | condition.errors)
+    return MaskedColumn(result.values, result.nulls, result.errors | condition.errors)
 
 
-def _and(a: Cells, b: Cells) -> Cells:
+def _and(a: MaskedColumn, b: MaskedColumn) -> MaskedColumn:
     is_false = (~a.values & ~a.nulls) | (~b.values & ~b.nulls)
-    return Cells(~is_false, (a.nulls | b.nulls) & ~is_false, a.errors | b.errors)
+    return MaskedColumn(~is_false, (a.nulls | b.nulls) & ~is_false, a.errors | b.errors)
 
 
-def _or(a: Cells, b: Cells) -> Cells:
+def _or(a: MaskedColumn, b: MaskedColumn) -> MaskedColumn:
     is_true = (a.values & ~a.nulls) | (b.values & ~b.nulls)
-    return Cells(is_true, (a.nulls | b.nulls) & ~is_true, a.errors | b.errors)
+    return MaskedColumn(is_true, (a.nulls | b.nulls) & ~is_true, a.errors | b.errors)
 
 
-_NULL_AWARE_OPS: dict[str, Callable[..., Cells]] = {
+_NULL_AWARE_OPS: dict[str, Callable[..., MaskedColumn]] = {
     "and": _and,
     "fill_null": _fill_null,
     "if": _if_else,
@@ -272,7 +272,7 @@ def _find_kernel(node: Call, tree: TypedExpr) -> _Kernel | None:
         return _CASTS.get((source, tree.dtype))
     if node.op == "sub" and source == "time":
         return _seconds_between
-    if source not in NUMPY:
+    if source not in NUMPY_DTYPES:
         return None
     table = _INT_OPS if source == "int" else _FLOAT_OPS if source == "float" else {}
     return table.get(node.op) or _GENERIC_OPS.get(node.op)

@@ -52,9 +52,9 @@ def _compile(typed_expr: TypedExpr) -> RowFunction:
 def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
     """Wraps a function so that it returns null if any argument is null."""
     if len(args) == 1:
-        return _strict_unary(function, args[0])
+        return _compile_strict_unary(function, args[0])
     if len(args) == 2:
-        return _strict_binary(function, *args)
+        return _compile_strict_binary(function, *args)
 
     def evaluate(row: Mapping[str, Any], q: int) -> Any:
         values = [arg(row, q) for arg in args]
@@ -63,7 +63,7 @@ def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> R
     return evaluate
 
 
-def _strict_unary(function: Callable[..., Any], arg: RowFunction) -> RowFunction:
+def _compile_strict_unary(function: Callable[..., Any], arg: RowFunction) -> RowFunction:
     def evaluate(row: Mapping[str, Any], q: int) -> Any:
         value = arg(row, q)
         return None if value is None else function(value)
@@ -71,7 +71,7 @@ def _strict_unary(function: Callable[..., Any], arg: RowFunction) -> RowFunction
     return evaluate
 
 
-def _strict_binary(
+def _compile_strict_binary(
     function: Callable[..., Any], left: RowFunction, right: RowFunction
 ) -> RowFunction:
     def evaluate(row: Mapping[str, Any], q: int) -> Any:
@@ -81,12 +81,12 @@ def _strict_binary(
     return evaluate
 
 
-def _is_null(args: list[RowFunction]) -> RowFunction:
+def _compile_is_null(args: list[RowFunction]) -> RowFunction:
     (arg,) = args
     return lambda row, q: arg(row, q) is None
 
 
-def _fill_null(args: list[RowFunction]) -> RowFunction:
+def _compile_fill_null(args: list[RowFunction]) -> RowFunction:
     arg, fallback = args
 
     def fill(row: Mapping[str, Any], q: int) -> Any:
@@ -120,9 +120,9 @@ def _logical_operator(dominant_value: bool) -> Callable[[list[RowFunction]], Row
 
 _NULL_AWARE_OPS: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
     "and": _logical_operator(False),
-    "fill_null": _fill_null,
+    "fill_null": _compile_fill_null,
     "if": _compile_conditional,
-    "is_null": _is_null,
+    "is_null": _compile_is_null,
     "or": _logical_operator(True),
 }
 

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, Expr, Ref, uses_query_time
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
 MAX_EXPR_DEPTH, MAX_EXPR_NODES = 100, 10_000
 
 
-def check_size(context: str, expr: Expr) -> None:
+def check_expr_size(context: str, expr: Expr) -> None:
     """Raises DefinitionError if an expression exceeds the depth or node limit."""
     node_count, level = 0, [expr]
     for _ in range(MAX_EXPR_DEPTH):
@@ -30,7 +30,7 @@ def check_size(context: str, expr: Expr) -> None:
         )
 
 
-def read_features(expr: Expr) -> tuple[str, ...]:
+def feature_references(expr: Expr) -> tuple[str, ...]:
     """Returns the feature names that an expression references with ``ref``."""
     return tuple(name[1:] for name in expr.names() if name.startswith("@"))
 
@@ -68,7 +68,7 @@ def _visit(
             f"{view}:{path[-2]} references unknown feature {name!r}",
             did_you_mean(name, (*derived_features, *aggregation_names), "features"),
         )
-    for dependency in read_features(derived_features[name]):
+    for dependency in feature_references(derived_features[name]):
         _visit(view, derived_features, aggregation_names, (*path, dependency), order)
     order[name] = None
 
@@ -80,7 +80,7 @@ def with_dependencies(
     required_features = set(features)
     for name in reversed(order):
         if name in required_features:
-            required_features.update(read_features(derived_features[name]))
+            required_features.update(feature_references(derived_features[name]))
     return required_features
 
 
@@ -88,12 +88,12 @@ def time_dependent_features(derived_features: Sequence[tuple[str, Expr]]) -> set
     """The derived features whose value changes with the query time."""
     names: set[str] = set()
     for name, expr in derived_features:
-        if uses_query_time(expr) or not names.isdisjoint(read_features(expr)):
+        if uses_query_time(expr) or not names.isdisjoint(feature_references(expr)):
             names.add(name)
     return names
 
 
-def infer_in_order(
+def infer_derived_types(
     view: str,
     derived_features: Mapping[str, Expr],
     order: tuple[str, ...],
@@ -103,7 +103,7 @@ def infer_in_order(
     dtypes = dict(schema)
     for name in order:
         with error_context(f"{view}:{name}"):
-            dtypes[f"@{name}"] = infer(derived_features[name], dtypes)
+            dtypes[f"@{name}"] = infer_dtype(derived_features[name], dtypes)
     return {name: dtypes[f"@{name}"] for name in order}
 
 

@@ -29,7 +29,7 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MISSING: Any = object()
 
 
-SYMBOLS = {
+OPERATOR_SYMBOLS = {
     "add": "+", "sub": "-", "mul": "*", "div": "/", "floordiv": "//", "mod": "%",
     "gt": ">", "ge": ">=", "lt": "<", "le": "<=", "eq": "==", "ne": "!=", "and": "&", "or": "|",
 }  # fmt: skip
@@ -44,9 +44,9 @@ _REFLECTED_METHODS: dict[np.ufunc, str] = {
 }  # fmt: skip
 """Maps each NumPy ufunc to the corresponding reflected operator method."""
 
-_AGGREGATIONS = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
+_AGGREGATION_NAMES = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
 _METHOD_HINTS = {
-    **{name: f"Call it as a function: {name}(col('x'))." for name in _AGGREGATIONS},
+    **{name: f"Call it as a function: {name}(col('x'))." for name in _AGGREGATION_NAMES},
     **dict.fromkeys(
         ("over", "where", "by"), "Aggregate first, as in sum(col('x')).over(days(7)).where(…)."
     ),
@@ -71,7 +71,7 @@ def raising_method(message: str, hint: str) -> Callable[..., NoReturn]:
     return fail
 
 
-def _unsupported(operator: str, hint: str) -> Callable[..., NoReturn]:
+def _unsupported_operator(operator: str, hint: str) -> Callable[..., NoReturn]:
     return raising_method(f"expressions do not support {operator}", hint)
 
 
@@ -118,7 +118,7 @@ class Expr(SuggestsMethods):
             "Use operators, when(), or methods such as col('x').log(), sqrt(), clip(), is_null().",
         )
 
-    __array_function__ = _unsupported(
+    __array_function__ = _unsupported_operator(
         "NumPy's functions", "Use when(…).then(…).otherwise(…), or methods such as clip()."
     )
 
@@ -145,20 +145,24 @@ class Expr(SuggestsMethods):
         "Use & | ~ instead of and/or/not, and is_in([…]) instead of `in`. Put comparisons in "
         "parentheses.",
     )
-    __contains__ = _unsupported("in", "Use contains('…') for strings, is_in([…]) for constants.")
-    __getitem__ = _unsupported("[…]", "Use substring(start, count) for strings.")
-    __iter__ = _unsupported("loops", "Remove the loop. Expressions are evaluated once per event.")
-    __len__ = _unsupported("len()", "Use length() for strings and lists.")
-    __pow__ = __rpow__ = _unsupported("**", "Use repeated multiplication or sqrt().")
-    __round__ = _unsupported("round()", "Use floor() or ceil().")
-    __float__ = __int__ = _unsupported(
+    __contains__ = _unsupported_operator(
+        "in", "Use contains('…') for strings, is_in([…]) for constants."
+    )
+    __getitem__ = _unsupported_operator("[…]", "Use substring(start, count) for strings.")
+    __iter__ = _unsupported_operator(
+        "loops", "Remove the loop. Expressions are evaluated once per event."
+    )
+    __len__ = _unsupported_operator("len()", "Use length() for strings and lists.")
+    __pow__ = __rpow__ = _unsupported_operator("**", "Use repeated multiplication or sqrt().")
+    __round__ = _unsupported_operator("round()", "Use floor() or ceil().")
+    __float__ = __int__ = _unsupported_operator(
         "float(), int() and math functions", "Use cast(), or methods such as log() and sqrt()."
     )
-    __xor__ = __rxor__ = _unsupported("^", "Use != between two conditions.")
-    __matmul__ = __rmatmul__ = _unsupported("@", "Use dot(a, b).")
-    __divmod__ = __rdivmod__ = _unsupported("divmod()", "Use // and %.")
-    __pos__ = _unsupported("unary +", "Remove the +.")
-    __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported(
+    __xor__ = __rxor__ = _unsupported_operator("^", "Use != between two conditions.")
+    __matmul__ = __rmatmul__ = _unsupported_operator("@", "Use dot(a, b).")
+    __divmod__ = __rdivmod__ = _unsupported_operator("divmod()", "Use // and %.")
+    __pos__ = _unsupported_operator("unary +", "Remove the +.")
+    __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported_operator(
         "<< and >>", "Use * or // with a power of two."
     )
 
@@ -278,7 +282,7 @@ class Expr(SuggestsMethods):
             zone: An IANA time zone name, or an expression that evaluates to one. An unknown
                 constant name is rejected; an unknown computed name results in the ``error`` state.
         """
-        name = wrap(zone.key if isinstance(zone, ZoneInfo) else zone)
+        name = to_expr(zone.key if isinstance(zone, ZoneInfo) else zone)
         if isinstance(name, Lit):
             check_zone(str(name.value))
         return Call("in_zone", (self, name))
@@ -411,7 +415,7 @@ def lit(value: Any) -> Lit:
     if value is None:
         return Lit(None, None)
     if isinstance(value, datetime) and value.tzinfo is not None:
-        return Lit(micros(value), "time")
+        return Lit(to_epoch_micros(value), "time")
     if isinstance(value, str):
         return Lit(_validate_string(value), "str")
     if isinstance(value, (bool, float)) or (isinstance(value, int) and fits_int64(value)):
@@ -430,20 +434,20 @@ def fits_int64(value: int) -> bool:
     return -(2**63) <= value < 2**63
 
 
-def micros(timestamp: datetime) -> int:
+def to_epoch_micros(timestamp: datetime) -> int:
     """Converts a datetime to epoch microseconds. Raises BadInput if it is naive."""
     if timestamp.tzinfo is None:
         raise BadInput("naive timestamps are not supported", "Add a time zone, as in tzinfo=UTC.")
     return (timestamp - _EPOCH) // timedelta(microseconds=1)
 
 
-def is_unicode(text: str) -> bool:
+def is_utf8_encodable(text: str) -> bool:
     """Checks whether a string can be encoded as UTF-8, i.e. contains no lone surrogates."""
     return not any("\ud800" <= char <= "\udfff" for char in text)
 
 
 def _validate_string(value: Any) -> str:
-    if isinstance(value, str) and is_unicode(value):
+    if isinstance(value, str) and is_utf8_encodable(value):
         return str.__str__(value)  # str() of an enum member may return its name
     raise DefinitionError(f"{value!r} is not valid Unicode", "Use a str without lone surrogates.")
 
@@ -454,7 +458,7 @@ def _validate_int(operation: str, value: Any, minimum: int) -> int:
     raise DefinitionError(f"{operation}() does not accept {value!r}", f"Use an int >= {minimum}.")
 
 
-def wrap(value: Any) -> Expr:
+def to_expr(value: Any) -> Expr:
     """Converts a constant to a literal expression. Expressions are returned unchanged."""
     return value if isinstance(value, Expr) else lit(value)
 
@@ -468,7 +472,7 @@ def _reject_none(other: object) -> object:
 
 
 def _call(op: str, *args: Any) -> Expr:
-    return Call(op, tuple(wrap(arg) for arg in args))
+    return Call(op, tuple(to_expr(arg) for arg in args))
 
 
 def geo_distance(lat1: Any, lon1: Any, lat2: Any, lon2: Any) -> Expr:
@@ -527,7 +531,7 @@ class When(_WhenBuilder):
 
     def then(self, value: Any) -> Then:
         """Sets the value to return when the condition is true."""
-        return Then(self.condition, wrap(value), self.previous)
+        return Then(self.condition, to_expr(value), self.previous)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -540,11 +544,11 @@ class Then(_WhenBuilder):
 
     def when(self, condition: Expr) -> When:
         """Adds a case that applies if no earlier condition is true."""
-        return When(wrap(condition), self)
+        return When(to_expr(condition), self)
 
     def otherwise(self, value: Any) -> Expr:
         """Completes the expression with the value to return when no condition is true."""
-        conditional_expr = Call("if", (self.condition, self.value, wrap(value)))
+        conditional_expr = Call("if", (self.condition, self.value, to_expr(value)))
         return (
             conditional_expr if self.previous is None else self.previous.otherwise(conditional_expr)
         )
@@ -562,7 +566,7 @@ def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> Wh
         then: The value if the condition is true.
         otherwise: The value if the condition is false or null.
     """
-    builder = When(wrap(condition))
+    builder = When(to_expr(condition))
     if then is _MISSING and otherwise is _MISSING:
         return builder
     if then is _MISSING or otherwise is _MISSING:

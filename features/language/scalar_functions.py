@@ -21,23 +21,25 @@ from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.errors import ValueStateError
 from tondo.features.values.dtypes import DType
 
-Floats = npt.NDArray[np.float64]
-Numbers = Sequence[Any] | npt.NDArray[Any]
+FloatArray = npt.NDArray[np.float64]
+NumericSequence = Sequence[Any] | npt.NDArray[Any]
 """A Python list (from rows) or a NumPy array (from columns)."""
 INT_MIN, INT_MAX = -(2**63), 2**63 - 1
 EARTH_RADIUS_KM = 6371.0088
-_INTEGER = re.compile(r"[+-]?[0-9]{1,4000}")
-_NUMBER = re.compile(r"(?i)[+-]?([0-9]+\.?[0-9]*(e[+-]?[0-9]+)?|\.[0-9]+(e[+-]?[0-9]+)?|inf|nan)")
+_INTEGER_PATTERN = re.compile(r"[+-]?[0-9]{1,4000}")
+_NUMBER_PATTERN = re.compile(
+    r"(?i)[+-]?([0-9]+\.?[0-9]*(e[+-]?[0-9]+)?|\.[0-9]+(e[+-]?[0-9]+)?|inf|nan)"
+)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def dot(a: Numbers, b: Numbers) -> float | None:
+def dot(a: NumericSequence, b: NumericSequence) -> float | None:
     """Returns the dot product, or None if an element is null or the lengths differ."""
     pair = _to_vector_pair(a, b)
     return None if pair is None else _dot(*pair)
 
 
-def cosine(a: Numbers, b: Numbers) -> float | None:
+def cosine(a: NumericSequence, b: NumericSequence) -> float | None:
     """Returns the cosine similarity, or None for nulls, zero vectors or unequal lengths."""
     pair = _to_vector_pair(a, b)
     if pair is None:
@@ -51,24 +53,24 @@ def cosine(a: Numbers, b: Numbers) -> float | None:
     )
 
 
-def _to_vector_pair(a: Numbers, b: Numbers) -> tuple[Floats, Floats] | None:
+def _to_vector_pair(a: NumericSequence, b: NumericSequence) -> tuple[FloatArray, FloatArray] | None:
     try:
         return (_to_float_array(a), _to_float_array(b)) if len(a) == len(b) else None
     except TypeError:  # one of the numbers is null
         return None
 
 
-def _to_float_array(values: Numbers) -> Floats:
+def _to_float_array(values: NumericSequence) -> FloatArray:
     return np.asarray(values if isinstance(values, np.ndarray) else array("d", values), np.float64)
 
 
-def _dot(x: Floats, y: Floats) -> float:
+def _dot(x: FloatArray, y: FloatArray) -> float:
     # NumPy sums in a fixed order, so results are reproducible. BLAS's order depends on the CPU.
     with np.errstate(all="ignore"):
         return float(np.add.reduce(x * y))
 
 
-def _rescale(values: Floats) -> Floats:
+def _rescale(values: FloatArray) -> FloatArray:
     """Scales the values by a power of two, so that their squares neither overflow nor underflow."""
     max_magnitude = float(np.abs(values).max(initial=0.0))
     return np.ldexp(values, -math.frexp(max_magnitude)[1])
@@ -169,13 +171,13 @@ def _parse_bool(value: str) -> bool:
 
 
 def _parse_int(value: str) -> int:
-    if not _INTEGER.fullmatch(value):
+    if not _INTEGER_PATTERN.fullmatch(value):
         raise ValueStateError(f"{value!r} is not a whole number")
     return check_int64(int(value))
 
 
 def _parse_float(value: str) -> float:
-    if not _NUMBER.fullmatch(value):
+    if not _NUMBER_PATTERN.fullmatch(value):
         raise ValueStateError(f"{value!r} is not a number")
     return float(value)
 

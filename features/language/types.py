@@ -6,13 +6,21 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from tondo.features.errors import DefinitionError, ValueStateError
-from tondo.features.language.expressions import SYMBOLS, Call, Col, Expr, Lit, QueryTime, Ref
+from tondo.features.language.expressions import (
+    OPERATOR_SYMBOLS,
+    Call,
+    Col,
+    Expr,
+    Lit,
+    QueryTime,
+    Ref,
+)
 from tondo.features.language.scalar_functions import CASTS, TIME_PARTS
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
 NULL = "null"
-NUMBERS = ("int", "float")
+NUMERIC_TYPES = ("int", "float")
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,10 +32,10 @@ class TypedExpr:
     args: tuple[TypedExpr, ...] = ()
 
 
-Rule = Callable[[Call, tuple[TypedExpr, ...]], TypedExpr]
+TypeRule = Callable[[Call, tuple[TypedExpr, ...]], TypedExpr]
 
 
-def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
+def infer_dtype(expr: Expr, schema: Mapping[str, DType]) -> DType:
     """Infers an expression's type. ``schema`` lists columns as ``x`` and features as ``@x``.
 
     Raises DefinitionError for unknown names, for operations that a type does not support, and for
@@ -46,7 +54,7 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
 def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
     """Annotates every node with its type, and inserts casts where operand types differ."""
     if isinstance(expr, (Col, Ref)):
-        return TypedExpr(expr, _lookup(expr, schema))
+        return TypedExpr(expr, _lookup_dtype(expr, schema))
     if isinstance(expr, Lit):
         return TypedExpr(expr, expr.dtype or NULL)
     if isinstance(expr, QueryTime):
@@ -55,7 +63,7 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
     if expr.op not in TIME_PARTS:
         for arg in expr.args:
             _reject_local_time(arg)
-    return _RULES[expr.op](expr, tuple(annotate_types(arg, schema) for arg in expr.args))
+    return _TYPE_RULES[expr.op](expr, tuple(annotate_types(arg, schema) for arg in expr.args))
 
 
 def _reject_local_time(expr: Expr) -> None:
@@ -75,7 +83,7 @@ def _infer_in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     return TypedExpr(expr, "time", args)
 
 
-def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
+def _lookup_dtype(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
     name = expr.name if isinstance(expr, Col) else f"@{expr.name}"
     if name in schema:
         return schema[name]
@@ -86,7 +94,7 @@ def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
     )
 
 
-def convert(value: TypedExpr, target_type: DType) -> TypedExpr:
+def insert_cast(value: TypedExpr, target_type: DType) -> TypedExpr:
     """Wraps a value in a cast node, unless it already has the target type."""
     if value.dtype == target_type:
         return value
@@ -95,25 +103,25 @@ def convert(value: TypedExpr, target_type: DType) -> TypedExpr:
     return TypedExpr(Call("cast", (value.node,), (target_type,)), target_type, (value,))
 
 
-def unify(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
+def unify_types(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
     """Casts the arguments to a common type, and returns the type and the cast arguments."""
     arg_types = {arg.dtype for arg in args} - {NULL}
     if len(arg_types) == 1:
         dtype = arg_types.pop()
-    elif arg_types and arg_types <= set(NUMBERS):
+    elif arg_types and arg_types <= set(NUMERIC_TYPES):
         dtype = "float"
     elif not arg_types:
         raise DefinitionError(f"all arguments of {_symbol(op)} are null", "Cast one of them.")
     else:
         message = f"{_symbol(op)} mixes {' and '.join(sorted(arg_types))}"
         raise DefinitionError(message, _mixed_types_hint(arg_types))
-    return dtype, tuple(convert(arg, dtype) for arg in args)
+    return dtype, tuple(insert_cast(arg, dtype) for arg in args)
 
 
 def _mixed_types_hint(arg_types: set[DType]) -> str:
     if any("<" in kind for kind in arg_types):
         return "Use scalars, or lists with the same element type."
-    if "time" in arg_types and arg_types & set(NUMBERS):
+    if "time" in arg_types and arg_types & set(NUMERIC_TYPES):
         return (
             "Subtract two timestamps to get seconds, which you can compare with a number or with "
             "days(7). To shift a timestamp, add a duration: col('at') + days(7)."
@@ -126,7 +134,7 @@ def _mixed_types_hint(arg_types: set[DType]) -> str:
 
 
 def _symbol(op: str) -> str:
-    return SYMBOLS.get(op, op)
+    return OPERATOR_SYMBOLS.get(op, op)
 
 
 def _type_error(op: str, dtypes: tuple[DType, ...], supported_types: str) -> DefinitionError:
@@ -138,29 +146,29 @@ def _type_error(op: str, dtypes: tuple[DType, ...], supported_types: str) -> Def
 def _infer_arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     if expr.op == "sub" and {arg.dtype for arg in args} == {"time"}:
         return TypedExpr(expr, "float", args)
-    dtype, args = unify(expr.op, args)
+    dtype, args = unify_types(expr.op, args)
     if expr.op == "add" and dtype == "str":
         return TypedExpr(expr, "str", args)
-    if dtype not in NUMBERS:
+    if dtype not in NUMERIC_TYPES:
         raise _type_error(
             expr.op,
             tuple(arg.dtype for arg in args),
             "numbers (+ also accepts strings, and - also accepts two timestamps)",
         )
     if expr.op == "div":
-        return TypedExpr(expr, "float", tuple(convert(arg, "float") for arg in args))
+        return TypedExpr(expr, "float", tuple(insert_cast(arg, "float") for arg in args))
     return TypedExpr(expr, dtype, args)
 
 
 def _infer_comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify(expr.op, args)
+    dtype, args = unify_types(expr.op, args)
     if "<" in dtype:
         raise _type_error(expr.op, (dtype,), "scalar values, not lists or maps")
     return TypedExpr(expr, "bool", args)
 
 
 def _infer_clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify(expr.op, args)
+    dtype, args = unify_types(expr.op, args)
     if dtype not in ("int", "float", "time"):
         raise _type_error(expr.op, (dtype,), "numbers or timestamps")
     low, high = expr.args[1:]
@@ -174,8 +182,8 @@ def _infer_clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     return TypedExpr(expr, dtype, args)
 
 
-def _common_type(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify(expr.op, args)
+def _infer_common_type(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
+    dtype, args = unify_types(expr.op, args)
     return TypedExpr(expr, dtype, args)
 
 
@@ -183,7 +191,7 @@ def _infer_conditional(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
     condition, *branches = args
     if condition.dtype != "bool":
         raise _type_error("when()", (condition.dtype,), "a bool condition")
-    dtype, cast_branches = unify("then/otherwise", tuple(branches))
+    dtype, cast_branches = unify_types("then/otherwise", tuple(branches))
     return TypedExpr(expr, dtype, (condition, *cast_branches))
 
 
@@ -194,7 +202,7 @@ def _type_rule(
     *,
     null_as: DType = NULL,
     cast_args: bool = False,
-) -> Rule:
+) -> TypeRule:
     """Returns a type rule for operations whose arguments must have an ``allowed_types`` type.
 
     The result type defaults to the first argument's type. Nulls get the type ``null_as``. If
@@ -202,11 +210,13 @@ def _type_rule(
     """
 
     def rule(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-        args = tuple(convert(arg, null_as) if arg.dtype == NULL else arg for arg in args)
+        args = tuple(insert_cast(arg, null_as) if arg.dtype == NULL else arg for arg in args)
         if any(arg.dtype not in allowed_types for arg in args):
             raise _type_error(expr.op, tuple(arg.dtype for arg in args), description)
         dtype = result or args[0].dtype
-        return TypedExpr(expr, dtype, tuple(convert(a, dtype) for a in args) if cast_args else args)
+        return TypedExpr(
+            expr, dtype, tuple(insert_cast(a, dtype) for a in args) if cast_args else args
+        )
 
     return rule
 
@@ -223,7 +233,7 @@ def _infer_cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
         raise DefinitionError(f"{source} cannot be cast to {target}", _cast_hint(source, target))
     if isinstance(args[0].node, Lit) and source not in (target, NULL):
         _check_constant_cast(args[0].node, source, target)
-    return convert(args[0], target)
+    return insert_cast(args[0], target)
 
 
 def _cast_hint(source: DType, target: DType) -> str:
@@ -249,16 +259,16 @@ def _check_constant_cast(constant: Lit, source: DType, target: DType) -> None:
 
 
 _VECTOR_TYPES = ("list<float>", "list<int>")
-_RULES: dict[str, Rule] = {
+_TYPE_RULES: dict[str, TypeRule] = {
     **dict.fromkeys(("add", "sub", "mul", "div", "floordiv", "mod"), _infer_arithmetic),
     **dict.fromkeys(("eq", "ne", "lt", "le", "gt", "ge", "is_in"), _infer_comparison),
     **dict.fromkeys(
         ("and", "or", "not"), _type_rule(("bool",), "a bool, such as a comparison", null_as="bool")
     ),
-    **dict.fromkeys(("neg", "abs"), _type_rule(NUMBERS, "a number")),
+    **dict.fromkeys(("neg", "abs"), _type_rule(NUMERIC_TYPES, "a number")),
     **dict.fromkeys(
         ("log", "sqrt", "floor", "ceil", "geo_distance"),
-        _type_rule(NUMBERS, "numbers", "float", cast_args=True),
+        _type_rule(NUMERIC_TYPES, "numbers", "float", cast_args=True),
     ),
     **dict.fromkeys(("lower", "upper", "strip", "substring"), _type_rule(("str",), "a str")),
     **dict.fromkeys(
@@ -271,7 +281,7 @@ _RULES: dict[str, Rule] = {
     **dict.fromkeys(TIME_PARTS, _type_rule(("time",), "a time", "int")),
     "cast": _infer_cast,
     "clip": _infer_clip,
-    "fill_null": _common_type,
+    "fill_null": _infer_common_type,
     "hash_bucket": _type_rule(("str", "int"), "a str or an int", "int"),
     "if": _infer_conditional,
     "in_zone": _infer_in_zone,

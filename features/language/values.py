@@ -10,8 +10,8 @@ import numpy as np
 
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
-from tondo.features.language.expressions import fits_int64, is_unicode, micros
-from tondo.features.values.dtypes import DType, element_of
+from tondo.features.language.expressions import fits_int64, is_utf8_encodable, to_epoch_micros
+from tondo.features.values.dtypes import DType, element_dtype
 
 
 def validate_value(context: str, value: Any, dtype: DType) -> Any:
@@ -27,9 +27,9 @@ def validate_value(context: str, value: Any, dtype: DType) -> Any:
     if dtype == "list<float>" and isinstance(value, list) and set(map(type, value)) == {float}:
         return value  # fast path for embeddings
     if dtype.startswith("list<") and isinstance(value, (list, tuple)):
-        return [validate_value(context, item, element_of(dtype)) for item in value]
+        return [validate_value(context, item, element_dtype(dtype)) for item in value]
     if dtype.startswith("map<") and isinstance(value, Mapping):
-        return {k: validate_value(context, v, element_of(dtype)) for k, v in value.items()}
+        return {k: validate_value(context, v, element_dtype(dtype)) for k, v in value.items()}
     if dtype in _CONVERTERS and _CONVERTERS[dtype][0](value):
         return _CONVERTERS[dtype][1](value)
     raise BadInput(f"{context}: {value!r} is not of type {dtype}", f"Use a value of type {dtype}.")
@@ -40,11 +40,11 @@ def _is_int(value: Any) -> bool:
 
 
 def _is_string(value: Any) -> bool:
-    return isinstance(value, str) and (value.isascii() or is_unicode(value))
+    return isinstance(value, str) and (value.isascii() or is_utf8_encodable(value))
 
 
 def _to_micros(value: Any) -> int:
-    return micros(value) if isinstance(value, datetime) else int(value)
+    return to_epoch_micros(value) if isinstance(value, datetime) else int(value)
 
 
 _CONVERTERS: dict[DType, tuple[Callable[[Any], bool], Callable[[Any], Any]]] = {

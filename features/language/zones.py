@@ -25,7 +25,7 @@ from tondo.features.errors import DefinitionError, ValueStateError
 Times = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 
-DATABASE_VERSION: str = tzdata.IANA_VERSION
+TZDATA_VERSION: str = tzdata.IANA_VERSION
 """The release of the IANA time zone database in use, such as ``2025b``."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -33,7 +33,7 @@ _ONE_SECOND = timedelta(seconds=1)
 _SECONDS_PER_DAY = DAY // SECOND
 _GREGORIAN_CYCLE_S = 146_097 * _SECONDS_PER_DAY
 """400 years in seconds, after which dates and weekdays repeat."""
-_EARLIEST, _LATEST = -4 * _GREGORIAN_CYCLE_S, 19 * _GREGORIAN_CYCLE_S
+_MIN_TIMESTAMP_S, _MAX_TIMESTAMP_S = -4 * _GREGORIAN_CYCLE_S, 19 * _GREGORIAN_CYCLE_S
 """The years 370 and 9570: well inside the range of ``datetime``, and outside any zone's history."""
 _INT64 = np.iinfo(np.int64)
 _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
@@ -49,13 +49,13 @@ def uses_zones(data: Any) -> bool:
 @cache
 def warn_on_tzdata_mismatch(model: str, version: str) -> None:
     """Logs a warning, once, if a model was trained with another time zone database."""
-    if version != DATABASE_VERSION:
+    if version != TZDATA_VERSION:
         logging.getLogger("tondo").warning(
             "%s was trained with time zone database %s, but this machine has %s. Local times "
             "differ in zones whose rules changed between these versions.",
             model,
             version,
-            DATABASE_VERSION,
+            TZDATA_VERSION,
         )
 
 
@@ -97,11 +97,13 @@ def _load_zone(name: str) -> ZoneInfo:
         return ZoneInfo.from_file(file, key=name)
 
 
-def _offset(zone: ZoneInfo, timestamp_s: int) -> int:
+def _utc_offset(zone: ZoneInfo, timestamp_s: int) -> int:
     """Returns a zone's UTC offset in µs at a Unix timestamp in seconds."""
-    if timestamp_s > _LATEST:
-        timestamp_s = _LATEST - (_LATEST - timestamp_s) % _GREGORIAN_CYCLE_S
-    offset = (_EPOCH + timedelta(0, max(timestamp_s, _EARLIEST))).astimezone(zone).utcoffset()
+    if timestamp_s > _MAX_TIMESTAMP_S:
+        timestamp_s = _MAX_TIMESTAMP_S - (_MAX_TIMESTAMP_S - timestamp_s) % _GREGORIAN_CYCLE_S
+    offset = (
+        (_EPOCH + timedelta(0, max(timestamp_s, _MIN_TIMESTAMP_S))).astimezone(zone).utcoffset()
+    )
     assert offset is not None
     return offset // _ONE_SECOND * SECOND
 
@@ -111,7 +113,7 @@ def local_time(time: int, zone: str) -> int:
 
     Raises ValueStateError for an unknown zone, and for a result beyond 64 bits.
     """
-    local_us = time + _offset(_load_zone(zone), time // SECOND)
+    local_us = time + _utc_offset(_load_zone(zone), time // SECOND)
     if not _INT_MIN <= local_us <= _INT_MAX:
         raise ValueStateError("integer overflow")
     return local_us
@@ -129,27 +131,27 @@ def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, No
     for name, code in codes.items():
         rows = np.flatnonzero(zone_codes == code)
         if name in zone_names():
-            offsets[rows] = _offsets(_load_zone(name), times[rows] // SECOND)
+            offsets[rows] = _utc_offsets(_load_zone(name), times[rows] // SECOND)
         else:
             errors[rows] = True
     local_us = times + offsets
     return local_us, None, errors | (((times ^ local_us) & (offsets ^ local_us)) < 0)
 
 
-def _offsets(zone: ZoneInfo, seconds: Times) -> Times:
+def _utc_offsets(zone: ZoneInfo, seconds: Times) -> Times:
     """Returns UTC offsets for an array of timestamps, looking them up per day where possible.
 
     No zone changes its offset twice within a day; a test checks that against the database.
     """
     days, day_indices = np.unique(seconds // _SECONDS_PER_DAY, return_inverse=True)
     day_starts = (days * _SECONDS_PER_DAY).tolist()
-    start_offsets = np.array([_offset(zone, start) for start in day_starts], np.int64)
+    start_offsets = np.array([_utc_offset(zone, start) for start in day_starts], np.int64)
     end_offsets = np.array(
-        [_offset(zone, start + _SECONDS_PER_DAY - 1) for start in day_starts], np.int64
+        [_utc_offset(zone, start + _SECONDS_PER_DAY - 1) for start in day_starts], np.int64
     )
     offsets: Times = start_offsets[day_indices]
     on_transition = (start_offsets != end_offsets)[day_indices]
     offsets[on_transition] = [
-        _offset(zone, timestamp_s) for timestamp_s in seconds[on_transition].tolist()
+        _utc_offset(zone, timestamp_s) for timestamp_s in seconds[on_transition].tolist()
     ]
     return offsets

@@ -4,24 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from tondo.features.batch.bad_values import BadValues
+from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import annotate_types, failure_causes
 from tondo.features.values.dtypes import DType
 
 _MAX_NAMES = 5
-_LIMITS = {
+_LIMIT_DESCRIPTIONS = {
     "distinct": "more than 10,000 distinct values (approx_distinct has no limit)",
     "histogram": "more than 1,000 distinct values in a histogram",
 }
-Causes = dict[str, tuple[str, ...]]
+ErrorCauses = dict[str, tuple[str, ...]]
 """The possible causes of an error value, by ``view:feature``."""
 
 
-def bad_value_remarks(plan: ServicePlan, bad_values: BadValues, row_count: int) -> list[str]:
+def bad_value_remarks(plan: ServicePlan, bad_values: BadValueCounts, row_count: int) -> list[str]:
     """Reports the error and NaN values in a join result with ``row_count`` rows."""
     output_refs = [output.ref for output in plan.outputs]
     error_counts = {ref: bad_values.errors[ref] for ref in output_refs if bad_values.errors[ref]}
@@ -39,7 +39,7 @@ def bad_value_remarks(plan: ServicePlan, bad_values: BadValues, row_count: int) 
 
 
 def error_remarks(
-    causes: Causes,
+    causes: ErrorCauses,
     errors: Mapping[str, int],
     total_label: str,
     effect: str = "These values are null even after fill_null(), and their online state is error",
@@ -70,7 +70,7 @@ def _format_counts(counts: Mapping[str, int], total_label: str) -> str:
     )
 
 
-def view_causes(view: ViewPlan) -> Causes:
+def view_error_causes(view: ViewPlan) -> ErrorCauses:
     """Returns the possible error causes of each planned feature. Most have none."""
     columns = view.view.source.view_columns
     causes = {
@@ -82,11 +82,11 @@ def view_causes(view: ViewPlan) -> Causes:
     return causes
 
 
-def _plan_causes(plan: ServicePlan) -> Causes:
+def _plan_causes(plan: ServicePlan) -> ErrorCauses:
     causes = {
         ref: feature_causes
         for view in plan.views
-        for ref, feature_causes in view_causes(view).items()
+        for ref, feature_causes in view_error_causes(view).items()
     }
     for request in plan.requests:
         view = request.view.name
@@ -105,15 +105,15 @@ def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) 
         and annotate_types(input_expr, columns).dtype == "int"
     ):
         yield "a 64-bit integer overflow"
-    if aggregation.kind in _LIMITS:
-        yield _LIMITS[aggregation.kind]
+    if aggregation.kind in _LIMIT_DESCRIPTIONS:
+        yield _LIMIT_DESCRIPTIONS[aggregation.kind]
     if aggregation.group is not None:
         yield f"more than 1,000 groups by {aggregation.group!r}"
 
 
 def _derived_causes(
-    view: str, expr: Expr, schema: Mapping[str, DType], causes: Causes
+    view: str, expr: Expr, schema: Mapping[str, DType], causes: ErrorCauses
 ) -> tuple[str, ...]:
-    refs = (name if ":" in name else f"{view}:{name}" for name in read_features(expr))
+    refs = (name if ":" in name else f"{view}:{name}" for name in feature_references(expr))
     inherited_causes = (cause for ref in refs for cause in causes.get(ref, ()))
     return tuple(dict.fromkeys((*inherited_causes, *failure_causes(annotate_types(expr, schema)))))

@@ -13,21 +13,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 Hashes = npt.NDArray[np.uint32]
-_C1, _C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
+_MURMUR_C1, _MURMUR_C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
 
 
-def bucket_of(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
+def assign_buckets(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
     """Returns each row's bucket, hashed from all columns, or 0 if any column is null."""
     hashes = np.zeros(keys.num_rows, dtype=np.uint32)
     null_mask = np.zeros(keys.num_rows, dtype=bool)
     for index, column in enumerate(keys.columns):
-        column_hashes = _hashes(column.combine_chunks())
+        column_hashes = _hash_values(column.combine_chunks())
         hashes = column_hashes if index == 0 else _finalize(_mix(hashes, column_hashes), 8)
         null_mask |= column.is_null().to_numpy()
     return np.where(null_mask, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % bucket_count)
 
 
-def _hashes(values: pa.Array) -> Hashes:
+def _hash_values(values: pa.Array) -> Hashes:
     """Hashes each value. The hash of a null is arbitrary."""
     if values.null_count == len(values):
         return np.zeros(len(values), dtype=np.uint32)
@@ -56,15 +56,15 @@ def _hash_strings(strings: pa.Array) -> Hashes:
     hashes = np.zeros(len(lengths), dtype=np.uint32)
     for block in range(int(lengths.max()) // 4):
         mask = lengths >= 4 * (block + 1)
-        hashes[mask] = _mix(hashes[mask], _words(buffer, starts[mask] + 4 * block, 4))
+        hashes[mask] = _mix(hashes[mask], _read_words(buffer, starts[mask] + 4 * block, 4))
     for remainder in (1, 2, 3):
         mask = lengths % 4 == remainder
-        tail = _words(buffer, starts[mask] + lengths[mask] - remainder, remainder)
+        tail = _read_words(buffer, starts[mask] + lengths[mask] - remainder, remainder)
         hashes[mask] ^= _scramble(tail)
     return _finalize(hashes, lengths.astype(np.uint32))
 
 
-def _words(buffer: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
+def _read_words(buffer: npt.NDArray[np.uint8], offsets: npt.NDArray[np.int64], size: int) -> Hashes:
     words = np.zeros(len(offsets), dtype=np.uint32)
     for byte in range(size):
         words |= buffer[offsets + byte].astype(np.uint32) << np.uint32(8 * byte)
@@ -77,7 +77,7 @@ def _mix(hashes: Hashes, words: Hashes) -> Hashes:
 
 
 def _scramble(words: Hashes) -> Hashes:
-    return (_rotate_left(words * _C1, 15) * _C2).astype(np.uint32)
+    return (_rotate_left(words * _MURMUR_C1, 15) * _MURMUR_C2).astype(np.uint32)
 
 
 def _rotate_left(words: Hashes, bits: int) -> Hashes:

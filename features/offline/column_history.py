@@ -18,7 +18,9 @@ from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import open_external
 
 
-def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:
+def missing_history_remarks(
+    view: FeatureView, lake: Lake, snapshot: int | None = None
+) -> Iterator[str]:
     """Reports rows that a view skips or misreads, such as rows that lack a column.
 
     ``snapshot`` defaults to the latest. For a lake table, only file statistics are read.
@@ -41,13 +43,13 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
         ]
         yield from column_period_remarks(external_table, snapshot, unchecked_columns)
         yield from external_table.reading_remarks(snapshot, columns)
-    elif table := _table_with_rows(source, lake, snapshot):
+    elif table := _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from _ColumnGaps(view, counts, table).remarks()
 
 
-def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
+def spine_history_remarks(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
     """Reports a model's input columns that were missing from some loads of a lake table."""
     if not hasattr(lake, "null_counts") or table not in lake.tables():
         return
@@ -64,26 +66,26 @@ def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Ite
             )
 
 
-def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
+def missing_id_remarks(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
     """Warns about rows that cannot be deduplicated because they have no event id."""
-    if source.id_columns and _table_with_rows(source, lake, snapshot):
+    if source.id_columns and _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
         columns = [*_time_columns(source), *source.id_columns]
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from _id_remarks(source, counts)
 
 
-def missing_values(
+def missing_value_remarks(
     read_load: LoadReader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
 ) -> Iterator[str]:
     """Reports time ranges in a load where a column is entirely null."""
-    if _table_with_rows(source, lake, snapshot):
+    if _describe_nonempty_table(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from load_period_remarks(read_load, source.event_time, counts)
 
 
-def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:
+def _describe_nonempty_table(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:
     if snapshot == 0 or not hasattr(lake, "null_counts") or source.table not in lake.tables():
         return None
     table = lake.describe(source.table)
@@ -127,7 +129,7 @@ class _ColumnGaps:
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {name!r}, so "
                 f"{self.view.name}:* skips them"
-                + (f". To include them, {self._remedy}" if is_data_error else "")
+                + (f". To include them, {self._fix_hint}" if is_data_error else "")
             )
 
     def _missing_value_remarks(self, name: str, features: str) -> Iterator[str]:
@@ -139,7 +141,7 @@ class _ColumnGaps:
             yield (
                 f"{count:,} of the {counts.rows:,} rows of {table} were stored {qualifier} the "
                 f"column {name!r}, so they contribute nothing to {features}. "
-                f"To backfill the column, {self._remedy}"
+                f"To backfill the column, {self._fix_hint}"
             )
 
     def _sequence_remarks(self) -> Iterator[str]:
@@ -153,7 +155,7 @@ class _ColumnGaps:
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {source.sequence!r} "
                 f"(sequence=), so first() and last() in {self.view.name} order them by value "
-                f"when timestamps are tied. To backfill the column, {self._remedy}"
+                f"when timestamps are tied. To backfill the column, {self._fix_hint}"
             )
 
     def _before_image_remarks(self) -> Iterator[str]:
@@ -168,14 +170,14 @@ class _ColumnGaps:
             yield (
                 f"{_format_row_count(source, self.counts, count)} no value in {flag!r} "
                 "(before_image=), so these rows do not retract earlier rows. "
-                f"If they should, {self._remedy}"
+                f"If they should, {self._fix_hint}"
             )
 
     def _no_history_remark(self, name: str, features: str) -> str:
         return (
             f"column {name!r} is null in every row of {self.view.source.table}, so {features} "
             f"has no history. If the column was renamed, keep its old name in the source, or "
-            f"{self._remedy}"
+            f"{self._fix_hint}"
         )
 
     def _count_never_loaded(self, name: str) -> int:
@@ -184,8 +186,8 @@ class _ColumnGaps:
         return (self.counts.empty if is_unfilled else self.counts.absent)[name]
 
     @property
-    def _remedy(self) -> str:
-        return _remedy(self.view.source, self.counts)
+    def _fix_hint(self) -> str:
+        return _reload_hint(self.view.source, self.counts)
 
 
 def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
@@ -194,7 +196,7 @@ def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
             yield (
                 f"{_format_row_count(source, counts, count)} no value in {name!r} "
                 "(event_id=), so these events cannot be deduplicated. "
-                f"To add the ids, {_remedy(source, counts)}"
+                f"To add the ids, {_reload_hint(source, counts)}"
             )
 
 
@@ -207,7 +209,7 @@ def _format_row_count(source: Source, counts: NullCounts, count: int) -> str:
     return f"{count:,} of the {counts.rows:,} rows of {source.table} {verb}"
 
 
-def _remedy(source: Source, counts: NullCounts) -> str:
+def _reload_hint(source: Source, counts: NullCounts) -> str:
     if source.at is not None:
         return "populate the column in the external table"
     command = f"tondo features ingest {source.name} FILE --replace"

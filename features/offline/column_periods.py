@@ -14,11 +14,11 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY
-from tondo.features.offline.load_review import LoadReader, rows_text
+from tondo.features.offline.load_review import LoadReader, format_row_count
+from tondo.features.offline.maintenance import format_day_tag
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.offline.upkeep import day_of
 from tondo.features.outside.table import ExternalTable
 
 _SIGNIFICANCE_LEVEL = 0.001
@@ -78,7 +78,7 @@ def _count_by_day(
     """Counts the rows per day, and each column's non-null values per day."""
     rows_by_day, values_by_day = Counter[int](), {name: Counter[int]() for name in columns}
     for rows in batches:
-        days = micros(rows[time_column]) // DAY
+        days = to_micros_array(rows[time_column]) // DAY
         rows_by_day.update(_day_counts(days))
         for name, counts in values_by_day.items():
             counts.update(_day_counts(days[rows[name].is_valid().to_numpy()]))
@@ -103,7 +103,7 @@ def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> It
     null_rate = 1 - values_by_day.total() / count_rows(days_between)
     for side, day, count in (("before", first_day, rows_before), ("after", last_day, rows_after)):
         if count > 1 and null_rate**count < _SIGNIFICANCE_LEVEL:
-            yield f"{side} {day_of(day * DAY)} ({rows_text(count)})"
+            yield f"{side} {format_day_tag(day * DAY)} ({format_row_count(count)})"
     runs = groupby(days_between, key=lambda day: day in values_by_day)
     gaps = [list(days) for has_values, days in runs if not has_values]
     largest_gap = max(gaps, key=count_rows, default=[])
@@ -113,5 +113,5 @@ def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> It
         and len(values_by_day) * null_rate ** count_rows(largest_gap) < _SIGNIFICANCE_LEVEL
     ):
         suffix = f", or in {len(gaps) - 1:,} smaller gaps" if gaps[1:] else ""
-        start, end = day_of(largest_gap[0] * DAY), day_of(largest_gap[-1] * DAY)
-        yield f"from {start} to {end} ({rows_text(count_rows(largest_gap))}){suffix}"
+        start, end = format_day_tag(largest_gap[0] * DAY), format_day_tag(largest_gap[-1] * DAY)
+        yield f"from {start} to {end} ({format_row_count(count_rows(largest_gap))}){suffix}"

@@ -8,17 +8,17 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import micros, typed_columns
+from tondo.features.algebra.view import to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import Numbers, non_null_mask, row_digests
-from tondo.features.offline.lake import OFFSET, Condition, Lake
-from tondo.features.offline.load_review import LoadReader, rows_text
+from tondo.features.offline.known_rows import UInt64Array, non_null_mask, row_digests
+from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
+from tondo.features.offline.load_review import LoadReader, format_row_count
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class TableDifferences:
     """The differences between input files and a table. Duplicate rows are counted separately.
 
     Attributes:
@@ -38,28 +38,28 @@ class Comparison:
     filled: tuple[str, ...]
 
 
-def compare(
+def compare_with_table(
     lake: Lake, source: Source, old_batches: Iterable[pa.Table], new_batches: Iterable[pa.Table]
-) -> Comparison:
+) -> TableDifferences:
     """Compares a source's table with the previously loaded files plus the new files."""
     table, names = LakeEvents(lake, source.table), [*source.given_columns]
     snapshot, empty_columns, streamed_count = table.latest(), set(names), 0
-    for rows in table.pieces(snapshot, [*names, OFFSET]):
+    for rows in table.pieces(snapshot, [*names, OFFSET_COLUMN]):
         empty_columns -= {name for name in names if rows[name].null_count < rows.num_rows}
-        streamed_count += rows.num_rows - rows[OFFSET].null_count
+        streamed_count += rows.num_rows - rows[OFFSET_COLUMN].null_count
     columns = [name for name in names if name not in empty_columns] or names
-    batches = table.pieces(snapshot, [*names, OFFSET])
-    stored_digests = _RowDigests.of(
-        (rows.filter(rows[OFFSET].is_null()) for rows in batches), source, columns
+    batches = table.pieces(snapshot, [*names, OFFSET_COLUMN])
+    stored_digests = _RowDigests.from_batches(
+        (rows.filter(rows[OFFSET_COLUMN].is_null()) for rows in batches), source, columns
     )
     old_digests, new_digests = (
-        _RowDigests.of(old_batches, source, columns),
-        _RowDigests.of(new_batches, source, columns),
+        _RowDigests.from_batches(old_batches, source, columns),
+        _RowDigests.from_batches(new_batches, source, columns),
     )
     file_hashes = np.concatenate([old_digests.contents, new_digests.contents])
     is_duplicate = np.isin(new_digests.contents, stored_digests.contents)
     is_known_id = np.isin(new_digests.ids, stored_digests.ids) & (new_digests.ids != 0)
-    return Comparison(
+    return TableDifferences(
         added=_count_unmatched(file_hashes, stored_digests.contents),
         missing=_count_unmatched(stored_digests.contents, file_hashes),
         repeated=int(is_duplicate.sum()),
@@ -85,7 +85,9 @@ def reload_remarks(
     if not source.has_facts:
         time_column, keys = source.event_time, (key for view in views for key in view.entity.keys)
         columns = [*dict.fromkeys([time_column, *(key for key in keys if key in source.columns)])]
-        times = [micros(rows[time_column]) for rows in read_new([time_column]) if rows.num_rows]
+        times = [
+            to_micros_array(rows[time_column]) for rows in read_new([time_column]) if rows.num_rows
+        ]
         min_time, max_time = min(int(t.min()) for t in times), max(int(t.max()) for t in times)
         read_stored = stored_reader(
             [Condition(time_column, ">=", min_time), Condition(time_column, "<=", max_time)]
@@ -93,7 +95,7 @@ def reload_remarks(
         match_count = _count_matches(read_new(columns), read_stored(columns), source, columns)
         if 2 * match_count > count:  # a few events may well share their time
             yield (
-                f"this load contains {rows_text(match_count)} with the same "
+                f"this load contains {format_row_count(match_count)} with the same "
                 f"{', '.join(columns)} as stored rows, so these events may be counted twice. {hint}"
             )
         return
@@ -113,18 +115,18 @@ def reload_remarks(
         yield f"the new rows were appended and did not replace the existing rows. {hint}"
 
 
-def count_copies(read: LoadReader, source: Source) -> int:
+def count_duplicate_rows(read: LoadReader, source: Source) -> int:
     """Counts the rows that duplicate an earlier row in all of the source's columns."""
     columns = [*source.given_columns]
-    digests = _concat([_digests(batch, source, columns) for batch in read(columns)])
+    digests = _concat([_hash_rows(batch, source, columns) for batch in read(columns)])
     return len(digests) - len(np.unique(digests))
 
 
 def overlap_remarks(read_new: LoadReader, source: Source) -> Iterator[str]:
     """Warns about duplicate rows in a multi-file load without ids, as in overlapping exports."""
-    if duplicates := count_copies(read_new, source):
+    if duplicates := count_duplicate_rows(read_new, source):
         yield (
-            f"these files contain {rows_text(duplicates)} identical to another row in all "
+            f"these files contain {format_row_count(duplicates)} identical to another row in all "
             f"columns of {source.name}, and all copies are counted. "
             f"If the files overlap, declare the id "
             f"columns with event_id= in the source, apply it, and run: "
@@ -136,10 +138,10 @@ def _count_matches(
     rows: Iterable[pa.Table], other_rows: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:
     """Counts the rows whose values in ``columns`` also occur in ``other_rows``."""
-    digests = _concat([_digests(batch, source, columns) for batch in rows])
+    digests = _concat([_hash_rows(batch, source, columns) for batch in rows])
     is_match = np.zeros(len(digests), dtype=bool)
     for batch in other_rows:
-        is_match |= np.isin(digests, _digests(batch, source, columns))
+        is_match |= np.isin(digests, _hash_rows(batch, source, columns))
     return int(is_match.sum())
 
 
@@ -147,34 +149,36 @@ def _count_matches(
 class _RowDigests:
     """Row hashes, event id hashes (0 if missing) and the names of non-empty columns."""
 
-    contents: Numbers
-    ids: Numbers
+    contents: UInt64Array
+    ids: UInt64Array
     with_values: frozenset[str]
 
     @classmethod
-    def of(cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]) -> _RowDigests:
+    def from_batches(
+        cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]
+    ) -> _RowDigests:
         row_hashes, id_hashes, nonempty_columns = [], [], set[str]()
         for rows in pieces:
-            row_hashes.append(_digests(rows, source, columns))
+            row_hashes.append(_hash_rows(rows, source, columns))
             id_hashes.append(np.zeros_like(row_hashes[-1]))
             if source.id_columns and rows.num_rows:
                 has_id = non_null_mask(rows, source.id_columns)
-                id_hashes[-1][has_id] = _digests(rows, source, source.id_columns)[has_id]
+                id_hashes[-1][has_id] = _hash_rows(rows, source, source.id_columns)[has_id]
             nonempty_columns |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
         return cls(_concat(row_hashes), _concat(id_hashes), frozenset(nonempty_columns))
 
 
-def _digests(rows: pa.Table, source: Source, columns: Sequence[str]) -> Numbers:
+def _hash_rows(rows: pa.Table, source: Source, columns: Sequence[str]) -> UInt64Array:
     if not rows.num_rows:
         return _concat([])
     return np.asarray(row_digests([*typed_columns(rows, source, columns).values()])[0])
 
 
-def _concat(parts: Sequence[Numbers]) -> Numbers:
+def _concat(parts: Sequence[UInt64Array]) -> UInt64Array:
     return np.concatenate([np.zeros(0, np.uint64), *parts])
 
 
-def _count_unmatched(numbers: Numbers, others: Numbers) -> int:
+def _count_unmatched(numbers: UInt64Array, others: UInt64Array) -> int:
     """Returns the size of the multiset difference ``numbers - others``."""
     values, counts = np.unique(numbers, return_counts=True)
     sorted_others = np.sort(others)

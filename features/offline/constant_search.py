@@ -12,8 +12,8 @@ import pyarrow.compute as pc
 from tondo.features.errors import TondoError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.expressions import Expr
-from tondo.features.offline.spelling import MATCHERS, similar_value
-from tondo.features.offline.value_origins import ColumnReader, ValueOrigin
+from tondo.features.offline.spelling import MATCHERS, find_similar_value
+from tondo.features.offline.value_origins import TableScanner, ValueOrigin
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.frozen import structural_key
 
@@ -46,12 +46,12 @@ class ConstantSearch:
             if MATCHERS[self.op](values, constant).true_count:
                 del self.missing[constant]
             elif close_match is None and isinstance(constant, str):
-                self.missing[constant] = similar_value(self.op, constant, values)
+                self.missing[constant] = find_similar_value(self.op, constant, values)
 
 
 def run_searches(searches: Sequence[ConstantSearch]) -> None:
     """Searches the data for filter constants, scanning each table at most once."""
-    searches_by_table: dict[ColumnReader, dict[ConstantSearch, list[Expr]]] = {}
+    searches_by_table: dict[TableScanner, dict[ConstantSearch, list[Expr]]] = {}
     for search in searches:
         for origin in search.origins:
             if origin.table is None:
@@ -68,14 +68,14 @@ def run_searches(searches: Sequence[ConstantSearch]) -> None:
                 search.missing.clear()
 
 
-def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list[Expr]]) -> None:
+def _search_table(table: TableScanner, expressions: Mapping[ConstantSearch, list[Expr]]) -> None:
     pending_searches = [search for search in expressions if search.missing]
     columns = {
         name for search in pending_searches for expr in expressions[search] for name in expr.names()
     }
     seen_values: dict[ConstantSearch, pa.Array] = {}
     rows = 0
-    for batch in _batches(table, sorted(columns)) if pending_searches else ():
+    for batch in _read_batches(table, sorted(columns)) if pending_searches else ():
         values: dict[Any, pa.Array] = {}
         for search in pending_searches:
             if rows >= _SAMPLE_ROWS and not any(search.missing.values()):
@@ -97,7 +97,7 @@ def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list
             return
 
 
-def _batches(table: ColumnReader, columns: list[str]) -> Iterator[pa.Table]:
+def _read_batches(table: TableScanner, columns: list[str]) -> Iterator[pa.Table]:
     schema = pa.schema({name: to_arrow(table.dtypes[name]) for name in columns})
     for chunk in table.read(columns):
         for start in range(0, chunk.num_rows, _BATCH_ROWS):

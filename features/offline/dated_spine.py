@@ -10,24 +10,24 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import micros, valid_events
-from tondo.features.definitions.facts import ALWAYS
+from tondo.features.algebra.view import to_micros_array, valid_events
+from tondo.features.definitions.facts import EARLIEST_VALID_FROM
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
-from tondo.features.offline.buckets import bucket_of
-from tondo.features.offline.events import events_of
-from tondo.features.offline.exchange import read_partition, write_split
-from tondo.features.offline.join import pin_snapshots, read_snapshots
-from tondo.features.offline.join_work import buckets_of_ids, event_partition_key
+from tondo.features.offline.buckets import assign_buckets
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.exchange import read_partition, write_partitioned
+from tondo.features.offline.join import pin_snapshots, resolve_snapshots
+from tondo.features.offline.join_work import assign_id_buckets, event_partition_key
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.outputs import scratch_beside, write_tables
+from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_types
 from tondo.features.values.dtypes import to_arrow
 
-_BUCKETS = 64
+_BUCKET_COUNT = 64
 _MAX_QUERY_TIMES = 100_000
-_KNOWN_AT = "__known_at"
+_KNOWN_AT_COLUMN = "__known_at"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,15 +74,15 @@ def write_dated_spine(
     Raises BadInput if the plan's views have different keys.
     """
     keys, times, types = _shared_key(plan), dates.times(), spine_types(plan, time_column)
-    snapshot_ids = read_snapshots(plan, lake, snapshots)
-    with scratch_beside(out) as folder, pin_snapshots(lake, snapshot_ids):
+    snapshot_ids = resolve_snapshots(plan, lake, snapshots)
+    with sibling_scratch_dir(out) as folder, pin_snapshots(lake, snapshot_ids):
         chunk_paths = []
         for index, entities in enumerate(
-            _first_events(plan, lake, dates, keys, snapshot_ids, folder)
+            _read_first_events(plan, lake, dates, keys, snapshot_ids, folder)
         ):
             chunk_paths.append(folder / f"{index}.arrow")
-            buckets = bucket_of(entities.select(keys), _BUCKETS)
-            write_split(chunk_paths[-1], entities, buckets, _BUCKETS)
+            buckets = assign_buckets(entities.select(keys), _BUCKET_COUNT)
+            write_partitioned(chunk_paths[-1], entities, buckets, _BUCKET_COUNT)
         empty_table = pa.schema(
             [(name, to_arrow(dtype)) for name, dtype in types.items()]
         ).empty_table()
@@ -104,7 +104,7 @@ def _shared_key(plan: ServicePlan) -> tuple[str, ...]:
     return next(iter(keys))
 
 
-def _first_events(
+def _read_first_events(
     plan: ServicePlan,
     lake: Lake,
     dates: DateRange,
@@ -117,20 +117,20 @@ def _first_events(
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source
-        for events in _valid_events(view, lake, snapshots[source.table], dates.end, folder):
-            event_times = micros(events.column(source.event_time))
-            known_at = np.maximum(event_times, micros(events.column(source.available_at)))
+        for events in _read_valid_events(view, lake, snapshots[source.table], dates.end, folder):
+            event_times = to_micros_array(events.column(source.event_time))
+            known_at = np.maximum(event_times, to_micros_array(events.column(source.available_at)))
             table = events.select(view.entity.keys).rename_columns(list(keys))
-            table = table.append_column(_KNOWN_AT, pa.array(known_at))
+            table = table.append_column(_KNOWN_AT_COLUMN, pa.array(known_at))
             if dates.step is None and has_events:
                 table = table.filter(pa.array(event_times >= dates.start))
             elif source.has_facts and has_events:
                 # A first load lists the entities that existed at export time, not earlier.
-                table = table.filter(pa.array(event_times > ALWAYS))
+                table = table.filter(pa.array(event_times > EARLIEST_VALID_FROM))
             yield _earliest_per_entity(table, keys)
 
 
-def _valid_events(
+def _read_valid_events(
     view: FeatureView, lake: Lake, snapshot: int, end: int, folder: Path
 ) -> Iterator[pa.Table]:
     """Yields batches of events available by ``end``, excluding late and duplicate events."""
@@ -138,22 +138,24 @@ def _valid_events(
     required_columns = (*view.entity.keys, source.event_time, source.available_at)
     columns = tuple(dict.fromkeys((*required_columns, *source.deciding_columns(required_columns))))
     conditions = [Condition(source.available_at, "<=", end)]
-    batches = events_of(source, lake).pieces(snapshot, columns, conditions)
+    batches = open_event_table(source, lake).pieces(snapshot, columns, conditions)
     if source.id_columns:  # a duplicate can be in another piece, and name another entity
         paths = []
         for index, batch in enumerate(batches):
             paths.append(folder / f"ids-{index}.arrow")
-            write_split(paths[-1], batch, buckets_of_ids(batch, source, _BUCKETS), _BUCKETS)
-        batches = (read_partition(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
+            write_partitioned(
+                paths[-1], batch, assign_id_buckets(batch, source, _BUCKET_COUNT), _BUCKET_COUNT
+            )
+        batches = (read_partition(paths, bucket) for bucket in range(_BUCKET_COUNT if paths else 0))
     return (valid_events(batch, source) for batch in batches if batch.num_rows)
 
 
 def _earliest_per_entity(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
     """Returns the earliest timestamp for each entity."""
-    groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN_AT, "min")])
+    groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN_AT_COLUMN, "min")])
     return (
-        groups.select([*keys, f"{_KNOWN_AT}_min"])
-        .rename_columns([*keys, _KNOWN_AT])
+        groups.select([*keys, f"{_KNOWN_AT_COLUMN}_min"])
+        .rename_columns([*keys, _KNOWN_AT_COLUMN])
         .combine_chunks()
     )
 
@@ -164,12 +166,12 @@ def _generate_rows(
     """Yields spine rows for each entity, starting ``lag`` µs after its first event."""
     query_times = np.array(times)
     size = max(1, PART_ROWS // len(times))
-    for bucket in range(_BUCKETS if chunk_paths else 0):
+    for bucket in range(_BUCKET_COUNT if chunk_paths else 0):
         entities = _earliest_per_entity(read_partition(chunk_paths, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
         for start in range(0, entities.num_rows, size):
             batch = entities.slice(start, size)
-            known_at = batch.column(_KNOWN_AT).to_numpy()
+            known_at = batch.column(_KNOWN_AT_COLUMN).to_numpy()
             entity_indices, time_indices = np.nonzero(known_at[:, None] <= query_times - lag)
             if len(entity_indices):
                 column = pa.array(query_times[time_indices]).cast(to_arrow("time"))

@@ -13,7 +13,13 @@ from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask, row_digests
+from tondo.features.offline.known_rows import (
+    Mask,
+    NumberSet,
+    UInt64Array,
+    non_null_mask,
+    row_digests,
+)
 from tondo.features.offline.load_review import LoadReader
 
 _MAX_COLUMNS_SHOWN = 5
@@ -32,14 +38,15 @@ def stale_value_remarks(
         if not stale_keys:
             continue
         count = sum(map(len, stale_keys.values()))
-        columns = [*dict.fromkeys(c for name in stale_keys for c in fields.columns_of(name))]
+        columns = [*dict.fromkeys(c for name in stale_keys for c in fields.input_columns(name))]
         name, keys = next(iter(stale_keys.items()))
         yield (
             f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but "
             "previously had a value. Affected columns: "
             f"{', '.join(columns[:_MAX_COLUMNS_SHOWN])}"
             f"{', …' * (len(columns) > _MAX_COLUMNS_SHOWN)} "
-            f"(example key: {fields.key_text(read_new, keys[0])}). last() in {view.name} keeps the "
+            f"(example key: {fields.format_key(read_new, keys[0])}). last() in "
+            f"{view.name} keeps the "
             "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
             f"inside last() in the feature {name}"
         )
@@ -56,37 +63,37 @@ class _LastValueFields:
             if _is_last_value(spec) and {*view.entity.keys, *spec.columns()} <= {*source.columns}
         }
 
-    def columns_of(self, feature: str) -> list[str]:
+    def input_columns(self, feature: str) -> list[str]:
         """Returns a feature's input columns."""
         value = Aggregation("last", self._features[feature].spec.of)
         return sorted(value.columns())
 
-    def stale_keys(self, read_new: LoadReader, read_earlier: LoadReader) -> dict[str, Numbers]:
+    def stale_keys(self, read_new: LoadReader, read_earlier: LoadReader) -> dict[str, UInt64Array]:
         """Maps each feature to the keys that had a value but are null in the new load."""
         null_keys = {name: [np.zeros(0, np.uint64)] for name in self._features}
         non_null_keys = {name: NumberSet() for name in self._features}
-        for name, keys, has_value in self._values(read_new):
+        for name, keys, has_value in self._iter_value_masks(read_new):
             null_keys[name].append(keys[~has_value])
             non_null_keys[name].add(keys[has_value])
         candidates = {name: np.unique(np.concatenate(parts)) for name, parts in null_keys.items()}
         candidates = {
-            name: keys[~non_null_keys[name].has(keys)] for name, keys in candidates.items()
+            name: keys[~non_null_keys[name].contains(keys)] for name, keys in candidates.items()
         }
         if not any(map(len, candidates.values())):
             return {}
         had_value = {name: np.zeros(len(keys), bool) for name, keys in candidates.items()}
-        for name, keys, has_value in self._values(read_earlier):
+        for name, keys, has_value in self._iter_value_masks(read_earlier):
             had_value[name] |= np.isin(candidates[name], keys[has_value])
         return {name: candidates[name][mask] for name, mask in had_value.items() if mask.any()}
 
-    def key_text(self, read: LoadReader, digest: np.uint64) -> str:
+    def format_key(self, read: LoadReader, digest: np.uint64) -> str:
         """Finds the key with this digest and formats it, such as ``user=ann``."""
         tables = read(self._view.entity.keys)
         matches = (rows.filter(pa.array(self._digests(rows) == digest)) for rows in tables)
         (key,) = next(rows for rows in matches if rows.num_rows).slice(0, 1).to_pylist()
         return ", ".join(f"{name}={value}" for name, value in key.items())
 
-    def _values(self, read: LoadReader) -> Iterator[tuple[str, Numbers, Mask]]:
+    def _iter_value_masks(self, read: LoadReader) -> Iterator[tuple[str, UInt64Array, Mask]]:
         """Yields (feature name, key hashes, non-null mask) for each batch and feature."""
         names = list(self._source.columns)
         for batch in read(names) if self._features else ():
@@ -100,7 +107,7 @@ class _LastValueFields:
                     has_value = inputs.values.is_valid().to_numpy(zero_copy_only=False)
                     yield name, keys[mask], has_value[mask]
 
-    def _digests(self, rows: pa.Table) -> Numbers:
+    def _digests(self, rows: pa.Table) -> UInt64Array:
         keys = typed_columns(rows, self._source, self._view.entity.keys)
         return np.asarray(row_digests([*keys.values()])[0])
 

@@ -8,18 +8,18 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
-from tondo.features.language.aggregations import COUNTS
-from tondo.features.offline.events import events_of
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.values.windows import hop_of, window_start
+from tondo.features.values.windows import resolve_hop, window_start
 
 _MAX_NAMES = 5
 
 
-def names_with_verb(names: Sequence[str]) -> str:
+def format_names_with_verb(names: Sequence[str]) -> str:
     """Formats the first few names, followed by "is" or "are"."""
     suffix = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return f"{', '.join(names[:_MAX_NAMES])}{suffix} {'is' if len(names) == 1 else 'are'}"
@@ -31,10 +31,10 @@ def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
         f"{view.role}__{name}"
         for view in plan.views
         for name, aggregation in view.aggregations.items()
-        if aggregation.kind in COUNTS
+        if aggregation.kind in COUNT_AGGREGATIONS
     }
     empty_columns, has_rows = {output.column: output.ref for output in plan.outputs}, False
-    for batch in result_batches(result_path, list(empty_columns)):
+    for batch in read_result_batches(result_path, list(empty_columns)):
         has_rows = has_rows or batch.num_rows > 0
         empty_columns = {
             c: ref
@@ -46,7 +46,7 @@ def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
     if not has_rows:
         return ["The result has no rows."]
     return [
-        f"{names_with_verb(list(empty_columns.values()))} empty in every row. "
+        f"{format_names_with_verb(list(empty_columns.values()))} empty in every row. "
         "Check that the spine's keys "
         "match the event keys, that its timestamps fall within the data's time range, and that "
         "the features' filters match at least one event."
@@ -56,7 +56,7 @@ def empty_feature_remarks(plan: ServicePlan, result_path: Path) -> list[str]:
 def is_always_null(result_path: Path, column: str) -> bool:
     """Checks whether a column is entirely null. Returns False for an empty result."""
     has_rows = False
-    for batch in result_batches(result_path, [column]):
+    for batch in read_result_batches(result_path, [column]):
         if batch.column(column).null_count < batch.num_rows:
             return False
         has_rows = has_rows or batch.num_rows > 0
@@ -71,7 +71,7 @@ def _is_empty(values: pa.Array, is_count: bool) -> bool:
     return is_count and not pc.max(values.cast(pa.int64())).as_py()
 
 
-def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
+def read_result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
     """Reads the given columns of a join result. CSV columns are read as strings."""
     from pyarrow import csv, parquet
 
@@ -106,11 +106,13 @@ def outdated_features(
     window_starts = {}
     for name, aggregation in view.aggregations.items():
         if (window := aggregation.window) is not None:
-            window_starts[name] = window_start(now, window, hop_of(window, view.hop))
+            window_starts[name] = window_start(now, window, resolve_hop(window, view.hop))
         elif view.ttl is not None:
             window_starts[name] = now - view.ttl
     latest_time = (
-        _newest_event(view, lake, cutoff, max(window_starts.values())) if window_starts else None
+        _latest_event_time(view, lake, cutoff, max(window_starts.values()))
+        if window_starts
+        else None
     )
     return [
         name
@@ -119,10 +121,10 @@ def outdated_features(
     ], latest_time
 
 
-def _newest_event(view: FeatureView, lake: Lake, cutoff: int, threshold: int) -> int | None:
+def _latest_event_time(view: FeatureView, lake: Lake, cutoff: int, threshold: int) -> int | None:
     """Returns the newest event time, or None. Stops early at any time >= ``threshold``."""
     source = view.source
-    table, column = events_of(source, lake), source.event_time
+    table, column = open_event_table(source, lake), source.event_time
     snapshot = table.latest()
     conditions = [] if source.stream else [Condition(source.available_at, "<", cutoff)]
     # Fresh data is the usual case, and needs only the newest files.
@@ -130,8 +132,8 @@ def _newest_event(view: FeatureView, lake: Lake, cutoff: int, threshold: int) ->
         snapshot, [column], [*conditions, Condition(column, ">=", threshold)]
     ):
         if batch.num_rows:
-            return int(micros(batch.column(column)).max())
+            return int(to_micros_array(batch.column(column)).max())
     times = (
         batch.column(column).drop_null() for batch in table.pieces(snapshot, [column], conditions)
     )
-    return max((int(micros(chunk).max()) for chunk in times if len(chunk)), default=None)
+    return max((int(to_micros_array(chunk).max()) for chunk in times if len(chunk)), default=None)

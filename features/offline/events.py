@@ -18,7 +18,7 @@ from tondo.features.offline.exchange import open_partition
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.outside.table import ExternalTable, open_external
 from tondo.features.reading.piece import row_ranges
-from tondo.features.system.lake_files import file_system, read_each
+from tondo.features.system.lake_files import read_with_prefetch, resolve_file_system
 from tondo.features.values.dtypes import to_arrow
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class EventFiles:
         keys = view.view.entity.keys
         return keys == (self.bucket_by,) and self.buckets % bucket_count == 0
 
-    def of_bucket(self, bucket: int, bucket_count: int) -> tuple[EventFile, ...]:
+    def files_in_bucket(self, bucket: int, bucket_count: int) -> tuple[EventFile, ...]:
         """Returns the files in a bucket. Files with null keys are excluded."""
         return tuple(
             f for f in self.files if f.bucket is not None and f.bucket % bucket_count == bucket
@@ -100,14 +100,14 @@ def iter_file_tables(
         return _read_file(file, source, columns, duplicate_files)
 
     if files:
-        yield from read_each(read, files, files[0].path)
+        yield from read_with_prefetch(read, files, files[0].path)
 
 
 def _read_file(
     file: EventFile, source: Source, columns: Sequence[str], duplicate_files: Sequence[str]
 ) -> pa.Table:
     # One file, not a dataset: folders named like key=value must not become columns.
-    files, path = file_system(file.path)
+    files, path = resolve_file_system(file.path)
     table = pq.ParquetFile(path, filesystem=files).read(columns=list(columns))
     for name in set(columns).difference(table.column_names):  # added after the file was written
         table = table.append_column(name, pa.nulls(table.num_rows, to_arrow(source.columns[name])))
@@ -120,7 +120,7 @@ def _read_file(
     return table if mask.all() else table.filter(pa.array(mask))
 
 
-_TOGETHER = 500_000
+_MAX_BATCH_ROWS = 500_000
 """The maximum rows per batch of files. Batched reads are faster than single ones."""
 
 
@@ -166,7 +166,7 @@ class LakeEvents:
             yield self.scan(snapshot, columns, where)
         elif snapshot:
             files = lake.files(self._name, snapshot=snapshot, where=where)
-            for group in group_files(files, _TOGETHER):
+            for group in group_files(files, _MAX_BATCH_ROWS):
                 yield lake.read(self._name, group, columns=columns, where=where)
 
 
@@ -177,7 +177,9 @@ Reading the same snapshot id again returns the same rows.
 """
 
 
-def events_of(source: Source, lake: Lake, snapshots: Mapping[str, int] | None = None) -> EventTable:
+def open_event_table(
+    source: Source, lake: Lake, snapshots: Mapping[str, int] | None = None
+) -> EventTable:
     """Opens a source's lake table or external table. May raise ModuleNotFoundError.
 
     ``snapshots`` maps each table that the source joins to the snapshot to read.

@@ -16,13 +16,13 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.system.lake_files import file_system, is_local, read_each
-from tondo.features.system.storage import new_file
+from tondo.features.system.lake_files import is_local, read_with_prefetch, resolve_file_system
+from tondo.features.system.storage import open_new_file
 
 ExchangePath = Path | str
 
 
-def write_split(
+def write_partitioned(
     path: ExchangePath, table: pa.Table, partition_ids: npt.NDArray[np.int64], partition_count: int
 ) -> list[int]:
     """Writes one batch per partition, preserving row order. Returns the batch sizes."""
@@ -32,7 +32,7 @@ def write_split(
     boundaries = np.searchsorted(partition_ids[order], np.arange(partition_count + 1)).tolist()
     with _open_writer(path, table.schema) as writer:
         for start, end in itertools.pairwise(boundaries):
-            writer.write_batch(_one_batch(sorted_table.slice(start, end - start)))
+            writer.write_batch(_to_single_batch(sorted_table.slice(start, end - start)))
     return [end - start for start, end in itertools.pairwise(boundaries)]
 
 
@@ -44,7 +44,7 @@ def write_parts(path: ExchangePath, parts: Iterable[pa.Table]) -> list[int]:
             if not rows:
                 schema = part.schema
                 writer = stack.enter_context(_open_writer(path, schema))
-            writer.write_batch(_one_batch(part.cast(schema)))
+            writer.write_batch(_to_single_batch(part.cast(schema)))
             rows.append(part.num_rows)
     return rows
 
@@ -52,7 +52,7 @@ def write_parts(path: ExchangePath, parts: Iterable[pa.Table]) -> list[int]:
 def read_partition(paths: Sequence[ExchangePath], partition: int) -> pa.Table:
     """Reads one partition from several exchange files, in file order."""
     return pa.concat_tables(
-        read_each(lambda path: open_partition(path, partition), paths, str(paths[0]))
+        read_with_prefetch(lambda path: open_partition(path, partition), paths, str(paths[0]))
     )
 
 
@@ -63,7 +63,7 @@ def open_partition(path: ExchangePath, partition: int) -> pa.Table:
 
 def open_exchange(path: ExchangePath) -> pa.ipc.RecordBatchFileReader:
     """Opens an exchange file. A local file is memory-mapped."""
-    files, name = file_system(str(path))
+    files, name = resolve_file_system(str(path))
     return pa.ipc.open_file(
         pa.memory_map(name) if is_local(str(path)) else files.open_input_file(name)
     )
@@ -71,11 +71,11 @@ def open_exchange(path: ExchangePath) -> pa.ipc.RecordBatchFileReader:
 
 @contextmanager
 def _open_writer(path: ExchangePath, schema: pa.Schema) -> Iterator[pa.ipc.RecordBatchFileWriter]:
-    filesystem, name = file_system(str(path))
-    with new_file(filesystem, name) as sink, pa.ipc.new_file(sink, schema) as writer:
+    filesystem, name = resolve_file_system(str(path))
+    with open_new_file(filesystem, name) as sink, pa.ipc.new_file(sink, schema) as writer:
         yield writer
 
 
-def _one_batch(table: pa.Table) -> pa.RecordBatch:
+def _to_single_batch(table: pa.Table) -> pa.RecordBatch:
     batches = table.combine_chunks().to_batches()
     return batches[0] if batches else pa.RecordBatch.from_pylist([], schema=table.schema)

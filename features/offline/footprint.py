@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
 
-from tondo.features.offline.lake import MARK_PREFIX, History, Snapshot
+from tondo.features.offline.lake import MARK_PREFIX, Snapshot, SnapshotHistory
 
-_STREAM_DIGEST = re.compile(r".+/\d+/\d+")
+_STREAM_DIGEST_PATTERN = re.compile(r".+/\d+/\d+")
 """Matches the digest of a batch copied from a stream: stream/partition/first offset."""
 
 
@@ -41,7 +41,7 @@ class Footprint:
         index = bisect_left(self.load_times, start)
         return self._total(len(self.load_times)) - self._total(index)
 
-    def extended(self, history: History, summary: Mapping[str, str]) -> Footprint:
+    def with_history(self, history: SnapshotHistory, summary: Mapping[str, str]) -> Footprint:
         """Returns this footprint updated with ``history``.
 
         The history must be complete or start at ``last``. ``summary`` is the latest snapshot's
@@ -70,7 +70,7 @@ class Footprint:
 
 
 def iter_batch_loads(
-    history: History, is_complete: bool = True
+    history: SnapshotHistory, is_complete: bool = True
 ) -> Iterator[tuple[int | None, Snapshot, int]]:
     """Yields (previous snapshot id, snapshot, rows added) for each batch load.
 
@@ -87,11 +87,11 @@ def iter_batch_loads(
     for parent, snapshot in snapshot_pairs:
         rows = snapshot.rows + snapshot.removed_rows - snapshot.repeated_rows
         rows -= 0 if parent is None else parent.rows
-        if rows > 0 and not _STREAM_DIGEST.fullmatch(snapshot.digest):
+        if rows > 0 and not _STREAM_DIGEST_PATTERN.fullmatch(snapshot.digest):
             yield None if parent is None else parent.id, snapshot, rows
 
 
-def _replaced_bytes(history: History) -> int:
+def _replaced_bytes(history: SnapshotHistory) -> int:
     return sum(
         snapshot.removed_bytes
         for parent, snapshot in pairwise(history.snapshots)

@@ -14,21 +14,26 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.definitions.facts import ALWAYS, with_times
-from tondo.features.definitions.sources import APPENDED, DEAD_LETTERS, Source, future_event_reason
+from tondo.features.definitions.facts import EARLIEST_VALID_FROM, with_fact_timestamps
+from tondo.features.definitions.sources import (
+    APPENDED_AT_COLUMN,
+    DEAD_LETTERS_SUFFIX,
+    Source,
+    future_event_reason,
+)
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import Ints, KnownRows, known_rows
+from tondo.features.offline.known_rows import DuplicateChecker, Ints, open_duplicate_checker
 from tondo.features.offline.lake import (
     MARK_PREFIX,
     REPEATED_ROWS_KEY,
     Condition,
     Lake,
     TableSpec,
-    source_table,
+    source_table_spec,
 )
-from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.load_review import format_row_count
 from tondo.features.offline.loaded_files import (
     SkippedFiles,
     files_to_skip,
@@ -36,21 +41,25 @@ from tondo.features.offline.loaded_files import (
     marks_for_replace_all,
     undeclared_columns,
 )
+from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.offline.open_schema import RequiredColumns, with_open_schema
 from tondo.features.offline.replacing import (
     check_no_emptied_days,
     check_no_erased_columns,
     check_no_revived_duplicates,
+    count_rows_by_day,
     erased_value_remarks,
+    non_null_counts,
     row_loss_remarks,
-    rows_by_day,
     utc_day_remarks,
-    value_counts,
 )
-from tondo.features.offline.uniqueness import POSITION, duplicate_positions, rule_name
-from tondo.features.offline.upkeep import MaintainedLake
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.files import data_files, file_digest
+from tondo.features.offline.uniqueness import (
+    POSITION_COLUMN,
+    duplicate_positions,
+    uniqueness_rule_name,
+)
+from tondo.features.reading.column import ConversionWarnings
+from tondo.features.reading.files import file_digest, list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 from tondo.features.system.clock import Clock, SystemClock
@@ -146,9 +155,9 @@ def ingest(
     now = (clock or SystemClock()).now()
     validator = RowValidator(source, now + future_tolerance, future_tolerance, plan.is_first)
     (validator.duplicates,) = find_duplicates(
-        lake, validator, [whole_files(plan.todo)], again=again
+        lake, validator, [shard_from_files(plan.todo)], again=again
     )
-    with known_rows(lake, source, again) as stored_rows:
+    with open_duplicate_checker(lake, source, again) as stored_rows:
         new_batches = _yield_then_store_dead_letters(
             lake, plan, validator, iter_valid_batches(plan, validator, progress, stored_rows)
         )
@@ -185,7 +194,7 @@ class IngestPlan:
         self,
         counts: Mapping[str, int],
         snapshot: int | None,
-        remarks: Iterable[Remarks] = (),
+        remarks: Iterable[ConversionWarnings] = (),
         known: int = 0,
     ) -> IngestReport:
         """Builds the report for a committed load, including any additional ``remarks``."""
@@ -207,7 +216,9 @@ class IngestPlan:
             doubled=known - skipped_count,
             remarks=(
                 *self.remarks,
-                *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
+                *sum(
+                    (*remarks, *(rows.remarks for rows in self.todo)), ConversionWarnings()
+                ).messages(),
                 *_violation_remarks(self.source, counts.get("unexpected", 0), violation_counts),
                 *_conflict_remarks(self.source, conflict_count),
                 *_redelivery_remarks(self.source, counts.get("redelivered", 0)),
@@ -236,9 +247,10 @@ def _conflict_remarks(source: Source, count: int) -> Iterator[str]:
 
 def _redelivery_remarks(source: Source, count: int) -> Iterator[str]:
     """Warns about rows that match stored rows except for their availability time."""
-    if count and source.available_at != APPENDED:
+    if count and source.available_at != APPENDED_AT_COLUMN:
         yield (
-            f"skipped {rows_text(count)} whose {', '.join(source.id_columns)} is stored with a "
+            f"skipped {format_row_count(count)} whose {', '.join(source.id_columns)} is "
+            "stored with a "
             f"different {source.available_at}. The stored timestamp was kept. To correct it, "
             f"reload entire days: tondo features ingest {source.name} FILE --replace DAY"
         )
@@ -261,9 +273,9 @@ def plan_ingest(
     """
     paths = list(paths)
     source, readers, skipped_columns = open_rows(lake, source, paths, format, needed)
-    lake.create(source_table(source))
+    lake.create(source_table_spec(source))
     table = lake.describe(source.table)
-    digests = {reader.file: digest_of(reader, source) for reader in readers}
+    digests = {reader.file: compute_load_digest(reader, source) for reader in readers}
     format = (format or Format()).over(source.format)
     skipped_files = SkippedFiles()
     if not (again or replacing):
@@ -312,7 +324,7 @@ def open_rows(
             "Add the rows with the tool that writes to that table.",
         )
     # A file may be named twice, such as by itself and through its folder.
-    files = [*{os.path.abspath(file.path): file for file in data_files(paths)}.values()]
+    files = [*{os.path.abspath(file.path): file for file in list_data_files(paths)}.values()]
     format = (format or Format()).over(source.format)
     skipped_columns: Mapping[str, str] = {}
     required_names: Collection[str] | None = None
@@ -323,12 +335,12 @@ def open_rows(
         )
     readers = []
     for file in files:
-        rows = TypedRows.of(file, source.columns, format)
+        rows = TypedRows.from_file(file, source.columns, format)
         _check_columns(rows, source, required_names)
         reason = f"not in the schema of {source.name}"
         skipped_columns = {
             **skipped_columns,
-            **{n: reason for n in rows.others if n not in skipped_columns},
+            **{n: reason for n in rows.undeclared_columns if n not in skipped_columns},
         }
         readers.append(rows)
     return source, readers, skipped_columns
@@ -353,7 +365,7 @@ def _check_columns(rows: TypedRows, source: Source, required_names: Collection[s
         )
 
 
-def digest_of(rows: TypedRows, source: Source) -> str:
+def compute_load_digest(rows: TypedRows, source: Source) -> str:
     """Hashes a file's contents and any partition values in its path."""
     digest = file_digest(rows.file.path)
     partition_values = {n: v for n, v in rows.file.folders.items() if n in source.columns}
@@ -381,14 +393,18 @@ class RowValidator:
     duplicates: Ints | None = None
     _position: int = field(default=0, init=False)
 
-    def accept(self, rows: pa.Table, file: str, stored_rows: KnownRows | None = None) -> pa.Table:
+    def accept(
+        self, rows: pa.Table, file: str, stored_rows: DuplicateChecker | None = None
+    ) -> pa.Table:
         """Returns the valid new rows, and collects invalid rows as dead letters."""
-        if self.source.available_at == APPENDED:  # files have no append time: use the event time
-            index = rows.column_names.index(APPENDED)
-            rows = rows.set_column(index, APPENDED, rows.column(self.source.event_time))
+        if (
+            self.source.available_at == APPENDED_AT_COLUMN
+        ):  # files have no append time: use the event time
+            index = rows.column_names.index(APPENDED_AT_COLUMN)
+            rows = rows.set_column(index, APPENDED_AT_COLUMN, rows.column(self.source.event_time))
         if self.source.has_facts:
             now = self.latest - self.tolerance
-            rows = with_times(rows, ALWAYS if self.first else now, now)
+            rows = with_fact_timestamps(rows, EARLIEST_VALID_FROM if self.first else now, now)
         event_times = rows.column(self.source.event_time)
         available_times = rows.column(self.source.available_at).cast(pa.int64())
         lacks_event_time = event_times.is_null().to_numpy()
@@ -453,14 +469,14 @@ class RowValidator:
         start, self._position = self._position, self._position + count
         low, high = np.searchsorted(self.duplicates, [start, self._position])
         rows = (self.duplicates[low:high] - start).tolist()
-        return dict.fromkeys(rows, RULE_VIOLATION_PREFIX + rule_name(self.source))
+        return dict.fromkeys(rows, RULE_VIOLATION_PREFIX + uniqueness_rule_name(self.source))
 
 
 LoadShard = Sequence[tuple[TypedRows, Sequence[int] | None]]
 """The (file, row groups) pairs assigned to one validator. None selects all row groups."""
 
 
-def whole_files(files: Iterable[TypedRows]) -> LoadShard:
+def shard_from_files(files: Iterable[TypedRows]) -> LoadShard:
     """Returns a shard that covers all rows of the files."""
     return [(file, None) for file in files]
 
@@ -487,15 +503,15 @@ def find_duplicates(
         for index, shard in enumerate(shards):
             shard_offsets[index] = position
             for file, row_groups in shard:
-                for rows in replace(file, remarks=Remarks()).tables(row_groups):
+                for rows in replace(file, remarks=ConversionWarnings()).tables(row_groups):
                     positions = pa.array(np.arange(position, position + rows.num_rows))
                     position += rows.num_rows
                     scratch_validator = RowValidator(source, validator.latest, validator.tolerance)
                     yield scratch_validator.accept(
-                        rows.append_column(POSITION, positions), "", stored_ids
+                        rows.append_column(POSITION_COLUMN, positions), "", stored_ids
                     )
 
-    with known_rows(lake, source, again) as stored_rows:
+    with open_duplicate_checker(lake, source, again) as stored_rows:
         stored_ids = stored_rows if source.event_id and span is None else None
         folder = getattr(lake, "root", None)
         duplicates = duplicate_positions(read_batches, source, stored_rows, span or (0, 0), folder)
@@ -508,16 +524,16 @@ def conflict_reason(source: Source) -> str:
     return f"differs from the stored row with the same {', '.join(source.id_columns)}"
 
 
-def dead_letter_table(source: Source) -> TableSpec:
+def dead_letter_spec(source: Source) -> TableSpec:
     """Returns the dead-letter table spec: the source's columns plus reason and file."""
-    columns = source_table(source).schema
+    columns = source_table_spec(source).schema
     fields = [*columns, pa.field(REASON_COLUMN, pa.string()), pa.field(FILE_COLUMN, pa.string())]
     return TableSpec(dead_letter_name(source), pa.schema(fields))
 
 
 def dead_letter_name(source: Source) -> str:
     """Returns the name of a source's dead-letter table."""
-    return f"{source.table}{DEAD_LETTERS}"
+    return f"{source.table}{DEAD_LETTERS_SUFFIX}"
 
 
 def store_dead_letters(
@@ -533,7 +549,7 @@ def store_dead_letters(
     """
     if not dead_letters:
         return
-    table = dead_letter_table(source)
+    table = dead_letter_spec(source)
     lake.create(table)
     try:
         lake.append(
@@ -550,7 +566,7 @@ def iter_valid_batches(
     plan: IngestPlan,
     validator: RowValidator,
     progress: ProgressCallback | None,
-    stored_rows: KnownRows | None = None,
+    stored_rows: DuplicateChecker | None = None,
 ) -> Iterator[pa.Table]:
     """Yields the valid rows of all pending files, counting them in ``validator``."""
     task, rows_read = f"ingest {plan.source.name}", 0
@@ -611,7 +627,9 @@ def replace_range(
     source = plan.source
     now = (clock or SystemClock()).now()
     validator = RowValidator(source, now + future_tolerance, future_tolerance, first=True)
-    (validator.duplicates,) = find_duplicates(lake, validator, [whole_files(plan.todo)], span=span)
+    (validator.duplicates,) = find_duplicates(
+        lake, validator, [shard_from_files(plan.todo)], span=span
+    )
     time_column, table, conditions = (
         source.event_time,
         LakeEvents(lake, source.table),
@@ -624,20 +642,20 @@ def replace_range(
     for batch in table.pieces(
         table.latest(), [*dict.fromkeys([time_column, *columns])], conditions
     ):
-        old_days.update(rows_by_day([batch[time_column]]))
-        old_values.update(value_counts(batch, columns))
+        old_days.update(count_rows_by_day([batch[time_column]]))
+        old_values.update(non_null_counts(batch, columns))
         old_rows += batch.num_rows
     format = (format or Format()).over(source.format)
     day_remarks = tuple(utc_day_remarks(span, format.zone))
 
-    def validate_rows(stored_rows: KnownRows) -> Iterator[pa.Table]:
-        has_outside_id = stored_rows.ids_outside(*span)
+    def validate_rows(stored_rows: DuplicateChecker) -> Iterator[pa.Table]:
+        has_outside_id = stored_rows.id_matcher_outside_range(*span)
         duplicates = []
         for rows in _check_in_range(
             source, span, iter_valid_batches(plan, validator, progress), day_remarks
         ):
-            new_days.update(rows_by_day([rows[time_column]]))
-            new_values.update(value_counts(rows, columns))
+            new_days.update(count_rows_by_day([rows[time_column]]))
+            new_values.update(non_null_counts(rows, columns))
             if source.event_id:
                 duplicates.append(rows.filter(pa.array(has_outside_id(rows))))
                 validator.counts["elsewhere"] += duplicates[-1].num_rows
@@ -666,7 +684,7 @@ def replace_range(
         if source.event_id:
             check_no_revived_duplicates(table, source, conditions, span, has_outside_id, duplicates)
 
-    with known_rows(lake, source) as stored_rows:
+    with open_duplicate_checker(lake, source) as stored_rows:
         rows = _yield_then_store_dead_letters(lake, plan, validator, validate_rows(stored_rows))
         summary = {**plan.marks, REPLACED_AT_KEY: str(now)}
         if span == ALL_TIME:

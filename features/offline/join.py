@@ -12,27 +12,42 @@ from typing import Any, Protocol
 
 import pyarrow as pa
 
-from tondo.features.batch.bad_values import BadValues
+from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.joined import upstream_sources
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import EventFile, EventFiles, events_of, read_files
+from tondo.features.offline.events import EventFile, EventFiles, open_event_table, read_files
 from tondo.features.offline.exchange import ExchangePath
+from tondo.features.offline.external_events import (
+    build_scan_conditions,
+    copy_external_events,
+    query_time_span,
+)
 from tondo.features.offline.join_work import JoinJob
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.outputs import check_output, scratch_at, scratch_beside, write_tables
-from tondo.features.offline.outside_events import conditions_for, copy_external_events, span_of
+from tondo.features.offline.outputs import (
+    check_output,
+    remote_scratch_dir,
+    sibling_scratch_dir,
+    write_tables,
+)
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_parts
-from tondo.features.offline.staged_join import Result, Runner, Work, bucket_count, staged_join
+from tondo.features.offline.staged_join import (
+    Result,
+    StageRunner,
+    Work,
+    choose_bucket_count,
+    staged_join,
+)
 from tondo.features.reading.arrow_files import row_count
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import is_lake_table
 
 IN_MEMORY_ROWS = 500_000
 """The maximum number of events for an in-memory join. Larger joins run in stages."""
-MOST_SPINE = 1_000_000
+MAX_IN_MEMORY_SPINE_ROWS = 1_000_000
 """The maximum number of spine rows for an in-memory join."""
 MAX_THREADS = 8
 """The maximum number of concurrent tasks per process, which limits memory use."""
@@ -46,7 +61,7 @@ class JoinReport:
     rows: int
     seconds: float
     snapshots: Mapping[str, int]
-    bad_values: BadValues = field(default_factory=BadValues)
+    bad_values: BadValueCounts = field(default_factory=BadValueCounts)
 
 
 class Join(Protocol):
@@ -71,7 +86,7 @@ class Join(Protocol):
         ...
 
 
-def local_join(
+def create_local_join(
     lake: Lake, progress: ProgressCallback | None = None, as_of: int | None = None
 ) -> Join:
     """Returns an in-process join over the current lake, or its state at ``as_of`` (UTC µs)."""
@@ -106,7 +121,7 @@ def run_join(
     lake: Lake,
     spine: pa.Table | str | Path,
     out: Path,
-    run: Runner,
+    run: StageRunner,
     workers: int,
     *,
     time_column: str = EVENT_TIME,
@@ -122,23 +137,25 @@ def run_join(
     """
     start_time = time.monotonic()
     check_output(out)
-    snapshot_ids = read_snapshots(plan, lake, snapshots)
-    bad_values = BadValues()
+    snapshot_ids = resolve_snapshots(plan, lake, snapshots)
+    bad_values = BadValueCounts()
     with pin_snapshots(lake, snapshot_ids), ExitStack() as stack:
 
         def scratch_folder() -> ExchangePath:
             if exchange:
-                return stack.enter_context(scratch_at(exchange))
-            return stack.enter_context(scratch_beside(out))
+                return stack.enter_context(remote_scratch_dir(exchange))
+            return stack.enter_context(sibling_scratch_dir(out))
 
         external_files = copy_external_events(
             plan, lake, snapshot_ids, spine, time_column, inclusive, run, scratch_folder
         )
-        files_by_source = files_of(plan, lake, snapshot_ids, external_files)
+        files_by_source = list_source_files(plan, lake, snapshot_ids, external_files)
         event_count = (
             sum(files.rows for files in files_by_source.values()) if files_by_source else 0
         )
-        is_small = event_count <= IN_MEMORY_ROWS and _spine_rows(spine) <= MOST_SPINE
+        is_small = (
+            event_count <= IN_MEMORY_ROWS and _count_spine_rows(spine) <= MAX_IN_MEMORY_SPINE_ROWS
+        )
         if files_by_source is None or (is_small and not always_staged):
             rows = pa.concat_tables(spine_parts(spine, plan, time_column))
             joined_table = join_table(
@@ -154,7 +171,7 @@ def run_join(
             starts = range(0, joined_table.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined_table.slice(start, PART_ROWS) for start in starts))
         else:
-            buckets = bucket_count(max(event_count, _spine_rows(spine)), workers)
+            buckets = choose_bucket_count(max(event_count, _count_spine_rows(spine)), workers)
             job = JoinJob(plan, time_column, inclusive, scratch_folder(), buckets)
             count = staged_join(job, spine, files_by_source, out, run, bad_values)
     return JoinReport(str(out), count, time.monotonic() - start_time, snapshot_ids, bad_values)
@@ -169,28 +186,28 @@ def join_table(
     inclusive: bool = False,
     snapshots: Mapping[str, int] | None = None,
     outside: Mapping[str, EventFiles] | None = None,
-    bad: BadValues | None = None,
+    bad: BadValueCounts | None = None,
 ) -> pa.Table:
     """Runs a point-in-time join in memory and returns the result.
 
     ``outside`` maps external sources to their already copied events. Errors and NaNs are counted in
     ``bad``.
     """
-    snapshot_ids, external_files = read_snapshots(plan, lake, snapshots), outside or {}
-    span = span_of(spine, plan, time_column, plan.lag)
+    snapshot_ids, external_files = resolve_snapshots(plan, lake, snapshots), outside or {}
+    span = query_time_span(spine, plan, time_column, plan.lag)
     events = {}
-    for name, (source, columns) in columns_read(plan).items():
+    for name, (source, columns) in columns_by_source(plan).items():
         if name in external_files:
             events[name] = read_files(external_files[name].files, source, columns)
         else:
-            conditions = conditions_for(plan.views_of(name), span, inclusive)
-            events[name] = events_of(source, lake, snapshot_ids).scan(
+            conditions = build_scan_conditions(plan.views_of(name), span, inclusive)
+            events[name] = open_event_table(source, lake, snapshot_ids).scan(
                 snapshot_ids[source.table], columns, conditions
             )
     return join_in_memory(plan, events, spine, time_column, inclusive, bad)
 
 
-def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
+def columns_by_source(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
     """Maps each source name to the source and the columns that the plan's views need."""
     source_columns: dict[str, tuple[Source, list[str]]] = {}
     for view in plan.views:
@@ -200,17 +217,17 @@ def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:
     return source_columns
 
 
-def read_snapshots(
+def resolve_snapshots(
     plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> dict[str, int]:
     """Resolves the snapshot to read for each table, defaulting to the latest (0 if empty).
 
     Raises NotFound for a missing table, with a hint to ingest it.
     """
-    sources = upstream_sources(columns_read(plan))
+    sources = upstream_sources(columns_by_source(plan))
     if snapshots is not None:
         return {table: snapshots[table] for table in sources}
-    return {table: events_of(source, lake).latest() for table, source in sources.items()}
+    return {table: open_event_table(source, lake).latest() for table, source in sources.items()}
 
 
 def snapshots_as_of(plan: ServicePlan, lake: Lake, timestamp: int) -> dict[str, int]:
@@ -218,8 +235,10 @@ def snapshots_as_of(plan: ServicePlan, lake: Lake, timestamp: int) -> dict[str, 
 
     Raises NotFound for a missing table or a snapshot that was removed.
     """
-    sources = upstream_sources(columns_read(plan))
-    return {table: events_of(source, lake).as_of(timestamp) for table, source in sources.items()}
+    sources = upstream_sources(columns_by_source(plan))
+    return {
+        table: open_event_table(source, lake).as_of(timestamp) for table, source in sources.items()
+    }
 
 
 @contextmanager
@@ -232,7 +251,7 @@ def pin_snapshots(lake: Lake, snapshots: Mapping[str, int]) -> Iterator[None]:
         yield
 
 
-def files_of(
+def list_source_files(
     plan: ServicePlan,
     lake: Lake,
     snapshots: Mapping[str, int],
@@ -246,7 +265,7 @@ def files_of(
     if list_files is None:
         return None
     files_by_source = dict(external_files)
-    for name, (source, _) in columns_read(plan).items():
+    for name, (source, _) in columns_by_source(plan).items():
         if name not in external_files:
             snapshot = snapshots[source.table]
             files = list_files(source.table, snapshot=snapshot) if snapshot else []
@@ -256,22 +275,22 @@ def files_of(
     return files_by_source
 
 
-def rows_to_join(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
+def count_join_rows(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
     """Counts the spine rows and lake events that a join reads."""
-    tables = upstream_sources(columns_read(plan)).keys() & {*lake.tables()}
-    return _spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
+    tables = upstream_sources(columns_by_source(plan)).keys() & {*lake.tables()}
+    return _count_spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
 
 
-def _spine_rows(spine: pa.Table | str | Path) -> int:
+def _count_spine_rows(spine: pa.Table | str | Path) -> int:
     """Returns the spine's row count. Text files count as 0, since their size is unknown."""
     if isinstance(spine, pa.Table):
         return int(spine.num_rows)
-    return sum(row_count(file) for file in data_files([spine]))
+    return sum(row_count(file) for file in list_data_files([spine]))
 
 
 def thread_runner(
     progress: ProgressCallback | None = None, threads: int = 1, job: str = "join"
-) -> Runner:
+) -> StageRunner:
     """Returns a runner that uses threads, since NumPy and Arrow release the GIL."""
 
     def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:

@@ -15,23 +15,23 @@ from tondo.features.algebra.view import (
     duplicate_mask,
     event_ids,
     late_event_mask,
-    micros,
+    to_micros_array,
     well_formed_mask,
 )
-from tondo.features.batch.queries import numbers_of
+from tondo.features.batch.queries import to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFile, iter_file_tables, read_files
 from tondo.features.offline.exchange import (
     ExchangePath,
     open_partition,
     read_partition,
+    write_partitioned,
     write_parts,
-    write_split,
 )
 from tondo.features.values.dtypes import as_dtype, to_arrow
-from tondo.features.values.windows import hop_of, window_start
+from tondo.features.values.windows import resolve_hop, window_start
 
 _MAX_GROUPS = 8
 """The maximum number of tasks for unwindowed features. Each task sorts all events."""
@@ -52,19 +52,19 @@ class JoinJob:
         """The path of the spine's exchange file, which contains one batch per part."""
         return f"{self.folder}/spine.arrow"
 
-    def keys_of_part(self, view: ViewPlan, part: int) -> str:
+    def part_keys_path(self, view: ViewPlan, part: int) -> str:
         """Returns the path of a spine part's bucketed keys, shared by views with that key."""
         keys = [view_plan.key_columns for view_plan in self.plan.views]
         return f"{self.folder}/keys-{keys.index(view.key_columns)}-{part}.arrow"
 
-    def events_of_chunk(self, view: ViewPlan, chunk: int) -> str:
+    def chunk_events_path(self, view: ViewPlan, chunk: int) -> str:
         """Returns the path of a chunk's bucketed events for a view's source and entity."""
         partition_keys = [event_partition_key(view_plan) for view_plan in self.plan.views]
         return (
             f"{self.folder}/events-{partition_keys.index(event_partition_key(view))}-{chunk}.arrow"
         )
 
-    def finished_part(self, part: int) -> str:
+    def joined_part_path(self, part: int) -> str:
         """Returns the path of a spine part with all features joined."""
         return f"{self.folder}/part-{part}.arrow"
 
@@ -122,7 +122,7 @@ class BucketRange:
         view = self.job.plan.views[self.index]
         if self.share is None:
             return view
-        return ViewPlan.of(view.role, view.view, view.key_columns, self.share.features)
+        return ViewPlan.from_view(view.role, view.view, view.key_columns, self.share.features)
 
     @property
     def result(self) -> str:
@@ -141,7 +141,7 @@ def find_split_times(task: BucketRange, max_rows: int) -> list[int]:
     """Returns sorted, distinct times (UTC µs) that split a bucket every ``max_rows`` events."""
     column = task.view.view.source.event_time
     batches = _read_batches(task, [column])
-    times = np.concatenate([micros(batch.column(column).drop_null()) for batch in batches])
+    times = np.concatenate([to_micros_array(batch.column(column).drop_null()) for batch in batches])
     indices = np.arange(max_rows, len(times), max_rows)
     return np.unique(np.partition(times, indices)[indices]).tolist() if len(indices) else []
 
@@ -165,7 +165,7 @@ def split_task(task: BucketRange, split_times: Sequence[int]) -> list[BucketRang
 
 
 def _is_windowed(view: ViewPlan, feature: str) -> bool:
-    feature_plan = ViewPlan.of(view.role, view.view, view.key_columns, (feature,))
+    feature_plan = ViewPlan.from_view(view.role, view.view, view.key_columns, (feature,))
     return all(aggregation.window is not None for aggregation in feature_plan.aggregations.values())
 
 
@@ -191,7 +191,7 @@ def _window_start(view: ViewPlan, time: int) -> int:
         for aggregation in view.aggregations.values()
         if aggregation.window is not None
     ]
-    starts = [window_start(time, window, hop_of(window, view.view.hop)) for window in windows]
+    starts = [window_start(time, window, resolve_hop(window, view.view.hop)) for window in windows]
     return min(starts, default=time)
 
 
@@ -199,7 +199,7 @@ def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int |
     """Selects rows in ``[start, end)`` (UTC µs). Null timestamps are treated as 0."""
     if start is None and end is None:
         return rows
-    times = numbers_of(as_dtype(rows.column(column), "time"))
+    times = to_int64_array(as_dtype(rows.column(column), "time"))
     mask = np.ones(rows.num_rows, dtype=bool)
     if start is not None:
         mask &= times >= start
@@ -215,7 +215,7 @@ def _read_batches(task: BucketRange, columns: Sequence[str]) -> Iterator[pa.Tabl
         yield open_partition(path, task.bucket).select(columns)
 
 
-_ROW, _ID = "__row", "__id"
+_ROW_COLUMN, _ID_COLUMN = "__row", "__id"
 
 
 @dataclass(frozen=True, slots=True)
@@ -243,25 +243,29 @@ class IdBucket:
     result: str
 
 
-def split_ids(task: IdChunk) -> None:
+def partition_by_id(task: IdChunk) -> None:
     """Partitions valid, on-time events by id, retaining their row numbers."""
     source = task.source
     events = read_files(task.files, source, task.columns)
     row_numbers = [np.arange(file.first, file.first + file.rows) for file in task.files]
-    events = events.append_column(_ROW, pa.array(np.concatenate(row_numbers)))
-    events = events.append_column(_ID, event_ids(events, source))
-    events = events.filter(pc.and_(well_formed_mask(events, source), events.column(_ID).is_valid()))
+    events = events.append_column(_ROW_COLUMN, pa.array(np.concatenate(row_numbers)))
+    events = events.append_column(_ID_COLUMN, event_ids(events, source))
+    events = events.filter(
+        pc.and_(well_formed_mask(events, source), events.column(_ID_COLUMN).is_valid())
+    )
     events = events.filter(pa.array(~late_event_mask(events, source)))
-    events = events.drop_columns([_ID])
-    write_split(task.result, events, buckets_of_ids(events, source, task.buckets), task.buckets)
+    events = events.drop_columns([_ID_COLUMN])
+    write_partitioned(
+        task.result, events, assign_id_buckets(events, source, task.buckets), task.buckets
+    )
 
 
-def buckets_of_ids(events: pa.Table, source: Source, bucket_count: int) -> npt.NDArray[np.int64]:
+def assign_id_buckets(events: pa.Table, source: Source, bucket_count: int) -> npt.NDArray[np.int64]:
     """Assigns events to buckets by id. Events without an id are assigned round-robin."""
     ids = event_ids(events, source)
     if pa.types.is_floating(ids.type):
         ids = pc.add(ids, 0.0).cast(pa.string())
-    bucket_ids = bucket_of(pa.table({_ID: ids}), bucket_count)
+    bucket_ids = assign_buckets(pa.table({_ID_COLUMN: ids}), bucket_count)
     null_indices = np.flatnonzero(ids.is_null())
     bucket_ids[null_indices] = np.arange(len(null_indices)) % bucket_count
     return bucket_ids
@@ -273,6 +277,6 @@ def find_duplicate_events(task: IdBucket) -> int:
     is_duplicate = duplicate_mask(events, task.source)
     if is_duplicate is None:
         return 0
-    row_numbers = np.sort(events.column(_ROW).to_numpy()[is_duplicate])
-    write_parts(task.result, [pa.table({_ROW: row_numbers})])
+    row_numbers = np.sort(events.column(_ROW_COLUMN).to_numpy()[is_duplicate])
+    write_parts(task.result, [pa.table({_ROW_COLUMN: row_numbers})])
     return len(row_numbers)

@@ -8,28 +8,28 @@ from tempfile import gettempdir
 
 import pyarrow as pa
 
-from tondo.features.batch.bad_values import BadValues
+from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import LakeEvents, events_of
+from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.exchange import open_exchange, write_parts
 from tondo.features.offline.join import (
     JoinReport,
-    columns_read,
+    columns_by_source,
+    count_join_rows,
     join_local,
-    read_snapshots,
-    rows_to_join,
+    resolve_snapshots,
 )
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.outputs import scratch_beside
+from tondo.features.offline.outputs import sibling_scratch_dir
 from tondo.features.offline.spine import PART_ROWS
 from tondo.features.outside.table import ExternalTable
 from tondo.features.system.lake_files import prefetch_map
 
-_THREADS = 2
-FEW_EVENTS = 1_000_000
+_JOIN_THREADS = 2
+MAX_IN_MEMORY_EVENTS = 1_000_000
 """The maximum number of joined events to hold in memory. Each batch re-sorts them."""
 
 
@@ -67,17 +67,17 @@ class JoinedEvents:
         time_column = self._source.available_at
         base_columns = [name for name in columns if name not in self._source.joined]
         required_columns = [*dict.fromkeys([*base_columns, *plan.key_columns, time_column])]
-        snapshots = read_snapshots(plan, self._lake, self._snapshots)
+        snapshots = resolve_snapshots(plan, self._lake, self._snapshots)
         join = _join_each_batch if _has_few_events(plan, self._lake) else _join_staged
         batches = self._table.pieces(snapshot, required_columns, where)
         for rows in join(plan, self._lake, snapshots, batches, time_column):
             yield rows.select(columns)
 
-    def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValues, int]:
+    def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValueCounts, int]:
         """Returns the error and NaN counts for joined columns, and the total row count."""
         time_column = self._source.available_at
         batches = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, time_column])])
-        with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
+        with sibling_scratch_dir(Path(gettempdir(), "tondo-joined")) as folder:
             report = _join_all(plan, self._lake, self._snapshots, batches, time_column, folder)
         return report.bad_values, report.rows
 
@@ -85,7 +85,7 @@ class JoinedEvents:
 def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
     """Checks whether a plan's events fit in memory. Returns False for external tables."""
     is_external = any(view.view.source.at is not None for view in plan.views)
-    return not is_external and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
+    return not is_external and count_join_rows(plan, lake, pa.table({})) <= MAX_IN_MEMORY_EVENTS
 
 
 def _join_each_batch(
@@ -97,11 +97,11 @@ def _join_each_batch(
 ) -> Iterator[pa.Table]:
     """Joins each batch in memory, as of the times in ``time_column``."""
     events = {
-        name: events_of(source, lake).scan(snapshots[source.table], columns)
-        for name, (source, columns) in columns_read(plan).items()
+        name: open_event_table(source, lake).scan(snapshots[source.table], columns)
+        for name, (source, columns) in columns_by_source(plan).items()
     }
     return prefetch_map(
-        lambda rows: join_in_memory(plan, events, rows, time_column), batches, _THREADS
+        lambda rows: join_in_memory(plan, events, rows, time_column), batches, _JOIN_THREADS
     )
 
 
@@ -113,7 +113,7 @@ def _join_staged(
     time_column: str,
 ) -> Iterator[pa.Table]:
     """Joins all batches as a single spine, so that each event is read only once."""
-    with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
+    with sibling_scratch_dir(Path(gettempdir(), "tondo-joined")) as folder:
         output_path = Path(_join_all(plan, lake, snapshots, batches, time_column, folder).out)
         result = open_exchange(
             output_path

@@ -21,22 +21,22 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import micros, on_time_events, typed_columns
+from tondo.features.algebra.view import on_time_events, to_micros_array, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, group_files, read_files
-from tondo.features.offline.lake import OFFSET, Lake
+from tondo.features.offline.lake import OFFSET_COLUMN, Lake
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
-Filter = Callable[[pa.Table], pa.Table]
+RowFilter = Callable[[pa.Table], pa.Table]
 _BATCH_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
 _MAX_SEARCH_ROWS = 50_000
 """Up to this many ids are looked up directly, instead of hashing all stored ids."""
 
 
-class KnownRows:
-    """Checks incoming rows against a source's table. Create it with ``known_rows``.
+class DuplicateChecker:
+    """Checks incoming rows against a source's table. Create it with ``open_duplicate_checker``.
 
     ``count`` is the number of already stored rows seen by ``split``. ``redelivered`` counts those
     stored with a different ``available_at``. With ``allow_reload``, identical rows are added and
@@ -46,8 +46,8 @@ class KnownRows:
     def __init__(self, table: _TableSnapshot, allow_reload: bool = False) -> None:
         source = table.source
         self.count = self.redelivered = 0
-        self._table, self._source, self._again = table, source, allow_reload
-        self._times = _SeenRows(table, [source.event_time], hash_words=1)
+        self._table, self._source, self._allow_reload = table, source, allow_reload
+        self._seen_times = _SeenRows(table, [source.event_time], hash_words=1)
         # A row from a file and one from the stream differ in when they became available. Without
         # an id they still count twice.
         self._rows = _SeenRows(
@@ -59,13 +59,16 @@ class KnownRows:
             for name in source.columns
             if not (has_availability_column and name == source.available_at)
         ]
-        self._contents = _SeenRows(table, content_columns)
+        self._seen_contents = _SeenRows(table, content_columns)
         self._loaded_ids = _SeenIds(
-            table, lambda rows: rows.filter(rows[OFFSET].is_null()) if table.is_streamed else rows
+            table,
+            lambda rows: rows.filter(rows[OFFSET_COLUMN].is_null()) if table.is_streamed else rows,
         )
-        self._streamed_ids = _SeenIds(table, lambda rows: rows.filter(rows[OFFSET].is_valid()))
+        self._streamed_ids = _SeenIds(
+            table, lambda rows: rows.filter(rows[OFFSET_COLUMN].is_valid())
+        )
 
-    def fresh(self, rows: pa.Table) -> pa.Table:
+    def filter_new(self, rows: pa.Table) -> pa.Table:
         """Filters out already stored events and returns the rows to add."""
         return self.split(rows)[0]
 
@@ -76,18 +79,20 @@ class KnownRows:
         are treated as separate events, so they are counted but still added.
         """
         if self._source.event_id is None:
-            self.count += 0 if self._again else int(self._match_rows(self._rows, rows).sum())
+            self.count += 0 if self._allow_reload else int(self._match_rows(self._rows, rows).sum())
             return rows, rows.slice(0, 0)
-        is_equal, is_loaded = self._match_rows(self._rows, rows), self._loaded_ids.has(rows)
+        is_equal, is_loaded = self._match_rows(self._rows, rows), self._loaded_ids.contains(rows)
         has_stored_id = (
-            is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
+            is_loaded | self._streamed_ids.contains(rows) if self._table.is_streamed else is_loaded
         )
         candidates = np.flatnonzero(has_stored_id & ~is_equal)
         is_conflict = np.zeros(rows.num_rows, dtype=bool)
-        is_conflict[candidates] = ~self._match_rows(self._contents, rows.take(pa.array(candidates)))
+        is_conflict[candidates] = ~self._match_rows(
+            self._seen_contents, rows.take(pa.array(candidates))
+        )
         # A file may show that a streamed event was known earlier, so that copy is added.
         is_redelivered = is_loaded & ~is_equal & ~is_conflict
-        is_duplicate = is_redelivered | (is_equal & (not self._again))
+        is_duplicate = is_redelivered | (is_equal & (not self._allow_reload))
         self.redelivered += int(is_redelivered.sum())
         self.count += int(is_duplicate.sum())
         is_dropped = is_duplicate | is_conflict
@@ -95,11 +100,11 @@ class KnownRows:
             return rows, rows.slice(0, 0)
         return rows.filter(pa.array(~is_dropped)), rows.filter(pa.array(is_conflict))
 
-    def ids_outside(self, start: int, end: int) -> Callable[[pa.Table], Mask]:
+    def id_matcher_outside_range(self, start: int, end: int) -> Callable[[pa.Table], Mask]:
         """Returns a predicate that tests whether a row's id is stored outside ``[start, end)``."""
-        return self.values_outside(self._source.id_columns, start, end)
+        return self.value_matcher_outside_range(self._source.id_columns, start, end)
 
-    def values_outside(
+    def value_matcher_outside_range(
         self, columns: Sequence[str], start: int, end: int
     ) -> Callable[[pa.Table], Mask]:
         """Returns a predicate for rows that match a stored row outside ``[start, end)``.
@@ -108,13 +113,13 @@ class KnownRows:
         """
 
         def filter_outside_range(rows: pa.Table) -> pa.Table:
-            times = micros(rows.column(self._source.event_time))
+            times = to_micros_array(rows.column(self._source.event_time))
             return rows.filter(pa.array((times < start) | (times >= end)))
 
-        return _SeenIds(replace(self._table, id_columns=columns), filter_outside_range).has
+        return _SeenIds(replace(self._table, id_columns=columns), filter_outside_range).contains
 
     def _match_rows(self, seen_rows: _SeenRows, rows: pa.Table) -> Mask:
-        positions = self._times.positions(rows)
+        positions = self._seen_times.positions(rows)
         is_equal = np.zeros(rows.num_rows, dtype=bool)
         is_equal[positions[seen_rows.positions(rows.take(pa.array(positions)))]] = True
         return is_equal
@@ -127,11 +132,13 @@ def non_null_mask(rows: pa.Table, columns: Sequence[str]) -> Mask:
 
 
 @contextmanager
-def known_rows(lake: Lake, source: Source, allow_reload: bool = False) -> Iterator[KnownRows]:
+def open_duplicate_checker(
+    lake: Lake, source: Source, allow_reload: bool = False
+) -> Iterator[DuplicateChecker]:
     """Creates a duplicate checker against the current snapshot of a source's table."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
-        yield KnownRows(_open_snapshot(lake, source, snapshot), allow_reload)
+        yield DuplicateChecker(_open_snapshot(lake, source, snapshot), allow_reload)
 
 
 @dataclass(frozen=True)
@@ -157,7 +164,7 @@ class _TableSnapshot:
     def files_for_times(self, rows: pa.Table) -> Ints:
         """Returns the indices of files whose time range contains any row's event time."""
         return _ranges_containing(
-            self.lower, self.upper, micros(rows.column(self.source.event_time))
+            self.lower, self.upper, to_micros_array(rows.column(self.source.event_time))
         )
 
     def files_for_ids(self, rows: pa.Table) -> Ints:
@@ -243,32 +250,32 @@ class _SeenRows:
     def __init__(self, table: _TableSnapshot, columns: Sequence[str], hash_words: int = 2) -> None:
         self._table = table
         self._columns = columns
-        self._read: set[int] = set()
+        self._loaded_files: set[int] = set()
         folder: Path | None = getattr(table.lake, "root", None)
-        self._halves = [NumberSet(folder) for _ in range(hash_words)]
+        self._hash_sets = [NumberSet(folder) for _ in range(hash_words)]
 
     def positions(self, rows: pa.Table) -> Ints:
         """Returns the indices of the input rows that match a stored row."""
-        files = self._files_for(rows)
+        files = self._candidate_files(rows)
         if not len(files):
             return files
-        self._add([file for file in files.tolist() if file not in self._read])
+        self._load_files([file for file in files.tolist() if file not in self._loaded_files])
         positions = np.arange(rows.num_rows)
-        for hash_set, hashes in zip(self._halves, self._digests(rows), strict=False):
-            positions = positions[hash_set.has(hashes[positions])]
+        for hash_set, hashes in zip(self._hash_sets, self._digests(rows), strict=False):
+            positions = positions[hash_set.contains(hashes[positions])]
         return positions
 
-    def _files_for(self, rows: pa.Table) -> Ints:
+    def _candidate_files(self, rows: pa.Table) -> Ints:
         return self._table.files_for_times(rows)
 
-    def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_stored_rows(self, files: Sequence[int]) -> Iterator[pa.Table]:
         return self._table.read(files, self._columns)
 
-    def _add(self, files: Sequence[int]) -> None:
-        for rows in self._read_stored(files) if files else ():
-            for hash_set, hashes in zip(self._halves, self._digests(rows), strict=False):
+    def _load_files(self, files: Sequence[int]) -> None:
+        for rows in self._read_stored_rows(files) if files else ():
+            for hash_set, hashes in zip(self._hash_sets, self._digests(rows), strict=False):
                 hash_set.add(hashes)
-        self._read.update(files)
+        self._loaded_files.update(files)
 
     def _digests(self, rows: pa.Table) -> Words:
         return row_digests([*typed_columns(rows, self._table.source, self._columns).values()])
@@ -277,12 +284,12 @@ class _SeenRows:
 class _SeenIds(_SeenRows):
     """The event ids of stored, on-time rows that pass a filter."""
 
-    def __init__(self, table: _TableSnapshot, row_filter: Filter) -> None:
+    def __init__(self, table: _TableSnapshot, row_filter: RowFilter) -> None:
         super().__init__(table, table.id_columns)
         self._keep = row_filter
         self._is_first_call = True
 
-    def has(self, rows: pa.Table) -> Mask:
+    def contains(self, rows: pa.Table) -> Mask:
         """Returns a mask of the rows whose id is stored. Ids with a null never match."""
         # Most loads are one small piece. For more pieces, it is faster to hash stored ids once.
         is_small = self._is_first_call and rows.num_rows <= _MAX_SEARCH_ROWS
@@ -298,8 +305,8 @@ class _SeenIds(_SeenRows):
         # Arrow tells 0.0 from −0.0, so floats are left to the digests.
         search_columns = [name for name in ids if source.columns[name] != "float"]
         matches = set[tuple[int, int]]()
-        files = self._files_for(rows).tolist()
-        for stored_rows in self._read_stored(files) if files else ():
+        files = self._candidate_files(rows).tolist()
+        for stored_rows in self._read_stored_rows(files) if files else ():
             is_match = np.ones(stored_rows.num_rows, dtype=bool)
             for name, values in typed_columns(stored_rows, source, search_columns).items():
                 is_match &= pc.is_in(values, ids[name]).to_numpy(zero_copy_only=False)
@@ -309,18 +316,20 @@ class _SeenIds(_SeenRows):
         new_digests = zip(*self._digests(rows).tolist(), strict=True) if matches else ()
         return np.flatnonzero([digest in matches for digest in new_digests])
 
-    def _files_for(self, rows: pa.Table) -> Ints:
+    def _candidate_files(self, rows: pa.Table) -> Ints:
         return self._table.files_for_ids(rows)
 
-    def _read_stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+    def _read_stored_rows(self, files: Sequence[int]) -> Iterator[pa.Table]:
         source = self._table.source
-        columns = dict.fromkeys([*self._columns, source.event_time, source.available_at, OFFSET])
+        columns = dict.fromkeys(
+            [*self._columns, source.event_time, source.available_at, OFFSET_COLUMN]
+        )
         return (
             self._keep(on_time_events(rows, source)) for rows in self._table.read(files, [*columns])
         )
 
 
-Numbers = npt.NDArray[np.uint64]
+UInt64Array = npt.NDArray[np.uint64]
 IN_MEMORY = 1 << 20
 """The maximum length of an in-memory sorted run. Longer runs spill to disk."""
 
@@ -334,19 +343,19 @@ class NumberSet:
 
     def __init__(self, folder: Path | None = None) -> None:
         self._folder = folder
-        self._runs: list[Numbers] = []
+        self._runs: list[UInt64Array] = []
 
-    def add(self, numbers: Numbers) -> None:
+    def add(self, numbers: UInt64Array) -> None:
         """Adds numbers to the set. Duplicates are allowed. Raises OSError on a disk failure."""
         run = np.sort(numbers)
         run = run[np.diff(run, prepend=~run[:1]) != 0]
         if not len(run):
             return
         while self._runs and len(self._runs[-1]) <= len(run):
-            run = self._merge(self._runs.pop(), run)
+            run = self._merge_runs(self._runs.pop(), run)
         self._runs.append(run)
 
-    def has(self, numbers: Numbers) -> npt.NDArray[np.bool_]:
+    def contains(self, numbers: UInt64Array) -> npt.NDArray[np.bool_]:
         """Returns a boolean membership mask for ``numbers``."""
         order = np.argsort(numbers)
         queries = numbers[order]  # neighbors are then looked up in the same part of a file
@@ -356,7 +365,7 @@ class NumberSet:
             is_member[order] |= run[np.minimum(positions, len(run) - 1)] == queries
         return is_member
 
-    def _merge(self, left_run: Numbers, right_run: Numbers) -> Numbers:
+    def _merge_runs(self, left_run: UInt64Array, right_run: UInt64Array) -> UInt64Array:
         """Merges two sorted runs, in chunks if they are large."""
         part_count = 1 + (len(left_run) + len(right_run)) // IN_MEMORY
         if part_count == 1:
@@ -365,20 +374,24 @@ class NumberSet:
             [(part << 64) // part_count for part in range(1, part_count)], dtype=np.uint64
         )
         with tempfile.TemporaryFile(dir=self._folder) as file:
-            for left, right in zip(_split(left_run, edges), _split(right_run, edges), strict=True):
+            for left, right in zip(
+                _split_run(left_run, edges), _split_run(right_run, edges), strict=True
+            ):
                 file.write(np.sort(np.concatenate([left, right])).data)
             file.flush()
             return np.memmap(file, dtype=np.uint64, mode="r")
 
 
-def _split(run: Numbers, edges: Numbers) -> list[Numbers]:
+def _split_run(run: UInt64Array, edges: UInt64Array) -> list[UInt64Array]:
     return np.split(run, np.searchsorted(run, edges))
 
 
 Words = npt.NDArray[np.uint64]
-_SEEDS, _NULL = np.frombuffer(secrets.token_bytes(32), dtype=np.uint64).reshape(2, 2, 1)
-_WORD = 8
-_PREFIX_MASKS = np.array([(1 << 8 * count) - 1 for count in range(_WORD + 1)], dtype=np.uint64)
+_SEEDS, _NULL_HASH = np.frombuffer(secrets.token_bytes(32), dtype=np.uint64).reshape(2, 2, 1)
+_WORD_BYTES = 8
+_PREFIX_MASKS = np.array(
+    [(1 << 8 * count) - 1 for count in range(_WORD_BYTES + 1)], dtype=np.uint64
+)
 """Masks for the first 0 to 8 bytes of a little-endian word."""
 
 
@@ -394,23 +407,23 @@ def row_digests(columns: Sequence[pa.Array]) -> Words:
     """
     digests = np.zeros((2, len(columns[0])), dtype=np.uint64)
     for column in columns:
-        digests = _mix(digests ^ _hashes(column))
+        digests = _mix(digests ^ _hash_values(column))
     return digests
 
 
-def _hashes(values: pa.Array) -> Words:
+def _hash_values(values: pa.Array) -> Words:
     if pa.types.is_string(values.type):
         hashes = _hash_strings(values)
     elif pa.types.is_list(values.type):
         hashes = _hash_lists(values)
     else:
-        hashes = _mix(_SEEDS ^ _words(values))
+        hashes = _mix(_SEEDS ^ _to_words(values))
     if values.null_count:
-        hashes[:, values.is_null().to_numpy(zero_copy_only=False)] = _NULL
+        hashes[:, values.is_null().to_numpy(zero_copy_only=False)] = _NULL_HASH
     return hashes
 
 
-def _words(values: pa.Array) -> Words:
+def _to_words(values: pa.Array) -> Words:
     if pa.types.is_floating(values.type):
         floats = values.fill_null(0.0).to_numpy(zero_copy_only=False) + 0.0  # turns −0.0 into 0.0
         floats[np.isnan(floats)] = np.nan  # NaNs can differ in their bits
@@ -428,18 +441,20 @@ def _hash_strings(strings: pa.Array) -> Words:
     )
     data = content[boundaries[0] : boundaries[-1]].to_pybytes() if content else b""
     # View a word at every byte offset, because strings are not aligned.
-    words = np.ndarray(len(data) + 1, "<u8", data + bytes(_WORD), strides=(1,))
+    words = np.ndarray(len(data) + 1, "<u8", data + bytes(_WORD_BYTES), strides=(1,))
 
     def read_word(rows: Ints, index: int) -> Words:
-        remaining_bytes = np.minimum(lengths[rows] - _WORD * index, _WORD)
-        return np.asarray(words[starts[rows] + _WORD * index] & _PREFIX_MASKS[remaining_bytes])
+        remaining_bytes = np.minimum(lengths[rows] - _WORD_BYTES * index, _WORD_BYTES)
+        return np.asarray(
+            words[starts[rows] + _WORD_BYTES * index] & _PREFIX_MASKS[remaining_bytes]
+        )
 
-    return _hash_sequences(lengths, -(-lengths // _WORD), read_word)
+    return _hash_sequences(lengths, -(-lengths // _WORD_BYTES), read_word)
 
 
 def _hash_lists(lists: pa.Array) -> Words:
     starts = lists.offsets.to_numpy().astype(np.int64)
-    element_hashes, lengths = _hashes(lists.values), np.diff(starts)
+    element_hashes, lengths = _hash_values(lists.values), np.diff(starts)
     return _hash_sequences(
         lengths, lengths, lambda rows, index: element_hashes[:, starts[rows] + index]
     )

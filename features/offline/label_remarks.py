@@ -10,16 +10,16 @@ from pathlib import Path
 
 import numpy as np
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.empty_features import is_always_null
-from tondo.features.offline.events import events_of
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.labels import Label
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import find_conflicts, read_on_time_rows
 
-_SAMPLE_TIMES = 30
+_TIMESTAMP_SAMPLE_SIZE = 30
 
 
 def label_remarks(
@@ -45,9 +45,9 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
         return
     times = np.empty(0, np.int64)
     with suppress(NotFound, Unavailable):  # an external table may have changed since
-        for rows in events_of(label.source, lake).pieces(snapshot, [time_column]):
-            times = np.union1d(times, micros(rows[time_column].drop_null()))
-            if len(times) >= _SAMPLE_TIMES:
+        for rows in open_event_table(label.source, lake).pieces(snapshot, [time_column]):
+            times = np.union1d(times, to_micros_array(rows[time_column].drop_null()))
+            if len(times) >= _TIMESTAMP_SAMPLE_SIZE:
                 break
     # Local midnight is two different times of day in UTC.
     if len(np.unique(times % DAY)) <= 2 < len(times):
@@ -67,7 +67,9 @@ def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
     value_columns = [name for name in label.value.names() if name not in names]
     if not value_columns:
         return
-    read = partial(read_on_time_rows, partial(events_of(source, lake).pieces, snapshot), source)
+    read = partial(
+        read_on_time_rows, partial(open_event_table(source, lake).pieces, snapshot), source
+    )
     if count := find_conflicts(read, source, names, value_columns).ids:
         yield (
             f"{source.table} has labels with the same {', '.join(names)} that differ in "

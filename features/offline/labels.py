@@ -24,7 +24,7 @@ from tondo.features.errors import BadInput
 from tondo.features.language.aggregations import Aggregation, first, last
 from tondo.features.language.expressions import Expr, col
 from tondo.features.offline.join import Join, JoinReport
-from tondo.features.offline.outputs import scratch_beside, write_tables
+from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.values.naming import did_you_mean
 
@@ -134,7 +134,7 @@ def write_labeled_spine(
             "Rename the label.",
         )
     labeling_plan = label_plan(label, inclusive=inclusive)
-    with scratch_beside(out) as folder:
+    with sibling_scratch_dir(out) as folder:
         spine_path, labeled_path = folder / "rows.parquet", folder / "labelled.parquet"
         write_tables(spine_path, spine_parts(spine, with_label(plan, label), time_column))
         report = join(

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
-from tondo.features.definitions.sources import APPENDED, Source
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.values.naming import did_you_mean
 
@@ -81,7 +81,7 @@ class ExpiredSnapshots:
 
 
 @dataclass(frozen=True, slots=True)
-class History:
+class SnapshotHistory:
     """A table's retained snapshots, oldest first.
 
     ``begun`` is the time of the first snapshot ever made, UTC µs; None if there never was one.
@@ -92,7 +92,9 @@ class History:
     begun: int | None = None
 
     @classmethod
-    def of(cls, table: str, snapshots: Sequence[Snapshot], past: ExpiredSnapshots) -> History:
+    def from_snapshots(
+        cls, table: str, snapshots: Sequence[Snapshot], past: ExpiredSnapshots
+    ) -> SnapshotHistory:
         """Builds the history, filling in each snapshot's ``until`` time."""
         end_times = (*(snapshot.at for snapshot in snapshots[1:]), None)
         entries = tuple(
@@ -120,7 +122,7 @@ class History:
         )
 
 
-DIGEST = "tondo.digest"
+DIGEST_KEY = "tondo.digest"
 """The summary key for the digest of the data that a snapshot added."""
 MARK_PREFIX = "tondo.mark."
 """The prefix for summary keys that later snapshots inherit until overwritten."""
@@ -130,7 +132,7 @@ REMOVED_ROWS_KEY = "tondo.removed"
 """The summary key for the number of rows that a ``replace`` removed."""
 REPEATED_ROWS_KEY = "tondo.repeated"
 """The summary key that counts dead letters also loaded into the source's table."""
-PARTITION, OFFSET = "__partition", "__offset"
+PARTITION_COLUMN, OFFSET_COLUMN = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
 DEFAULT_BUCKETS = 16
 
@@ -168,12 +170,15 @@ class TableSpec:
                 )
         return names if columns is None else list(columns)
 
-    def lacking(self, new_spec: TableSpec) -> pa.Schema:
+    def missing_columns(self, new_spec: TableSpec) -> pa.Schema:
         """Returns the columns in ``new_spec`` that this table is missing.
 
         Raises Conflict if an existing column has a different type.
         """
-        if APPENDED in new_spec.schema.names and APPENDED not in self.schema.names:
+        if (
+            APPENDED_AT_COLUMN in new_spec.schema.names
+            and APPENDED_AT_COLUMN not in self.schema.names
+        ):
             raise Conflict(
                 f"{self.name} has no built-in availability time column",
                 "Set available_at='…' to an existing timestamp column, or use a new table for the "
@@ -269,9 +274,9 @@ class EraseResult:
     bytes: int = 0
 
 
-Matcher: TypeAlias = Callable[[pa.Table], Any]
+RowMatcher: TypeAlias = Callable[[pa.Table], Any]
 """A row predicate that returns a boolean Arrow array without nulls."""
-OnStep: TypeAlias = Callable[[str], None]
+StepCallback: TypeAlias = Callable[[str], None]
 """Called with the name of each step of a long operation when the step begins."""
 
 ArrowRows: TypeAlias = pa.Table | Iterable[pa.Table]
@@ -317,7 +322,11 @@ class Lake(Protocol):
         ...
 
     def erase(
-        self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
+        self,
+        name: str,
+        columns: Sequence[str],
+        matches: RowMatcher,
+        told: StepCallback | None = None,
     ) -> EraseResult:
         """Atomically removes rows from every snapshot, as if they had never been appended.
 
@@ -332,7 +341,7 @@ class Lake(Protocol):
         """Returns the table's current state. Raises NotFound, suggesting similar names."""
         ...
 
-    def history(self, name: str) -> History:
+    def history(self, name: str) -> SnapshotHistory:
         """Returns the table's retained snapshots."""
         ...
 
@@ -345,12 +354,12 @@ class Lake(Protocol):
         ...
 
 
-def source_table(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
+def source_table_spec(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
     """Returns a source's table spec, including the hidden partition and offset columns."""
     from tondo.features.values.dtypes import to_arrow
 
     fields = [pa.field(name, to_arrow(dtype)) for name, dtype in source.columns.items()]
-    fields += [pa.field(PARTITION, pa.int32()), pa.field(OFFSET, pa.int64())]
+    fields += [pa.field(PARTITION_COLUMN, pa.int32()), pa.field(OFFSET_COLUMN, pa.int64())]
     key = source.bucket_by
     sort_columns = (*([key] if key else []), source.event_time)
     return TableSpec(source.table, pa.schema(fields), key, buckets if key else 0, sort_columns)
@@ -363,16 +372,16 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
     from tondo.features.values.dtypes import from_arrow
 
     stored_schema = lake.describe(source.table).schema
-    visible_fields = [f for f in stored_schema if f.name not in (PARTITION, OFFSET)]
+    visible_fields = [f for f in stored_schema if f.name not in (PARTITION_COLUMN, OFFSET_COLUMN)]
     return source.with_schema({f.name: from_arrow(f.type) for f in visible_fields})
 
 
-def unknown_table(name: str, tables: Iterable[str]) -> NotFound:
+def table_not_found_error(name: str, tables: Iterable[str]) -> NotFound:
     """Builds the error for a missing table, suggesting similar names."""
     return NotFound(f"table {name!r} not found in the lake", did_you_mean(name, tables, "tables"))
 
 
-def unknown_snapshot(name: str, snapshot: int) -> NotFound:
+def snapshot_not_found_error(name: str, snapshot: int) -> NotFound:
     """Builds the error for a missing or expired snapshot."""
     return NotFound(
         f"table {name} has no snapshot {snapshot}",
@@ -380,9 +389,9 @@ def unknown_snapshot(name: str, snapshot: int) -> NotFound:
     )
 
 
-def digests_of(summary: Mapping[str, str]) -> list[str]:
+def summary_digests(summary: Mapping[str, str]) -> list[str]:
     """Returns the data digests recorded in a snapshot summary."""
-    return summary.get(DIGEST, "").split()
+    return summary.get(DIGEST_KEY, "").split()
 
 
 def check_digest_is_new(name: str, digests: Collection[str], digest: str) -> None:
@@ -404,7 +413,7 @@ def next_summary(
         marks
         | dict(summary or {})
         | {COMMIT_TIME_KEY: str(commit_time)}
-        | ({DIGEST: digest} if digest else {})
+        | ({DIGEST_KEY: digest} if digest else {})
     )
 
 
@@ -422,7 +431,9 @@ _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
 def filter_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
     """Returns the rows that match all conditions. Nulls never match."""
     for condition in conditions:
-        table = table.filter(expression(condition, table.schema.field(condition.column).type))
+        table = table.filter(
+            to_arrow_expression(condition, table.schema.field(condition.column).type)
+        )
     return table
 
 
@@ -443,7 +454,7 @@ def check_operators(conditions: Sequence[Condition]) -> None:
             )
 
 
-def expression(condition: Condition, arrow_type: pa.DataType) -> pc.Expression:
+def to_arrow_expression(condition: Condition, arrow_type: pa.DataType) -> pc.Expression:
     """Converts a condition on a column of type ``arrow_type`` to an Arrow expression."""
     value = condition.value
     is_list = condition.operator == "in"

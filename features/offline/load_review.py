@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.fact_rows import fact_id
+from tondo.features.algebra.fact_rows import fact_id_columns
 from tondo.features.algebra.view import late_event_mask, on_time_events, typed_columns, valid_events
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
@@ -18,24 +18,30 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
 from tondo.features.offline.events import group_files
 from tondo.features.offline.key_spellings import key_spelling_remarks
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask, row_digests
+from tondo.features.offline.known_rows import (
+    Mask,
+    NumberSet,
+    UInt64Array,
+    non_null_mask,
+    row_digests,
+)
 from tondo.features.offline.lake import Condition, Lake
 
 LoadReader = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Reads the given columns of a load in batches. May be called several times."""
-_READ_ROWS = 500_000
+_READ_BATCH_ROWS = 500_000
 _MAX_COLUMNS_SHOWN = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Conflicts:
+class RowConflicts:
     """The number of ids with conflicting rows, and the columns that differ."""
 
     ids: int = 0
     columns: tuple[str, ...] = ()
 
 
-def added_rows(
+def added_rows_reader(
     lake: Lake, table: str, start_id: int | None, end_id: int, where: Sequence[Condition] = ()
 ) -> LoadReader:
     """Returns a reader for the files added between snapshots ``start_id`` and ``end_id``."""
@@ -52,20 +58,22 @@ def added_rows(
     ]
 
     def read(columns: Sequence[str]) -> Iterator[pa.Table]:
-        for files in group_files(new_files, _READ_ROWS) if new_files else ():
+        for files in group_files(new_files, _READ_BATCH_ROWS) if new_files else ():
             yield iceberg.read(table, files, columns=columns, where=where)
 
     return read
 
 
-def review(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+def review_loaded_rows(
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
     """Yields warnings about late rows, missing keys and conflicting rows in a load."""
-    yield from late_remarks(read, source)
+    yield from late_row_remarks(read, source)
     for keys in dict.fromkeys(view.entity.keys for view in views):
         if {*keys} <= source.columns.keys():
             count = sum(int((~non_null_mask(rows, keys)).sum()) for rows in read(keys))
             if count:
-                yield f"features ignore {rows_text(count)} without {' or '.join(keys)}"
+                yield f"features ignore {format_row_count(count)} without {' or '.join(keys)}"
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
         read_on_time = partial(read_on_time_rows, read, source)
@@ -90,14 +98,14 @@ def key_remarks(
         )
 
 
-def late_remarks(read: LoadReader, source: Source) -> Iterator[str]:
+def late_row_remarks(read: LoadReader, source: Source) -> Iterator[str]:
     """Warns about rows that exceed the source's ``lateness`` limit."""
     if source.lateness is None or source.event_time == source.available_at:
         return
     batches = read([source.event_time, source.available_at])
     if count := sum(int(late_event_mask(rows, source).sum()) for rows in batches):
         yield (
-            f"{rows_text(count)} arrived more than {duration(source.lateness)} after "
+            f"{format_row_count(count)} arrived more than {duration(source.lateness)} after "
             f"{source.event_time} (lateness=), so features ignore them"
         )
 
@@ -136,7 +144,7 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
 
 def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
     """Warns about keys with conflicting rows in a single load of facts."""
-    for names in dict.fromkeys(filter(None, map(fact_id, views))):
+    for names in dict.fromkeys(filter(None, map(fact_id_columns, views))):
         if {*names} <= source.columns.keys():
             yield from conflict_remark(
                 find_conflicts(read, source, names),
@@ -156,7 +164,7 @@ def read_on_time_rows(
     )
 
 
-def conflict_remark(conflicts: Conflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
+def conflict_remark(conflicts: RowConflicts, names: Sequence[str], outcome: str) -> Iterator[str]:
     """Warns about conflicting rows. Omits row values, since warnings cannot be erased."""
     if conflicts.ids:
         suffix = ", …" if len(conflicts.columns) > _MAX_COLUMNS_SHOWN else ""
@@ -168,14 +176,14 @@ def conflict_remark(conflicts: Conflicts, names: Sequence[str], outcome: str) ->
         )
 
 
-def rows_text(count: int) -> str:
+def format_row_count(count: int) -> str:
     """Formats a row count, such as ``1 row`` or ``1,200 rows``."""
     return f"{count:,} row{'s' * (count != 1)}"
 
 
 def find_conflicts(
     read: LoadReader, source: Source, names: Sequence[str], compare_columns: Sequence[str] = ()
-) -> Conflicts:
+) -> RowConflicts:
     """Finds rows that match in ``names`` but differ in ``compare_columns`` (default: all others).
 
     The other columns are only read if ids repeat. Rows with a null in their id are not compared.
@@ -183,37 +191,40 @@ def find_conflicts(
     seen_ids, duplicate_ids, has_duplicates = NumberSet(), NumberSet(), False
     for rows in read(names):
         ids = column_digests(rows.filter(pa.array(non_null_mask(rows, names))), source, names)
-        batch_duplicates = ids[~_add_new(seen_ids, ids)]
+        batch_duplicates = ids[~_add_and_mask_new(seen_ids, ids)]
         duplicate_ids.add(batch_duplicates)
         has_duplicates |= bool(len(batch_duplicates))
     if not has_duplicates:
-        return Conflicts()
+        return RowConflicts()
     value_columns = compare_columns or [name for name in source.given_columns if name not in names]
     seen_ids, conflicting_ids, count = NumberSet(), NumberSet(), 0
     values, columns = {name: NumberSet() for name in value_columns}, set[str]()
     for rows in read([*names, *value_columns]):
-        duplicates = rows.filter(pa.array(duplicate_ids.has(column_digests(rows, source, names))))
+        duplicates = rows.filter(
+            pa.array(duplicate_ids.contains(column_digests(rows, source, names)))
+        )
         ids = column_digests(duplicates, source, names)
-        is_duplicate = ~_add_new(seen_ids, ids)
+        is_duplicate = ~_add_and_mask_new(seen_ids, ids)
         for name, digests in values.items():
             is_conflict = (
-                _add_new(digests, column_digests(duplicates, source, [*names, name])) & is_duplicate
+                _add_and_mask_new(digests, column_digests(duplicates, source, [*names, name]))
+                & is_duplicate
             )
             if is_conflict.any():
                 columns.add(name)
-                count += int(_add_new(conflicting_ids, ids[is_conflict]).sum())
-    return Conflicts(count, tuple(name for name in value_columns if name in columns))
+                count += int(_add_and_mask_new(conflicting_ids, ids[is_conflict]).sum())
+    return RowConflicts(count, tuple(name for name in value_columns if name in columns))
 
 
-def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:
+def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> UInt64Array:
     """Returns a 64-bit hash per row, computed over the given columns."""
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
-def _add_new(number_set: NumberSet, numbers: Numbers) -> Mask:
+def _add_and_mask_new(number_set: NumberSet, numbers: UInt64Array) -> Mask:
     """Adds numbers to a set, and returns a mask of each new number's first occurrence."""
     is_new = np.zeros(len(numbers), dtype=bool)
     is_new[np.unique(numbers, return_index=True)[1]] = True
-    is_new &= ~number_set.has(numbers)
+    is_new &= ~number_set.contains(numbers)
     number_set.add(numbers[is_new])
     return is_new

@@ -12,17 +12,17 @@ from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import (
     FILE_DIGEST_PREFIX,
     MARK_PREFIX,
-    OFFSET,
-    PARTITION,
+    OFFSET_COLUMN,
+    PARTITION_COLUMN,
     Lake,
     TableInfo,
 )
-from tondo.features.offline.upkeep import EXPIRED
+from tondo.features.offline.maintenance import EXPIRED
 from tondo.features.reading.format import Format
 
 _SUPERSEDED_KEY = f"{MARK_PREFIX}superseded"
 """The summary key that lists the files superseded by ``--replace all``."""
-_SHORT_DIGEST = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
+_SHORT_DIGEST_SLICE = slice(len(FILE_DIGEST_PREFIX), len(FILE_DIGEST_PREFIX) + 16)
 """The part of a digest stored under ``_SUPERSEDED_KEY``. Every later snapshot repeats it."""
 _FORMATS_KEY = f"{MARK_PREFIX}formats"
 """The summary key that lists hashes of the read options used by past loads."""
@@ -99,7 +99,7 @@ def _skipped_file_remarks(
             "to these files, repeat the command with --replace all, or replace only the time "
             "range that they cover"
         )
-    if {*table.summary.get(_FORMATS_KEY, "").split()} - {_format_digest(format)}:
+    if {*table.summary.get(_FORMATS_KEY, "").split()} - {_hash_file_format(format)}:
         yield (
             f"{source.table} contains rows that were loaded with different options, and skipped "
             "files are not reloaded. "
@@ -110,7 +110,7 @@ def _skipped_file_remarks(
 
 def marks_for_append(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
     """Returns the snapshot summary entries for an append."""
-    formats = {*table.summary.get(_FORMATS_KEY, "").split(), _format_digest(format)}
+    formats = {*table.summary.get(_FORMATS_KEY, "").split(), _hash_file_format(format)}
     unfilled_names = {*unfilled_columns(table), *undeclared_columns(table, source)}
     return {_FORMATS_KEY: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled_names)}
 
@@ -119,10 +119,12 @@ def marks_for_replace_all(
     table: TableInfo, source: Source, digests: Iterable[str], format: Format
 ) -> dict[str, str]:
     """Returns the summary entries for a load that replaces all of a table's rows."""
-    superseded_digests = sorted(d[_SHORT_DIGEST] for d in file_digests(table.digests) - {*digests})
+    superseded_digests = sorted(
+        d[_SHORT_DIGEST_SLICE] for d in file_digests(table.digests) - {*digests}
+    )
     marks = {
         _SUPERSEDED_KEY: " ".join(superseded_digests) or "-",
-        _FORMATS_KEY: _format_digest(format),
+        _FORMATS_KEY: _hash_file_format(format),
     }
     if source.keep is not None or EXPIRED in table.summary:
         marks[EXPIRED] = ""
@@ -131,7 +133,9 @@ def marks_for_replace_all(
 
 def undeclared_columns(table: TableInfo, source: Source) -> list[str]:
     """Returns the table's columns that the source does not declare."""
-    return [n for n in table.schema.names if n not in (*source.columns, PARTITION, OFFSET)]
+    return [
+        n for n in table.schema.names if n not in (*source.columns, PARTITION_COLUMN, OFFSET_COLUMN)
+    ]
 
 
 def unfilled_columns(table: TableInfo) -> list[str]:
@@ -147,7 +151,7 @@ def _unfilled_mark(table: TableInfo, columns: Set[str]) -> dict[str, str]:
     )
 
 
-def _format_digest(format: Format) -> str:
+def _hash_file_format(format: Format) -> str:
     text = json.dumps(format.given(), sort_keys=True, default=dict)
     return hashlib.sha256(text.encode()).hexdigest()[:8]
 
@@ -161,5 +165,5 @@ def current_digests(table: TableInfo) -> frozenset[str]:
     """Returns the digests of files loaded since the last full replacement."""
     superseded_digests = set(table.summary.get(_SUPERSEDED_KEY, "").split())
     return frozenset(
-        d for d in file_digests(table.digests) if d[_SHORT_DIGEST] not in superseded_digests
+        d for d in file_digests(table.digests) if d[_SHORT_DIGEST_SLICE] not in superseded_digests
     )

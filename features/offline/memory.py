@@ -20,22 +20,22 @@ from tondo.features.offline.lake import (
     Condition,
     EraseResult,
     ExpiredSnapshots,
-    History,
-    Matcher,
-    OnStep,
+    RowMatcher,
     Snapshot,
+    SnapshotHistory,
+    StepCallback,
     TableInfo,
     TableSpec,
     check_digest_is_new,
     check_operators,
-    digests_of,
     exclude_rows,
     filter_rows,
     next_summary,
-    unknown_snapshot,
-    unknown_table,
+    snapshot_not_found_error,
+    summary_digests,
+    table_not_found_error,
 )
-from tondo.features.offline.upkeep import (
+from tondo.features.offline.maintenance import (
     CleanupResult,
     ColumnSpan,
     CompactionResult,
@@ -46,7 +46,7 @@ from tondo.features.system.clock import Clock, SystemClock
 
 
 @dataclass(slots=True)
-class _Table:
+class _MemoryTable:
     spec: TableSpec
     snapshots: dict[int, pa.Table] = field(default_factory=dict)
     summaries: dict[int, dict[str, str]] = field(default_factory=dict)
@@ -65,10 +65,12 @@ class _Table:
         return [self.spec.conform(table) for table in tables]
 
     def digests(self) -> frozenset[str]:
-        digests = (digest for summary in self.summaries.values() for digest in digests_of(summary))
+        digests = (
+            digest for summary in self.summaries.values() for digest in summary_digests(summary)
+        )
         return self.past.digests | frozenset(digests)
 
-    def history(self) -> History:
+    def history(self) -> SnapshotHistory:
         snapshots = [
             Snapshot(
                 snapshot_id,
@@ -78,11 +80,11 @@ class _Table:
                 tags=tuple(
                     sorted(tag for tag, tagged_id in self.tags.items() if tagged_id == snapshot_id)
                 ),
-                digest=" ".join(digests_of(summary)),
+                digest=" ".join(summary_digests(summary)),
             )
             for snapshot_id, summary in self.summaries.items()
         ]
-        return History.of(self.spec.name, snapshots, self.past)
+        return SnapshotHistory.from_snapshots(self.spec.name, snapshots, self.past)
 
 
 class MemoryLake:
@@ -90,16 +92,16 @@ class MemoryLake:
 
     def __init__(self, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
-        self._readers: Counter[int] = Counter()
-        self._tables: dict[str, _Table] = {}
-        self._ids = itertools.count(1)
+        self._reader_counts: Counter[int] = Counter()
+        self._tables: dict[str, _MemoryTable] = {}
+        self._snapshot_counter = itertools.count(1)
         self._lock = threading.Lock()
 
     def create(self, table: TableSpec) -> None:
         """Creates a table or adds missing columns. Raises Conflict on a type mismatch."""
         with self._lock:
-            stored_table = self._tables.setdefault(table.name, _Table(table))
-            if fields := list(stored_table.spec.lacking(table)):
+            stored_table = self._tables.setdefault(table.name, _MemoryTable(table))
+            if fields := list(stored_table.spec.missing_columns(table)):
                 schema = pa.schema([*stored_table.spec.schema, *fields])
                 stored_table.spec = replace(stored_table.spec, schema=schema)
                 for snapshot, rows in stored_table.snapshots.items():
@@ -120,10 +122,10 @@ class MemoryLake:
             return self._commit(table, [table.rows(), *rows], digest, summary or {})
 
     def _commit(
-        self, table: _Table, rows: list[pa.Table], digest: str, summary: Mapping[str, str]
+        self, table: _MemoryTable, rows: list[pa.Table], digest: str, summary: Mapping[str, str]
     ) -> int:
         check_digest_is_new(table.spec.name, table.digests(), digest)
-        latest_id, snapshot = table.latest(), next(self._ids)
+        latest_id, snapshot = table.latest(), next(self._snapshot_counter)
         previous_summary = {} if latest_id is None else table.summaries[latest_id]
         table.snapshots[snapshot] = pa.concat_tables(rows)
         table.summaries[snapshot] = next_summary(
@@ -145,12 +147,16 @@ class MemoryLake:
         names = table.spec.checked(columns)
         table.spec.checked([condition.column for condition in where])
         if snapshot is not None and snapshot not in table.snapshots:
-            raise unknown_snapshot(name, snapshot)
+            raise snapshot_not_found_error(name, snapshot)
         rows = table.rows() if snapshot is None else table.snapshots[snapshot]
         return filter_rows(rows, where).select(names)
 
     def erase(
-        self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
+        self,
+        name: str,
+        columns: Sequence[str],
+        matches: RowMatcher,
+        told: StepCallback | None = None,
     ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended."""
         table = self._table(name)
@@ -178,7 +184,7 @@ class MemoryLake:
         """Returns a snapshot's summary, falling back to the latest snapshot."""
         return self._table(name).summaries.get(snapshot or 0) or self.describe(name).summary
 
-    def history(self, name: str) -> History:
+    def history(self, name: str) -> SnapshotHistory:
         """Returns the table's retained snapshots."""
         return self._table(name).history()
 
@@ -189,9 +195,9 @@ class MemoryLake:
     def footprint(self, name: str, known: Footprint) -> Footprint:
         """Computes a table's footprint from its full history, ignoring ``known``."""
         footprint = Footprint(version=self.versions().get(name, ""))
-        return footprint.extended(self.history(name), self.describe(name).summary)
+        return footprint.with_history(self.history(name), self.describe(name).summary)
 
-    def keeping_files(self) -> AbstractContextManager[None]:
+    def pin_files(self) -> AbstractContextManager[None]:
         """Does nothing, since an in-memory lake has no files to protect."""
         return nullcontext()
 
@@ -199,12 +205,12 @@ class MemoryLake:
     def reading(self, name: str, snapshot: int) -> Iterator[None]:
         """Prevents a snapshot from expiring while the context is open."""
         with self._lock:
-            self._readers[snapshot] += 1
+            self._reader_counts[snapshot] += 1
         try:
             yield
         finally:
             with self._lock:
-                self._readers[snapshot] -= 1
+                self._reader_counts[snapshot] -= 1
 
     def replace(
         self,
@@ -234,13 +240,13 @@ class MemoryLake:
         bounds = pc.min_max(values).as_py()
         return [ColumnSpan(len(values), bounds["min"], bounds["max"])] if len(values) else []
 
-    def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
+    def compact(self, name: str, told: StepCallback | None = None) -> CompactionResult:
         """Does nothing, since an in-memory lake has no files to compact."""
         self._table(name)
         return CompactionResult()
 
     def retain(
-        self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
+        self, name: str, verdict: RetentionPlan, unfinished: int, told: StepCallback | None = None
     ) -> CleanupResult:
         """Sets tags and removes snapshots that are not being read."""
         table = self._table(name)
@@ -248,11 +254,11 @@ class MemoryLake:
             tags = {tag: id for tag, id in table.tags.items() if tag not in verdict.untag}
             table.tags = tags | {t: id for t, id in verdict.tags.items() if id in table.snapshots}
             expired_ids = {
-                id for id in verdict.gone if id in table.snapshots and not self._readers[id]
+                id for id in verdict.gone if id in table.snapshots and not self._reader_counts[id]
             }
             if expired_ids:
                 digests = [
-                    digest for id in expired_ids for digest in digests_of(table.summaries[id])
+                    digest for id in expired_ids for digest in summary_digests(table.summaries[id])
                 ]
                 table.past = table.past.after(table.history().snapshots, expired_ids, digests)
             for snapshot in expired_ids:
@@ -263,7 +269,7 @@ class MemoryLake:
         """Returns all table names in sorted order."""
         return sorted(self._tables)
 
-    def _table(self, name: str) -> _Table:
+    def _table(self, name: str) -> _MemoryTable:
         if name not in self._tables:
-            raise unknown_table(name, self._tables)
+            raise table_not_found_error(name, self._tables)
         return self._tables[name]

@@ -14,13 +14,13 @@ import pyarrow as pa
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.lake import Lake, with_table_schema
-from tondo.features.reading.casts import kind_of
+from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import BadColumn
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import duplicate_names, is_index, normalize_name
-from tondo.features.reading.natural import is_local, natural_type
+from tondo.features.reading.names import duplicate_names, is_pandas_index, normalize_name
 from tondo.features.reading.table import TypedRows, open_file
+from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.values.dtypes import DType
 
 RequiredColumns = Mapping[str, DType | None]
@@ -53,7 +53,7 @@ class _InferredColumns:
             self.types[name] = dtype
             self.names.setdefault(normalize_name(name), name)
             self.left_out.pop(name, None)
-        elif not is_index(name):
+        elif not is_pandas_index(name):
             self.left_out[name] = reason
 
     def _infer_type(self, name: str, arrow_type: pa.DataType) -> tuple[DType | None, str]:
@@ -62,11 +62,11 @@ class _InferredColumns:
             return declared_type, ""
         if name.startswith("__"):
             return None, "names that begin with __ are reserved"
-        if is_local(arrow_type) and self.format.zone is None and name not in self.needed:
+        if is_naive_time_type(arrow_type) and self.format.zone is None and name not in self.needed:
             return None, "its timestamps have no time zone (set one with --times)"
-        return natural_type(arrow_type)
+        return to_logical_type(arrow_type)
 
-    def leave_out(self, error: BadColumn) -> None:
+    def widen_or_skip(self, error: BadColumn) -> None:
         """Handles a conversion error by widening the column to float or skipping it.
 
         Re-raises the error if a feature requires the column.
@@ -136,21 +136,21 @@ def _skip_invalid_columns(columns: _InferredColumns, file: DataFile) -> None:
 
     Columns that features need are checked later, when all rows are read.
     """
-    rows = TypedRows.of(file, columns.types, columns.format)
+    rows = TypedRows.from_file(file, columns.types, columns.format)
     unchecked_names = [n for n in rows.names if n in columns.widening or n not in columns.needed]
     if (schema := rows.reader.schema) is not None:
         arrow_types = {name: schema.field(rows.names[name]).type for name in unchecked_names}
         unchecked_names = [
             name
             for name, kind in arrow_types.items()
-            if kind == pa.uint64() or (kind_of(kind), rows.schema[name]) not in _SAFE_CASTS
+            if kind == pa.uint64() or (arrow_type_kind(kind), rows.schema[name]) not in _SAFE_CASTS
         ]
     while unchecked_names:
         types = {name: columns.types[name] for name in unchecked_names}
         try:
-            for _ in TypedRows.of(file, types, columns.format).tables():
+            for _ in TypedRows.from_file(file, types, columns.format).tables():
                 pass
             return
         except BadColumn as error:
-            columns.leave_out(error)
+            columns.widen_or_skip(error)
             unchecked_names.remove(error.column)

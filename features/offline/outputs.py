@@ -17,7 +17,7 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.system.files import atomic_write, unique_temporary
+from tondo.features.system.files import atomic_write, unique_temp_path
 from tondo.features.system.lake_files import is_local
 from tondo.features.system.storage import open_storage
 
@@ -27,10 +27,10 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
 
     If ``schema`` is given, also rejects nested columns for CSV output.
     """
-    if path.suffix.lower() not in SUFFIXES:
+    if path.suffix.lower() not in OUTPUT_SUFFIXES:
         raise BadInput(
             f"{path.name} cannot be written: {path.suffix or 'no suffix'} is not a known file type",
-            f"Use {' or '.join(SUFFIXES)}.",
+            f"Use {' or '.join(OUTPUT_SUFFIXES)}.",
         )
     if path.is_dir():
         raise BadInput(f"{path} is a folder", f"Pass a file, such as {path / 'features.parquet'}.")
@@ -105,14 +105,14 @@ def _prepare_for_csv(table: pa.Table) -> pa.Table:
         if pa.types.is_nested(field.type) or field.type == pa.string():
             continue  # check_output rejects nested types
         try:
-            table = table.set_column(index, field.name, _as_csv(table.column(index)))
+            table = table.set_column(index, field.name, _to_csv_column(table.column(index)))
         except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
             message = f"CSV cannot hold column {field.name!r} of type {field.type}"
             raise BadInput(message, "Use .parquet.") from None
     return table
 
 
-def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
+def _to_csv_column(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
     if values.type == pa.uuid():
         return pa.array([id and str(id) for id in values.to_pylist()], pa.string())
     if pa.types.is_duration(values.type):  # a bare number would not say its unit
@@ -128,7 +128,7 @@ def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 def atomic_output(path: Path) -> Iterator[Path]:
     """Yields a temporary path that atomically replaces ``path``. Raises Unavailable on failure."""
     try:
-        with atomic_write(path, unique_temporary(path)) as temp_path:
+        with atomic_write(path, unique_temp_path(path)) as temp_path:
             yield temp_path
     except OSError as error:
         raise Unavailable(
@@ -138,7 +138,7 @@ def atomic_output(path: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def scratch_beside(path: Path) -> Iterator[Path]:
+def sibling_scratch_dir(path: Path) -> Iterator[Path]:
     """Creates a temporary folder next to ``path``. Raises Unavailable if using it fails."""
     parent, prefix = path.absolute().parent, f".{path.name}."
     try:
@@ -157,7 +157,7 @@ def scratch_beside(path: Path) -> Iterator[Path]:
 
 
 @contextmanager
-def scratch_in(parent: Path | str | None) -> Iterator[str]:
+def nested_scratch_dir(parent: Path | str | None) -> Iterator[str]:
     """Creates a temporary folder under a local path or an object storage URL."""
     if parent is None or is_local(str(parent)):
         if parent is not None:
@@ -165,12 +165,12 @@ def scratch_in(parent: Path | str | None) -> Iterator[str]:
         with TemporaryDirectory(prefix="tondo-", dir=parent) as folder:
             yield folder
     else:
-        with scratch_at(str(parent)) as url:
+        with remote_scratch_dir(str(parent)) as url:
             yield url
 
 
 @contextmanager
-def scratch_at(url: str) -> Iterator[str]:
+def remote_scratch_dir(url: str) -> Iterator[str]:
     """Creates a temporary folder under an object storage URL, and removes it on exit."""
     name = f"{url}/{uuid.uuid4().hex}"
     try:
@@ -190,4 +190,4 @@ _WRITERS: Mapping[str, Callable[[Path, pa.Schema], Any]] = {
     ".arrow": lambda path, schema: pa.ipc.new_file(str(path), schema),
     ".csv": lambda path, schema: csv.CSVWriter(str(path), schema),
 }
-SUFFIXES = tuple(_WRITERS)
+OUTPUT_SUFFIXES = tuple(_WRITERS)

@@ -10,22 +10,24 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import micros, typed_columns, valid_events
+from tondo.features.algebra.view import to_micros_array, typed_columns, valid_events
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import Mask, Numbers, row_digests
+from tondo.features.offline.known_rows import Mask, UInt64Array, row_digests
 from tondo.features.offline.lake import Condition
 
 _MAX_DAYS_SHOWN = 5
 
 
-def rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
+def count_rows_by_day(times: Iterable[pa.ChunkedArray]) -> Counter[int]:
     """Counts the non-null times per UTC day, keyed by days since 1970."""
     day_counts = Counter[int]()
     for column in times:
-        unique_days, counts = np.unique(micros(column.drop_null()) // DAY, return_counts=True)
+        unique_days, counts = np.unique(
+            to_micros_array(column.drop_null()) // DAY, return_counts=True
+        )
         day_counts.update(dict(zip(unique_days.tolist(), counts.tolist(), strict=True)))
     return day_counts
 
@@ -43,7 +45,7 @@ def check_no_emptied_days(
     times = list(rejected_times)
     emptied_days = old_counts.keys() - new_counts.keys()
     if not any(column.null_count for column in times):
-        emptied_days &= rows_by_day(times).keys()
+        emptied_days &= count_rows_by_day(times).keys()
     if emptied_days:
         cause = "; ".join(f"{reason} ({count:,})" for reason, count in reasons.items())
         raise BadInput(
@@ -53,7 +55,7 @@ def check_no_emptied_days(
         )
 
 
-def value_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
+def non_null_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
     """Counts the non-null values in each column."""
     present_columns = (name for name in columns if name in rows.column_names)
     return {name: rows.num_rows - rows[name].null_count for name in present_columns}
@@ -118,13 +120,13 @@ def check_no_revived_duplicates(
     def cast_columns(rows: pa.Table) -> pa.Table:
         return pa.table(typed_columns(rows, source, columns))
 
-    def hash_ids(rows: pa.Table) -> Numbers:
+    def hash_ids(rows: pa.Table) -> UInt64Array:
         return np.asarray(
             row_digests([*typed_columns(rows, source, source.id_columns).values()])[0]
         )
 
     def filter_outside_range(rows: pa.Table) -> pa.Table:
-        times = micros(rows[source.event_time])
+        times = to_micros_array(rows[source.event_time])
         return rows.filter(pa.array((times < span[0]) | (times >= span[1])))
 
     batches = (rows for rows in table.pieces(snapshot, columns, where) if rows.num_rows)
@@ -149,7 +151,7 @@ def check_no_revived_duplicates(
         pa.array(~np.isin(hash_ids(active_after), hash_ids(active_before)))
     )
     if revived_rows.num_rows:
-        days = _format_days(rows_by_day([revived_rows[source.event_time]]))
+        days = _format_days(count_rows_by_day([revived_rows[source.event_time]]))
         raise BadInput(
             f"replacing would activate duplicates on {days}: they have the same "
             f"{', '.join(source.id_columns)} as rows that would be removed "

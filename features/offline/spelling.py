@@ -20,7 +20,7 @@ _MIN_SIMILARITY = 0.85
 """The typo threshold. Allows one wrong letter in seven or one missing letter in four."""
 
 
-def similar_value(op: str, text: str, values: pa.Array) -> str | None:
+def find_similar_value(op: str, text: str, values: pa.Array) -> str | None:
     """Returns a value that matches ``text`` except for case, separators or a typo, or None."""
     normalized_values, word = _normalize(values), _normalize(pa.array([text]))[0].as_py()
     if not word:

@@ -12,11 +12,11 @@ import pyarrow.compute as pc
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.frames.files import check_readable
-from tondo.features.reading.casts import cast_column, kind_of
-from tondo.features.reading.column import Column, Remarks
-from tondo.features.reading.files import data_files
+from tondo.features.reading.casts import arrow_type_kind, cast_column
+from tondo.features.reading.column import ColumnContext, ConversionWarnings
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import WholeFiles, read_pieces
+from tondo.features.reading.table import MultiFileTable, read_file_batches
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -49,7 +49,7 @@ def spine_parts(
     plan: ServicePlan,
     time_column: str,
     format: Format | None = None,
-    remarks: Remarks | None = None,
+    remarks: ConversionWarnings | None = None,
 ) -> Iterator[pa.Table]:
     """Yields the spine in order, in batches of up to ``PART_ROWS`` rows.
 
@@ -62,7 +62,7 @@ def spine_parts(
         _check_columns(spine.column_names, types, time_column)
         yield from _repartition([spine])
         return
-    rows = WholeFiles.of(data_files([spine]), types, format or Format(), remarks)
+    rows = MultiFileTable.from_files(list_data_files([spine]), types, format or Format(), remarks)
     if not (rows.schema.names or _has_rows(rows)):  # such as an empty list in JSON
         yield pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
         return
@@ -74,8 +74,8 @@ def spine_parts(
     yield from _repartition(_cast_columns(tables, types, Path(spine).name))
 
 
-def _has_rows(rows: WholeFiles) -> bool:
-    return any(batch.rows for reader in rows.files for batch in read_pieces(reader, []))
+def _has_rows(rows: MultiFileTable) -> bool:
+    return any(batch.rows for reader in rows.files for batch in read_file_batches(reader, []))
 
 
 def _cast_columns(
@@ -86,10 +86,10 @@ def _cast_columns(
     for table in tables:
         typed_table = table
         for name, dtype in types.items():
-            kind, values = kind_of(table[name].type), table[name]
+            kind, values = arrow_type_kind(table[name].type), table[name]
             if (kind, dtype) in _NUMERIC_CASTS:
-                column = Column(file, name, first_row)
-                _check_exact(column, values)
+                column = ColumnContext(file, name, first_row)
+                _check_exact_integers(column, values)
                 values = cast_column(column, values, dtype)
             elif (kind, dtype) == ("float", "str"):  # NaN is how pandas writes missing text
                 values = pc.if_else(values.is_null(nan_is_null=True), None, values)
@@ -100,7 +100,7 @@ def _cast_columns(
         yield typed_table
 
 
-def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
+def _check_exact_integers(column: ColumnContext, values: pa.ChunkedArray) -> None:
     """Raises BadInput for a float that is too large to represent an integer exactly."""
     if pa.types.is_floating(values.type):
         limit = 2.0 ** {16: 11, 32: 24, 64: 53}[values.type.bit_width]
@@ -108,7 +108,7 @@ def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
         if (row := pc.index(pc.greater_equal(pc.abs(numbers), limit), True).as_py()) >= 0:
             reason = f"is too large to be an exact integer in a {values.type.bit_width}-bit float"
             hint = "Load the column as integers (in pandas, pass dtype='Int64')."
-            raise column.bad_value(row, numbers[row].as_py(), reason, hint)
+            raise column.value_error(row, numbers[row].as_py(), reason, hint)
 
 
 def _repartition(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:

@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.load_review import rows_text
-from tondo.features.offline.splits import PARTS, EntitySplit, is_in_split
+from tondo.features.offline.load_review import format_row_count
+from tondo.features.offline.splits import SPLIT_BUCKETS, EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet
 
 
@@ -35,12 +35,17 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
     yield from (f"The split {name!r} has no rows." for name in splits if not sizes[name])
     for (first, second), count in overlaps.items():
         if count:
-            yield f"The splits {first!r} and {second!r} have {rows_text(count)} in common."
+            yield f"The splits {first!r} and {second!r} have {format_row_count(count)} in common."
     if omitted_rows:
-        remark = f"The splits omit {omitted_rows:,} of {rows_text(training_set.rows)}."
-        if 0 < (bucket_count := sum(split.end - split.first for split in entity_splits)) < PARTS:
+        remark = f"The splits omit {omitted_rows:,} of {format_row_count(training_set.rows)}."
+        if (
+            0
+            < (bucket_count := sum(split.end - split.first for split in entity_splits))
+            < SPLIT_BUCKETS
+        ):
             remark += (
-                f" Split sizes are percentages, and these add up to {bucket_count / PARTS:.1%}."
+                " Split sizes are percentages, and these add up to "
+                f"{bucket_count / SPLIT_BUCKETS:.1%}."
             )
         yield remark
     if partial_keys := [

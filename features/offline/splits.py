@@ -12,9 +12,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 
-PARTS = 1_000
+SPLIT_BUCKETS = 1_000
 """The number of hash buckets for entities. Each entity split covers a range of them."""
 
 
@@ -31,9 +31,9 @@ class EntitySplit:
     seed: int = 0
 
     def __post_init__(self) -> None:
-        if not (self.columns and 0 <= self.first < self.end <= PARTS):
+        if not (self.columns and 0 <= self.first < self.end <= SPLIT_BUCKETS):
             raise BadInput(
-                f"invalid entity split: parts {self.first} to {self.end} of {PARTS}",
+                f"invalid entity split: parts {self.first} to {self.end} of {SPLIT_BUCKETS}",
                 "Pass the key columns and a range of parts between 0 and 1000.",
             )
 
@@ -46,7 +46,7 @@ def entity_splits(
     columns: tuple[str, ...], sizes: dict[str, int], seed: int = 0
 ) -> dict[str, EntitySplit]:
     """Builds adjacent splits from sizes in thousandths. Raises BadInput above 100%."""
-    if (total := sum(sizes.values())) > PARTS:
+    if (total := sum(sizes.values())) > SPLIT_BUCKETS:
         raise BadInput(
             f"the split sizes add up to {total / 10:g}%, which exceeds 100%",
             "Reduce the sizes so that they add up to at most 100%.",
@@ -77,7 +77,7 @@ def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[n
         if split.seed:
             seeds = np.full(rows.num_rows, split.seed, dtype=np.int64)
             keys = keys.append_column("__seed", pa.array(seeds))
-        bucket_ids = bucket_of(keys, PARTS)
+        bucket_ids = assign_buckets(keys, SPLIT_BUCKETS)
         return has_key & (bucket_ids >= split.first) & (bucket_ids < split.end)
     times = rows.column(time_column).cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
     start, end = split

@@ -23,13 +23,13 @@ from typing import Protocol, TypeVar
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.batch.bad_values import BadValues
-from tondo.features.batch.join import assemble, key_table, stored_table
-from tondo.features.batch.kernel import AS_OF, features_as_of
+from tondo.features.batch.bad_values import BadValueCounts
+from tondo.features.batch.join import assemble_output_table, key_table, stored_features_table
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFiles, group_files, read_files
-from tondo.features.offline.exchange import read_partition, write_parts, write_split
+from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
 from tondo.features.offline.join_work import (
     BucketRange,
     EventChunk,
@@ -40,8 +40,8 @@ from tondo.features.offline.join_work import (
     filter_time_range,
     find_duplicate_events,
     find_split_times,
+    partition_by_id,
     read_task_events,
-    split_ids,
     split_task,
 )
 from tondo.features.offline.outputs import write_tables
@@ -54,13 +54,13 @@ TASK_ROWS = 1_000_000
 _HOT_BUCKET_FACTOR = 2
 """A bucket with more than this many times ``TASK_ROWS`` events is divided among several tasks."""
 MAX_BUCKETS = 256
-ROW = "__row"
+ROW_COLUMN = "__row"
 
 Work = TypeVar("Work")
 Result = TypeVar("Result")
 
 
-class Runner(Protocol):
+class StageRunner(Protocol):
     """Executes a join stage by mapping a function over its work items."""
 
     def __call__(
@@ -75,8 +75,8 @@ def staged_join(
     spine: pa.Table | str | Path,
     sources: Mapping[str, EventFiles],
     out: Path,
-    run: Runner,
-    bad_values: BadValues | None = None,
+    run: StageRunner,
+    bad_values: BadValueCounts | None = None,
 ) -> int:
     """Runs an out-of-core join, writes the result to ``out`` and returns the row count.
 
@@ -93,11 +93,11 @@ def staged_join(
     spine_runner = run_sequentially if isinstance(spine, pa.Table) else io_runner
     (rows,) = spine_runner("spine", write_spine, [spine])
     parts = range(len(rows))
-    counts = run("exchange spine", partial(split_spine, job), parts)
+    counts = run("exchange spine", partial(partition_spine, job), parts)
     duplicate_files = _find_duplicate_rows(job, sources, run)
     job = replace(job, plan=_without_ids(job.plan))
     chunks = list(_event_chunks(job, sources, duplicate_files))
-    chunk_rows = run("exchange events", partial(split_events, job), chunks)
+    chunk_rows = run("exchange events", partial(partition_events, job), chunks)
     chunks_with_counts = list(zip(chunks, chunk_rows, strict=True))
     tasks_by_view = [
         _split_hot_buckets(
@@ -116,12 +116,14 @@ def staged_join(
     view_errors = run(
         "join bucket", join_bucket, list(itertools.chain.from_iterable(tasks_by_view))
     )
-    request_errors = run("finish part", partial(finish_part, job, tasks_by_view), parts)
+    request_errors = run("finish part", partial(assemble_part, job, tasks_by_view), parts)
     if bad_values is not None:
         bad_values.update(*view_errors, *request_errors)
 
     def write_output(path: Path) -> int:
-        return write_tables(path, (read_partition([job.finished_part(part)], 0) for part in parts))
+        return write_tables(
+            path, (read_partition([job.joined_part_path(part)], 0) for part in parts)
+        )
 
     return io_runner("write", write_output, [out])[0]
 
@@ -129,11 +131,11 @@ def staged_join(
 def run_sequentially(
     stage: str, task: Callable[[Work], Result], work: Sequence[Work]
 ) -> list[Result]:
-    """A ``Runner`` that runs tasks sequentially in this process."""
+    """A ``StageRunner`` that runs tasks sequentially in this process."""
     return [task(item) for item in work]
 
 
-def bucket_count(row_count: int, workers: int) -> int:
+def choose_bucket_count(row_count: int, workers: int) -> int:
     """Chooses a bucket count that uses all workers and targets ``TASK_ROWS`` per task.
 
     It is a power of two, so that it divides the number of buckets of a table.
@@ -142,63 +144,65 @@ def bucket_count(row_count: int, workers: int) -> int:
     return min(MAX_BUCKETS, 1 << (task_count - 1).bit_length())
 
 
-def split_spine(job: JoinJob, part: int) -> list[list[int]]:
+def partition_spine(job: JoinJob, part: int) -> list[list[int]]:
     """Partitions a spine part by entity key. Returns row counts per view and bucket."""
     spine = read_partition([job.spine], part)
     counts: dict[tuple[str, ...], list[int]] = {}
     for view in job.plan.views:
         if view.key_columns not in counts:
             keys = key_table(view, spine, job.time_column, job.plan.lag)
-            bucket_ids = bucket_of(keys.select(view.key_columns), job.buckets)
-            keys = keys.append_column(ROW, pa.array(np.arange(spine.num_rows)))
-            path = job.keys_of_part(view, part)
-            counts[view.key_columns] = write_split(path, keys, bucket_ids, job.buckets)
+            bucket_ids = assign_buckets(keys.select(view.key_columns), job.buckets)
+            keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(spine.num_rows)))
+            path = job.part_keys_path(view, part)
+            counts[view.key_columns] = write_partitioned(path, keys, bucket_ids, job.buckets)
     return [counts[view.key_columns] for view in job.plan.views]
 
 
-def split_events(job: JoinJob, task: EventChunk) -> list[int]:
+def partition_events(job: JoinJob, task: EventChunk) -> list[int]:
     """Partitions a chunk of events by entity key. Returns the row count per bucket."""
     events = read_files(task.files, task.view.view.source, task.columns, task.repeated)
-    bucket_ids = bucket_of(events.select(task.view.view.entity.keys), job.buckets)
-    path = job.events_of_chunk(task.view, task.chunk)
-    return write_split(path, events, bucket_ids, job.buckets)
+    bucket_ids = assign_buckets(events.select(task.view.view.entity.keys), job.buckets)
+    path = job.chunk_events_path(task.view, task.chunk)
+    return write_partitioned(path, events, bucket_ids, job.buckets)
 
 
-def join_bucket(task: BucketRange) -> BadValues:
+def join_bucket(task: BucketRange) -> BadValueCounts:
     """Computes a view's features for one bucket and partitions the results by spine part."""
     job, view = task.job, task.view
-    spines = [read_partition([job.keys_of_part(view, part)], task.bucket) for part in task.parts]
+    spines = [read_partition([job.part_keys_path(view, part)], task.bucket) for part in task.parts]
     if task.share is not None:
         span = (task.share.start, task.share.end)
-        spines = [filter_time_range(spine, AS_OF, *span) for spine in spines]
+        spines = [filter_time_range(spine, AS_OF_COLUMN, *span) for spine in spines]
     spine = pa.concat_tables(spines).combine_chunks()
-    keys, lag = spine.drop_columns([ROW]), job.plan.lag
+    keys, lag = spine.drop_columns([ROW_COLUMN]), job.plan.lag
     features = features_as_of(view, read_task_events(task), keys, inclusive=job.inclusive, lag=lag)
-    results = stored_table(job.plan, view, features).append_column(ROW, spine.column(ROW))
+    results = stored_features_table(job.plan, view, features).append_column(
+        ROW_COLUMN, spine.column(ROW_COLUMN)
+    )
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
     slices = (results.slice(start, t.num_rows) for start, t in zip(starts, spines, strict=False))
     write_parts(task.result, slices)
-    bad_values = BadValues()
+    bad_values = BadValueCounts()
     bad_values.count(view.role, features)
     return bad_values
 
 
-def finish_part(
+def assemble_part(
     job: JoinJob, tasks_by_view: Sequence[Sequence[BucketRange]], part: int
-) -> BadValues:
+) -> BadValueCounts:
     """Assembles a spine part's stored features and computes its request features.
 
     ``tasks_by_view`` are the tasks of stage 2. Returns the bad values of the request views.
     """
     stored_features = {
-        view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW])
+        view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW_COLUMN])
         for view, tasks in zip(job.plan.views, tasks_by_view, strict=True)
     }
-    bad_values = BadValues()
-    joined_table = assemble(
+    bad_values = BadValueCounts()
+    joined_table = assemble_output_table(
         job.plan, read_partition([job.spine], part), job.time_column, stored_features, bad_values
     )
-    write_parts(job.finished_part(part), [joined_table])
+    write_parts(job.joined_part_path(part), [joined_table])
     return bad_values
 
 
@@ -225,18 +229,18 @@ def _merge_columns(tables: Sequence[pa.Table]) -> pa.Table:
         return tables[0]
     merged_table, *other_tables = (_sort_by_row(table) for table in tables)
     for table in other_tables:
-        for name in table.drop_columns([ROW]).column_names:
+        for name in table.drop_columns([ROW_COLUMN]).column_names:
             merged_table = merged_table.append_column(name, table.column(name))
     return merged_table
 
 
 def _sort_by_row(rows: pa.Table) -> pa.Table:
     """Restores the spine's original row order."""
-    return rows.take(pa.array(np.argsort(rows.column(ROW).to_numpy(), kind="stable")))
+    return rows.take(pa.array(np.argsort(rows.column(ROW_COLUMN).to_numpy(), kind="stable")))
 
 
 def _find_duplicate_rows(
-    job: JoinJob, sources: Mapping[str, EventFiles], run: Runner
+    job: JoinJob, sources: Mapping[str, EventFiles], run: StageRunner
 ) -> dict[str, tuple[str, ...]]:
     """Finds duplicate events. Returns the files listing their row numbers, by source."""
     chunks, buckets = list[IdChunk](), list[IdBucket]()
@@ -253,7 +257,7 @@ def _find_duplicate_rows(
             for bucket in range(job.buckets if paths else 0):
                 result = f"{job.folder}/repeated-{name}-{bucket}.arrow"
                 buckets.append(IdBucket(source, tuple(paths), bucket, result))
-    run("exchange ids", split_ids, chunks)
+    run("exchange ids", partition_by_id, chunks)
     duplicate_files: dict[str, tuple[str, ...]] = {}
     for task, count in zip(
         buckets, run("find repeated ids", find_duplicate_events, buckets), strict=True
@@ -304,16 +308,16 @@ def _plan_bucket_tasks(
         for c, rows in chunks_with_counts
         if event_partition_key(c.view) == event_partition_key(view)
     ]
-    paths = tuple(job.events_of_chunk(view, chunk.chunk) for chunk, _ in chunks)
+    paths = tuple(job.chunk_events_path(view, chunk.chunk) for chunk, _ in chunks)
     duplicate_files = duplicates_by_source.get(view.view.source.name, ())
     for bucket in range(job.buckets):
-        files = event_files.of_bucket(bucket, job.buckets) if is_bucketed else ()
+        files = event_files.files_in_bucket(bucket, job.buckets) if is_bucketed else ()
         events = sum(file.rows for file in files) + sum(rows[bucket] for _, rows in chunks)
         for parts in row_ranges([count[index][bucket] for count in counts], TASK_ROWS):
             yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)
 
 
-def _split_hot_buckets(ranges: Iterable[BucketRange], run: Runner) -> list[BucketRange]:
+def _split_hot_buckets(ranges: Iterable[BucketRange], run: StageRunner) -> list[BucketRange]:
     """Splits the tasks of oversized buckets into smaller tasks."""
     tasks = list(ranges)
     hot_tasks = [task for task in tasks if task.rows > _HOT_BUCKET_FACTOR * TASK_ROWS]

@@ -24,16 +24,16 @@ from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
 from tondo.features.language.derivation import time_dependent_features
-from tondo.features.offline.events import events_of
-from tondo.features.offline.join import join_local, pin_snapshots, read_snapshots
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.join import join_local, pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.dtypes import from_arrow
 
 SAMPLE_ROWS = 50_000
-BINS = 20
+HISTOGRAM_BINS = 20
 QUANTILES = (0.01, 0.25, 0.5, 0.75, 0.99)
 MAX_FREQUENT_VALUES = 10
-_EVENT_TIME, _KNOWN_AT, _PRIORITY = "__at", "__known", "__draw"
+_EVENT_TIME_COLUMN, _KNOWN_AT_COLUMN, _PRIORITY_COLUMN = "__at", "__known", "__draw"
 _NUMERIC_TYPES = ("float", "int", "time")
 
 TimeBounds = tuple[int | None, int | None]
@@ -101,16 +101,16 @@ def view_statistics(
     """
     if len(plan.views) != 1 or plan.requests:
         raise BadInput(f"{plan.name} is not a single feature view", "Pass one view at a time.")
-    view, snapshots = plan.views[0].view, read_snapshots(plan, lake)
+    view, snapshots = plan.views[0].view, resolve_snapshots(plan, lake)
     snapshot = snapshots[view.source.table]
     with (
         pin_snapshots(lake, snapshots),
         tempfile.TemporaryDirectory(prefix="tondo-statistics-") as folder,
     ):
         sample = sample_events(view, lake, snapshot, now, between, rows, seed)
-        time_bounds = pc.min_max(sample.column(_EVENT_TIME).cast(pa.int64())).as_py()
+        time_bounds = pc.min_max(sample.column(_EVENT_TIME_COLUMN).cast(pa.int64())).as_py()
         columns = _compute_features(plan, lake, sample, snapshots, Path(folder))
-        features = tuple(statistics_of(output.feature, column) for output, column in columns)
+        features = tuple(compute_statistics(output.feature, column) for output, column in columns)
     return ViewStatistics(
         view.name,
         view.fingerprint,
@@ -131,17 +131,28 @@ def _compute_features(
     (view,) = plan.views
     after_path, before_path = folder / "after.parquet", folder / "before.parquet"
     join_local(
-        plan, lake, sample, after_path, time_column=_KNOWN_AT, inclusive=True, snapshots=snapshots
+        plan,
+        lake,
+        sample,
+        after_path,
+        time_column=_KNOWN_AT_COLUMN,
+        inclusive=True,
+        snapshots=snapshots,
     )
     time_features = tuple(
         name for name in view.features if name in time_dependent_features(view.derived)
     )
     if time_features:
-        subset = ViewPlan.of(view.role, view.view, view.key_columns, time_features)
+        subset = ViewPlan.from_view(view.role, view.view, view.key_columns, time_features)
         outputs = tuple(output for output in plan.outputs if output.feature in time_features)
         pre_event_plan = replace(plan, views=(subset,), outputs=outputs)
         join_local(
-            pre_event_plan, lake, sample, before_path, time_column=_KNOWN_AT, snapshots=snapshots
+            pre_event_plan,
+            lake,
+            sample,
+            before_path,
+            time_column=_KNOWN_AT_COLUMN,
+            snapshots=snapshots,
         )
     for output in plan.outputs:
         column = pq.read_table(after_path, columns=[output.column]).column(0)
@@ -179,17 +190,17 @@ def sample_events(
             pc.greater(available_times, event_times), available_times, event_times
         )
         columns = [*(batch.column(k) for k in keys), event_times, visible_times]
-        events = pa.table(columns, [*keys, _EVENT_TIME, _KNOWN_AT]).drop_null()
-        events = events.filter(pc.less_equal(events.column(_KNOWN_AT).cast(pa.int64()), now))
-        candidates = events.append_column(_PRIORITY, pa.array(rng.random(events.num_rows)))
+        events = pa.table(columns, [*keys, _EVENT_TIME_COLUMN, _KNOWN_AT_COLUMN]).drop_null()
+        events = events.filter(pc.less_equal(events.column(_KNOWN_AT_COLUMN).cast(pa.int64()), now))
+        candidates = events.append_column(_PRIORITY_COLUMN, pa.array(rng.random(events.num_rows)))
         sample = candidates if sample is None else pa.concat_tables([sample, candidates])
         if sample.num_rows > max_rows:
-            priorities = sample.column(_PRIORITY).to_numpy()
+            priorities = sample.column(_PRIORITY_COLUMN).to_numpy()
             sample = sample.take(
                 pa.array(np.sort(np.argpartition(priorities, max_rows)[:max_rows]))
             )
     assert sample is not None
-    return sample.drop_columns([_PRIORITY])
+    return sample.drop_columns([_PRIORITY_COLUMN])
 
 
 def _read_batches(
@@ -202,10 +213,10 @@ def _read_batches(
     columns = list(dict.fromkeys([*view.entity.keys, *time_columns, *flag_columns]))
     conditions = [] if start is None else [Condition(source.event_time, ">=", start)]
     conditions += [] if end is None else [Condition(source.event_time, "<", end)]
-    return events_of(source, lake).pieces(snapshot, columns, conditions)
+    return open_event_table(source, lake).pieces(snapshot, columns, conditions)
 
 
-def statistics_of(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
+def compute_statistics(feature: str, values: pa.ChunkedArray) -> FeatureStatistics:
     """Computes summary statistics for a feature's values."""
     dtype, valid_values = from_arrow(values.type), values.drop_null()
     if dtype in _NUMERIC_TYPES:
@@ -234,7 +245,7 @@ def _numeric_statistics(values: pa.ChunkedArray) -> dict[str, Any]:
         return {"nan": nan_count, "distinct": distinct_count}
     quantiles = np.quantile(finite_values, QUANTILES, method="nearest")
     low, high = quantiles[0], quantiles[-1]
-    edges = np.linspace(low, high, BINS + 1 if low < high else 2)
+    edges = np.linspace(low, high, HISTOGRAM_BINS + 1 if low < high else 2)
     counts, _ = np.histogram(np.clip(finite_values, low, high), edges)
     return {
         "nan": nan_count,

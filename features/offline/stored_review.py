@@ -12,31 +12,31 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
-from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
-from tondo.features.offline.column_history import missing_history
-from tondo.features.offline.comparison import count_copies
-from tondo.features.offline.events import events_of
+from tondo.features.offline.bad_value_remarks import error_remarks, view_error_causes
+from tondo.features.offline.column_history import missing_history_remarks
+from tondo.features.offline.comparison import count_duplicate_rows
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joined_events import JoinedEvents
-from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, non_null_mask
+from tondo.features.offline.known_rows import Mask, NumberSet, UInt64Array, non_null_mask
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import (
     LoadReader,
     column_digests,
     find_conflicts,
+    format_row_count,
     key_remarks,
-    late_remarks,
+    late_row_remarks,
     read_on_time_rows,
-    rows_text,
     tie_remarks,
 )
 
 
-def stored_remarks(
+def stored_data_remarks(
     views: Iterable[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None = None
 ) -> Iterator[str]:
     """Yields data quality warnings about the views' source tables.
@@ -53,11 +53,13 @@ def stored_remarks(
         snapshot = (snapshots or {}).get(source.table)
         try:
             gap_remarks = (
-                remark for view in source_views for remark in missing_history(view, lake, snapshot)
+                remark
+                for view in source_views
+                for remark in missing_history_remarks(view, lake, snapshot)
             )
             yield from dict.fromkeys(gap_remarks)
             yield from _joined_error_remarks(source, source_views, lake, snapshots)
-            read = partial(_read, source, lake, snapshot)
+            read = partial(_read_batches, source, lake, snapshot)
             yield from _conflict_remarks(read, source, source_views)
             yield from before_image_remarks(read, source, source_views)
             yield from dict.fromkeys(
@@ -74,21 +76,21 @@ def _external_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
-    yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
+    yield from (f"{source.table}: {text}" for text in late_row_remarks(read, source))
     yield from key_remarks(read, source, views, source.table)
-    if not source.id_columns and (duplicates := count_copies(read, source)):
+    if not source.id_columns and (duplicates := count_duplicate_rows(read, source)):
         yield (
-            f"{source.table} has {rows_text(duplicates)} identical to another row in all "
+            f"{source.table} has {format_row_count(duplicates)} identical to another row in all "
             f"columns of {source.name}, and all copies are counted. "
             f"Remove any duplicates from that table, "
             "or declare the id columns with event_id= in the source"
         )
 
 
-def _read(
+def _read_batches(
     source: Source, lake: Lake, snapshot: int | None, columns: Sequence[str]
 ) -> Iterable[pa.Table]:
-    table = events_of(source, lake)
+    table = open_event_table(source, lake)
     return table.pieces(table.latest() if snapshot is None else snapshot, columns)
 
 
@@ -102,14 +104,14 @@ def _joined_error_remarks(
     causes = {
         ref: feature_causes
         for view in plan.views
-        for ref, feature_causes in view_causes(view).items()
+        for ref, feature_causes in view_error_causes(view).items()
     }
     fallible_plan = join_plan(
         source, [output.column for output in plan.outputs if causes[output.ref]]
     )
     if fallible_plan is None:
         return
-    table = events_of(source, lake, snapshots)
+    table = open_event_table(source, lake, snapshots)
     assert isinstance(table, JoinedEvents)
     snapshot = (snapshots or {}).get(source.table)
     bad_values, row_count = table.count_bad_values(
@@ -123,7 +125,7 @@ def _joined_error_remarks(
     yield from error_remarks(
         causes,
         errors,
-        f"{rows_text(row_count)} of {source.table}",
+        f"{format_row_count(row_count)} of {source.table}",
         effect=f"Features that read {source.name} treat these values as null",
     )
 
@@ -163,17 +165,18 @@ def before_image_remarks(
 ) -> Iterator[str]:
     """Warns about before-images that have no matching row to retract."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
-        columns = _matched_columns(view)
+        columns = _retraction_match_columns(view)
         if count := count_unmatched_before_images(read, source, view.entity.keys, columns):
             yield (
-                f"{source.table} has {rows_text(count)} with {source.before_image} = true but no "
+                f"{source.table} has {format_row_count(count)} with {source.before_image} "
+                "= true but no "
                 f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
                 "anyway, so its values are wrong, and counts can be negative. Load the "
                 "missing rows, for example from a full snapshot taken before the first change"
             )
 
 
-def _matched_columns(view: FeatureView) -> list[str]:
+def _retraction_match_columns(view: FeatureView) -> list[str]:
     """Returns the columns used to match a before-image to the row that it retracts."""
     aggregations = view.aggregations.values()
     has_window = any(aggregation.window is not None for aggregation in aggregations)
@@ -191,7 +194,7 @@ def count_unmatched_before_images(
     """
     flag_column = str(source.before_image)
 
-    def iter_hashed_batches() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
+    def iter_hashed_batches() -> Iterator[tuple[pa.Table, UInt64Array, Mask]]:
         for batch in read_on_time_rows(read, source, [*columns, *source.id_columns, flag_column]):
             rows = batch.filter(pa.array(non_null_mask(batch, keys)))
             if rows.num_rows:
@@ -206,12 +209,14 @@ def count_unmatched_before_images(
         return 0
     parts = []
     for rows, row_hashes, is_before_image in iter_hashed_batches():
-        times = np.maximum(micros(rows[source.available_at]), micros(rows[source.event_time]))
+        times = np.maximum(
+            to_micros_array(rows[source.available_at]), to_micros_array(rows[source.event_time])
+        )
         ids = np.zeros_like(row_hashes)
         if source.id_columns:
             has_id = non_null_mask(rows, source.id_columns)
             ids[has_id] = column_digests(rows, source, source.id_columns)[has_id]
-        is_relevant = image_hashes.has(row_hashes)
+        is_relevant = image_hashes.contains(row_hashes)
         parts.append([values[is_relevant] for values in (row_hashes, times, is_before_image, ids)])
     row_hashes, times, is_before_image, ids = map(np.concatenate, zip(*parts, strict=True))
     order = np.lexsort((is_before_image, times, row_hashes))
@@ -222,7 +227,7 @@ def count_unmatched_before_images(
     )
 
 
-def _count_unmatched_retractions(row_hashes: Numbers, is_before_image: Mask) -> int:
+def _count_unmatched_retractions(row_hashes: UInt64Array, is_before_image: Mask) -> int:
     """Counts the retractions that have no earlier insert, within each group of identical rows."""
     deltas = np.where(is_before_image, -1, 1)
     balance = np.cumsum(deltas)

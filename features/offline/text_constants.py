@@ -10,18 +10,18 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.offline.constant_search import ConstantSearch, run_searches
-from tondo.features.offline.empty_features import result_batches
-from tondo.features.offline.events import events_of
+from tondo.features.offline.empty_features import read_result_batches
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import LoadReader
-from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
+from tondo.features.offline.value_origins import NameScope, TableScanner, ValueOrigin
 from tondo.features.values.frozen import structural_key
 
 _MIN_ROWS = 100
@@ -30,7 +30,7 @@ _SHORT_LIST_LENGTH = 5
 """Lists longer than this, such as country codes, may include values absent from the data."""
 _SENTINELS = ("", 0, -1)
 """Sentinel values that conditions test for defensively. They are never reported."""
-_VERBS = {
+_OP_DESCRIPTIONS = {
     "eq": "compares {} with",
     "contains": "tests whether {} contains",
     "starts_with": "tests whether {} starts with",
@@ -42,14 +42,14 @@ def text_constant_remarks(
     views: Iterable[ViewPlan], lake: Lake, snapshots: Mapping[str, int]
 ) -> list[str]:
     """Warns about filter constants in the planned features that match no stored value."""
-    check = ConstantCheck(lake, snapshots)
+    check = LiteralCheck(lake, snapshots)
     check.add_views(views)
     return check.remarks()
 
 
 def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
     """Warns about filter constants in a view that match no value in the latest snapshot."""
-    plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
+    plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     return text_constant_remarks([plan], lake, {})
 
 
@@ -60,7 +60,7 @@ def join_constant_remarks(
 
     ``result_path`` is the path of the join's result file.
     """
-    check = ConstantCheck(lake, snapshots)
+    check = LiteralCheck(lake, snapshots)
     check.add_plan(plan, result_path)
     return check.remarks()
 
@@ -72,8 +72,8 @@ def rule_constant_remarks(
     if not isinstance(source.expect, Expect):
         return []
     check, scope = (
-        ConstantCheck(lake, {}),
-        NameScope(ColumnReader("this load", source.columns, read_load)),
+        LiteralCheck(lake, {}),
+        NameScope(TableScanner("this load", source.columns, read_load)),
     )
     for name, rule in source.expect.rows.items():
         # A list of allowed values with a typo rejects rows, which is reported anyway.
@@ -92,19 +92,19 @@ class _Condition:
     features: list[str]
 
 
-class ConstantCheck:
+class LiteralCheck:
     """Checks that constants in conditions occur in the given or latest table snapshots."""
 
     def __init__(self, lake: Lake, snapshots: Mapping[str, int]) -> None:
         self._lake, self._snapshots = lake, snapshots
-        self._tables: dict[Source, ColumnReader] = {}
+        self._tables: dict[Source, TableScanner] = {}
         self._conditions: dict[Any, _Condition] = {}
 
     def add(self, name: str, feature: Feature, scope: NameScope) -> list[ValueOrigin]:
         """Registers an expression's conditions for checking and returns its value origins."""
         for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
-            for op, subject, constants in _comparisons(expr):
-                origins = scope.origins(subject)
+            for op, subject, constants in _find_comparisons(expr):
+                origins = scope.resolve_origins(subject)
                 if not origins or not (
                     isinstance(constants[0], str) or _are_integer_columns(origins)
                 ):
@@ -115,9 +115,9 @@ class ConstantCheck:
                     *((structural_key(origin.expr), origin.table) for origin in origins),
                 )
                 search = ConstantSearch(op, origins, dict.fromkeys(constants))
-                condition = _Condition(_describe(subject), constants, search, [])
+                condition = _Condition(_describe_operand(subject), constants, search, [])
                 self._conditions.setdefault(key, condition).features.append(name)
-        return scope.origins(feature)
+        return scope.resolve_origins(feature)
 
     def add_views(self, views: Iterable[ViewPlan]) -> dict[str, list[ValueOrigin]]:
         """Registers the views' conditions for checking.
@@ -128,7 +128,7 @@ class ConstantCheck:
         for view in views:
             source = view.view.source
             upstream_plan = join_plan(source, view.source_columns)
-            table = ColumnReader(source.table, source.columns, partial(self._read, source))
+            table = TableScanner(source.table, source.columns, partial(self._read_batches, source))
             table = self._tables.setdefault(source, table)
             scope = NameScope(table, self.add_views(upstream_plan.views if upstream_plan else ()))
             features: list[tuple[str, Feature]] = [*view.aggregations.items(), *view.derived]
@@ -141,8 +141,8 @@ class ConstantCheck:
         Request fields are read from the result file ``result_path``.
         """
         outputs = self.add_views(plan.views)
-        fields = ColumnReader(
-            "the spine", plan.request_columns, partial(result_batches, result_path)
+        fields = TableScanner(
+            "the spine", plan.request_columns, partial(read_result_batches, result_path)
         )
         for request in plan.requests:
             scope = NameScope(fields, dict(outputs))
@@ -153,7 +153,9 @@ class ConstantCheck:
         """Scans the data and returns warnings about unmatched constants."""
         conditions = self._conditions.values()
         run_searches([condition.search for condition in conditions])
-        return [remark for each in conditions for remark in _remarks(each, only_misspellings)]
+        return [
+            remark for each in conditions for remark in _condition_remarks(each, only_misspellings)
+        ]
 
     def _add_features(
         self, view: str, features: Iterable[tuple[str, Feature]], scope: NameScope
@@ -164,17 +166,17 @@ class ConstantCheck:
             outputs[f"@{view}:{name}"] = outputs[joined_column(view, name)] = origins
         return outputs
 
-    def _read(self, source: Source, columns: list[str]) -> Iterable[pa.Table]:
-        table, snapshot = events_of(source, self._lake), self._snapshots.get(source.table)
+    def _read_batches(self, source: Source, columns: list[str]) -> Iterable[pa.Table]:
+        table, snapshot = open_event_table(source, self._lake), self._snapshots.get(source.table)
         return table.pieces(table.latest() if snapshot is None else snapshot, columns)
 
 
-def _comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
+def _find_comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
     """Yields (operator, operand, constants) for each comparison with constants."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
         operands = [arg for arg in call.args if not isinstance(arg, Lit)]
         op = "eq" if call.op in ("ne", "is_in") else call.op
-        if op in _VERBS and len(operands) == 1:
+        if op in _OP_DESCRIPTIONS and len(operands) == 1:
             values = [a.value for a in call.args if type(a) is Lit and a.dtype in ("str", "int")]
             constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _SENTINELS)
             if constants:
@@ -191,17 +193,17 @@ def _are_integer_columns(origins: Iterable[ValueOrigin]) -> bool:
     )
 
 
-def _describe(value: Expr) -> str:
+def _describe_operand(value: Expr) -> str:
     if isinstance(value, Call) and len(value.args) == 1:
-        return f"{_describe(value.args[0])}.{value.op}({', '.join(map(str, value.params))})"
+        return f"{_describe_operand(value.args[0])}.{value.op}({', '.join(map(str, value.params))})"
     names = " and ".join(name.removeprefix("@") for name in value.names()) or "constants"
     return f"a value from {names}" if isinstance(value, Call) else names
 
 
-def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
+def _condition_remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
     feature, *other_features = dict.fromkeys(condition.features)
-    prefix = f"{feature} {_VERBS[search.op].format(condition.subject)}"
+    prefix = f"{feature} {_OP_DESCRIPTIONS[search.op].format(condition.subject)}"
     note = (
         f" The same condition is used in {_format_list(other_features)}." if other_features else ""
     )

@@ -20,13 +20,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.batch.bad_values import BadValues
+from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import canonical, from_data, to_data
+from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
-from tondo.features.language.zones import DATABASE_VERSION, uses_zones
-from tondo.features.offline.join import Join, JoinReport, local_join, read_snapshots
+from tondo.features.language.zones import TZDATA_VERSION, uses_zones
+from tondo.features.offline.join import Join, JoinReport, create_local_join, resolve_snapshots
 from tondo.features.offline.lake import EraseResult, Lake
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import EVENT_TIME, spine_parts
@@ -44,7 +44,7 @@ from tondo.features.system.files import atomic_write, sync_folder, write_file
 from tondo.features.values.naming import did_you_mean
 
 RECORD_FILE, SPINE_FILE, DATA_FILE = "record.json", "spine.parquet", "data.parquet"
-_BAD_VALUES = "bad-values.json"
+_BAD_VALUES_FILE = "bad-values.json"
 """Error and NaN counts, if any. A separate file, because the record's fields are fixed."""
 
 
@@ -121,7 +121,7 @@ def build_training_set(
 
     If a training set with the same plan, spine and snapshots exists, returns that one.
     """
-    snapshots = read_snapshots(plan, lake)
+    snapshots = resolve_snapshots(plan, lake)
     with staging_folder(Path(folder)) as staging_dir:
         parts = spine_parts(spine, plan, time_column)
         write_tables(
@@ -136,12 +136,12 @@ def build_training_set(
             "splits": {name: serialize_split(split) for name, split in (splits or {}).items()},
         }
         if uses_zones(record["plan"]):
-            record["tzdata"] = DATABASE_VERSION
-        training_set_id = hashlib.sha256(canonical(record)).hexdigest()[:16]
+            record["tzdata"] = TZDATA_VERSION
+        training_set_id = hashlib.sha256(to_canonical_json(record)).hexdigest()[:16]
         destination = Path(folder).absolute() / training_set_id
         if destination.is_dir():
             return load_training_set(destination)
-        report = (join or local_join(lake))(
+        report = (join or create_local_join(lake))(
             plan,
             staging_dir / SPINE_FILE,
             staging_dir / DATA_FILE,
@@ -159,7 +159,7 @@ def build_training_set(
         }
         (staging_dir / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
         if bad_values := report.bad_values:
-            (staging_dir / _BAD_VALUES).write_bytes(
+            (staging_dir / _BAD_VALUES_FILE).write_bytes(
                 orjson.dumps({"errors": bad_values.errors, "nans": bad_values.nans})
             )
         try:
@@ -184,25 +184,25 @@ def load_training_set(folder: str | Path) -> TrainingSet:
         raise DamagedData(f"{path} is not a valid training set record: {error}", "") from None
 
 
-def read_bad_values(folder: Path) -> BadValues:
+def read_bad_values(folder: Path) -> BadValueCounts:
     """Reads a training set's error and NaN counts. Raises DamagedData if they are corrupt."""
-    path = folder / _BAD_VALUES
+    path = folder / _BAD_VALUES_FILE
     try:
         counts = orjson.loads(path.read_bytes())
-        return BadValues(Counter(counts["errors"]), Counter(counts["nans"]))
+        return BadValueCounts(Counter(counts["errors"]), Counter(counts["nans"]))
     except FileNotFoundError:
-        return BadValues()
+        return BadValueCounts()
     except (orjson.JSONDecodeError, KeyError, TypeError) as error:
         raise DamagedData(f"{path} is damaged: {error}", "Delete this file.") from None
 
 
-def training_sets(folder: str | Path) -> list[TrainingSet]:
+def list_training_sets(folder: str | Path) -> list[TrainingSet]:
     """Lists the training sets in a folder, newest first."""
     sets = [load_training_set(path.parent) for path in Path(folder).glob(f"*/{RECORD_FILE}")]
     return sorted(sets, key=lambda item: (-item.created_at, item.id))
 
 
-def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinReport:
+def rebuild_training_set(training_set: TrainingSet, out: str | Path, join: Join) -> JoinReport:
     """Rebuilds a training set from its snapshots and verifies that the bytes are identical.
 
     Raises DamagedData if they differ, NotFound if a snapshot is gone, Conflict if the set is marked
@@ -231,10 +231,10 @@ def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinRepor
             "its original folder and uses the same lake. The existing data is still complete.",
         ) from error
     digest = file_digest(path)
-    if digest != training_set.digest and training_set.tzdata not in (None, DATABASE_VERSION):
+    if digest != training_set.digest and training_set.tzdata not in (None, TZDATA_VERSION):
         raise DamagedData(
             f"training set {training_set.id} was built with time zone database "
-            f"{training_set.tzdata} and cannot be reproduced with {DATABASE_VERSION}",
+            f"{training_set.tzdata} and cannot be reproduced with {TZDATA_VERSION}",
             "Install the original version of the tzdata package, or build a new training set.",
         )
     if digest != training_set.digest:
@@ -268,7 +268,7 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
         message = f"{folder} is not a training set: {error}"
         raise DamagedData(message, "Remove the folder.") from None
     files = [folder / SPINE_FILE, folder / DATA_FILE]
-    is_affected = is_stale or any(has_rows_of(path, subject) for path in files)
+    is_affected = is_stale or any(contains_entity(path, subject) for path in files)
     if is_affected and not record.get("erased"):
         _write_record(folder, record | {"erased": True})
     spine_result, data_result = (erase_from_parquet(path, subject) for path in files)
@@ -288,32 +288,34 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
 
 def erase_from_parquet(path: Path, subject: Subject) -> EraseResult:
     """Removes an entity's rows from a Parquet file, if the file has the entity's key columns."""
-    if not has_rows_of(path, subject):
+    if not contains_entity(path, subject):
         return EraseResult(looked=1)
     rows, size = 0, path.stat().st_size
     with (
         atomic_write(path, sync=True) as temp_path,
         _open_parquet(path) as file,
-        pq.ParquetWriter(temp_path, file.schema_arrow, compression=_codec(file)) as writer,
+        pq.ParquetWriter(
+            temp_path, file.schema_arrow, compression=_compression_codec(file)
+        ) as writer,
     ):
         for table in _read_row_groups(file, file.schema_arrow.names):
-            remaining_rows = table.filter(pc.invert(subject.rows_of(table)))
+            remaining_rows = table.filter(pc.invert(subject.row_mask(table)))
             rows += table.num_rows - remaining_rows.num_rows
             writer.write_table(remaining_rows)
     sync_folder(path.parent)
     return EraseResult(rows, 1, 1, size)
 
 
-def has_rows_of(path: Path, subject: Subject) -> bool:
+def contains_entity(path: Path, subject: Subject) -> bool:
     """Checks whether a Parquet file contains rows for an entity."""
     with _open_parquet(path) as file:
-        names = subject.columns_in(file.schema_arrow)
+        names = subject.required_columns(file.schema_arrow)
         return bool(names) and any(
-            pc.any(subject.rows_of(table)).as_py() for table in _read_row_groups(file, names)
+            pc.any(subject.row_mask(table)).as_py() for table in _read_row_groups(file, names)
         )
 
 
-def schema_of(path: Path) -> pa.Schema:
+def read_parquet_schema(path: Path) -> pa.Schema:
     """Reads a Parquet file's schema. Raises DamagedData if the file is corrupt."""
     with _open_parquet(path) as file:
         return file.schema_arrow
@@ -336,7 +338,7 @@ def _read_row_groups(file: pq.ParquetFile, names: list[str]) -> Iterator[pa.Tabl
     return (file.read_row_group(group, columns=names) for group in range(file.num_row_groups))
 
 
-def _codec(file: pq.ParquetFile) -> str:
+def _compression_codec(file: pq.ParquetFile) -> str:
     metadata = file.metadata
     if not (metadata.num_row_groups and metadata.num_columns):
         return "snappy"

@@ -16,19 +16,19 @@ import pyarrow as pa
 from tondo.features.algebra.view import on_time_events, typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.known_rows import (
+    DuplicateChecker,
     Ints,
-    KnownRows,
-    Numbers,
     NumberSet,
+    UInt64Array,
     non_null_mask,
     row_digests,
 )
 
-POSITION = "__position"
+POSITION_COLUMN = "__position"
 """The column that stores each row's index within its load."""
 
 
-def rule_name(source: Source) -> str:
+def uniqueness_rule_name(source: Source) -> str:
     """Returns the uniqueness rule's display name for reports and dead letters."""
     names = ", ".join(source.unique_columns)
     return f"({names}) is unique" if len(source.unique_columns) > 1 else f"{names} is unique"
@@ -37,7 +37,7 @@ def rule_name(source: Source) -> str:
 def duplicate_positions(
     read: Callable[[], Iterable[pa.Table]],
     source: Source,
-    stored_rows: KnownRows,
+    stored_rows: DuplicateChecker,
     replaced_range: tuple[int, int],
     folder: Path | None,
 ) -> Ints:
@@ -48,32 +48,34 @@ def duplicate_positions(
     files.
     """
     key = source.unique_columns
-    has_key = stored_rows.values_outside(key, *replaced_range)
-    has_event = stored_rows.values_outside(
+    has_key = stored_rows.value_matcher_outside_range(key, *replaced_range)
+    has_event = stored_rows.value_matcher_outside_range(
         [*dict.fromkeys((*key, *source.id_columns))], *replaced_range
     )
     seen_keys, repeated_keys, has_repeated_keys = NumberSet(folder), NumberSet(folder), False
     positions = [np.zeros(0, np.int64)]
-    for rows in _candidates(read(), source):
+    for rows in _iter_candidate_rows(read(), source):
         is_stored = has_key(rows)
         is_duplicate = is_stored & ~has_event(rows) if source.event_id else is_stored
-        positions.append(rows[POSITION].to_numpy()[is_duplicate])
+        positions.append(rows[POSITION_COLUMN].to_numpy()[is_duplicate])
         hashes, counts = np.unique(_hash_keys(rows, source)[~is_stored], return_counts=True)
-        repeated_hashes = hashes[(counts > 1) | seen_keys.has(hashes)]
+        repeated_hashes = hashes[(counts > 1) | seen_keys.contains(hashes)]
         has_repeated_keys |= bool(len(repeated_hashes))
         repeated_keys.add(repeated_hashes)
         seen_keys.add(hashes)
     if has_repeated_keys:
         columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
         candidates = pa.concat_tables(
-            rows.select([*columns, POSITION]).filter(repeated_keys.has(_hash_keys(rows, source)))
-            for rows in _candidates(read(), source)
+            rows.select([*columns, POSITION_COLUMN]).filter(
+                repeated_keys.contains(_hash_keys(rows, source))
+            )
+            for rows in _iter_candidate_rows(read(), source)
         )
         positions.append(_rejected_positions(candidates, source))
     return np.unique(np.concatenate(positions))
 
 
-def _candidates(batches: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
+def _iter_candidate_rows(batches: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
     """Yields on-time rows with a non-null key. Features ignore late rows anyway."""
     for batch in batches:
         rows = on_time_events(batch, source)
@@ -81,7 +83,7 @@ def _candidates(batches: Iterable[pa.Table], source: Source) -> Iterator[pa.Tabl
             yield rows.filter(has_key)
 
 
-def _hash_keys(rows: pa.Table, source: Source) -> Numbers:
+def _hash_keys(rows: pa.Table, source: Source) -> UInt64Array:
     """Hashes each unique key to 64 bits. Collisions are resolved later by comparing values."""
     key = typed_columns(rows, source, source.unique_columns)
     return np.asarray(row_digests([*key.values()])[0])
@@ -103,4 +105,4 @@ def _rejected_positions(candidates: pa.Table, source: Source) -> Ints:
         is_first |= (ids == ids[:, first_indices]).all(axis=0) & non_null_mask(
             rows, source.id_columns
         )
-    return np.asarray(rows[POSITION].to_numpy()[~is_first])
+    return np.asarray(rows[POSITION_COLUMN].to_numpy()[~is_first])

@@ -19,7 +19,7 @@ _MAX_ORIGINS = 100
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ColumnReader:
+class TableScanner:
     """A table's display name, column types and batch reader."""
 
     name: str
@@ -32,34 +32,36 @@ class ValueOrigin:
     """The origin of a value: an expression over one table's columns, or a constant."""
 
     expr: Expr
-    table: ColumnReader | None = None
+    table: TableScanner | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class NameScope:
     """The columns and features that expressions can read, named as in ``Expr.names``."""
 
-    table: ColumnReader | None = None
+    table: TableScanner | None = None
     features: dict[str, list[ValueOrigin]] = field(default_factory=dict)
 
-    def origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
+    def resolve_origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
         """Returns a value's possible origins, or an empty list if any is unknown."""
         if isinstance(value, Aggregation):
             is_selector = (
                 value.kind in _SELECTOR_AGGREGATIONS and value.k is None and value.group is None
             )
-            return self.origins(value.of) if is_selector and value.of is not None else []
+            return self.resolve_origins(value.of) if is_selector and value.of is not None else []
         if isinstance(value, Lit):
             return [ValueOrigin(value)]
         if isinstance(value, Call):
-            return self._origins_of_call(value)
+            return self._resolve_call_origins(value)
         name = next(iter(value.names()), "")
         if self.table is not None and name in self.table.dtypes:
             return [ValueOrigin(value, self.table)]
         return self.features.get(name, [])
 
-    def _origins_of_call(self, call: Call) -> list[ValueOrigin]:
-        args = [self.origins(arg) for arg in (call.args[1:] if call.op == "if" else call.args)]
+    def _resolve_call_origins(self, call: Call) -> list[ValueOrigin]:
+        args = [
+            self.resolve_origins(arg) for arg in (call.args[1:] if call.op == "if" else call.args)
+        ]
         if not 0 < math.prod(map(len, args)) <= _MAX_ORIGINS:
             return []
         if call.op in ("if", "fill_null"):

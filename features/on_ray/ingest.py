@@ -18,18 +18,18 @@ from tondo.features.offline.ingest import (
     FUTURE_TOLERANCE,
     IngestReport,
     RowValidator,
-    dead_letter_table,
+    dead_letter_spec,
     find_duplicates,
     noop_report,
     plan_ingest,
 )
-from tondo.features.offline.known_rows import Ints, known_rows
+from tondo.features.offline.known_rows import Ints, open_duplicate_checker
 from tondo.features.offline.lake import REPEATED_ROWS_KEY
-from tondo.features.offline.lake_place import LakeLocation
+from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.offline.open_schema import RequiredColumns
 from tondo.features.on_ray.runner import RayRunner
 from tondo.features.reading.arrow_files import ParquetRows
-from tondo.features.reading.column import Remarks
+from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
@@ -56,7 +56,7 @@ class StagedChunk:
     rows: StagedFiles
     letters: StagedFiles | None
     counts: Counter[str]
-    remarks: Remarks
+    remarks: ConversionWarnings
     known: int
 
 
@@ -96,8 +96,8 @@ def ingest_on_ray(
         FileChunk(rows.file, rows.format, groups, positions)
         for (rows, groups), positions in zip(file_parts, duplicates, strict=True)
     ]
-    stage_task = partial(stage_piece, lake.place, validator, again)
-    dead_letters = dead_letter_table(source).name
+    stage_task = partial(stage_chunk, lake.place, validator, again)
+    dead_letters = dead_letter_spec(source).name
     with lake.writing(source.table), lake.writing(dead_letters):
         try:
             runner = RayRunner(f"ingest:{source.name}", progress, is_here=is_here)
@@ -119,9 +119,9 @@ def ingest_on_ray(
                 source.table, staged_files, digest=ingest_plan.digest, summary=ingest_plan.marks
             )
         except BaseException:
-            _discard(lake, source.table, [chunk.rows_id for chunk in chunks])
+            _discard_staged_files(lake, source.table, [chunk.rows_id for chunk in chunks])
             if dead_letters in lake.tables():
-                _discard(lake, dead_letters, [chunk.letters_id for chunk in chunks])
+                _discard_staged_files(lake, dead_letters, [chunk.letters_id for chunk in chunks])
             raise
     counts = sum((result.counts for result in staged_chunks), Counter[str]())
     existing_rows = sum(result.known for result in staged_chunks)
@@ -130,7 +130,7 @@ def ingest_on_ray(
     )
 
 
-def stage_piece(
+def stage_chunk(
     location: LakeLocation, shared_validator: RowValidator, reingest: bool, chunk: FileChunk
 ) -> StagedChunk:
     """Reads, converts and validates a chunk's rows, and stages them for a later commit.
@@ -143,8 +143,8 @@ def stage_piece(
         shared_validator.source,
     )
     validator.duplicates = chunk.duplicates
-    file = TypedRows.of(chunk.file, source.columns, chunk.format)
-    with known_rows(lake, source, reingest) as existing_rows:
+    file = TypedRows.from_file(chunk.file, source.columns, chunk.format)
+    with open_duplicate_checker(lake, source, reingest) as existing_rows:
         new_rows = (
             validator.accept(t, file.file.name, existing_rows)
             for t in file.tables(chunk.row_groups)
@@ -152,11 +152,11 @@ def stage_piece(
         rows = lake.stage(source.table, new_rows, chunk.rows_id)
     dead_letters = None
     if validator.dead:
-        table = dead_letter_table(source)
+        table = dead_letter_spec(source)
         lake.create(table)
         dead_letters = lake.stage(table.name, validator.dead, chunk.letters_id)
     return StagedChunk(rows, dead_letters, validator.counts, file.remarks, existing_rows.count)
 
 
-def _discard(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:
+def _discard_staged_files(lake: IcebergLake, table: str, write_ids: Sequence[uuid.UUID]) -> None:
     lake.discard(table, [StagedFiles(str(write_id), 0, ()) for write_id in write_ids])

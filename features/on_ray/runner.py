@@ -17,7 +17,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import JoinReport, run_join
-from tondo.features.offline.lake_place import LakeLocation
+from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.offline.spine import EVENT_TIME
 from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
@@ -42,7 +42,7 @@ class RayRunner:
         if is_here:
             node_id = ray.get_runtime_context().get_node_id()
             self._options = {"label_selector": {"ray.io/node-id": node_id}}
-        quiet_ray_data()
+        silence_ray_data()
 
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
@@ -128,7 +128,7 @@ def join_on_ray(
     )
 
 
-def quiet_ray_data() -> None:
+def silence_ray_data() -> None:
     """Hides Ray Data's progress output, because Tondo shows its own."""
     ray.data.DataContext.get_current().enable_progress_bars = False
     logging.getLogger("ray.data").setLevel(logging.ERROR)

@@ -13,18 +13,18 @@ from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.durations import FOREVER
 from tondo.features.online.served import NOWHERE, Position
-from tondo.features.online.store import Origin, Version
+from tondo.features.online.store import CacheOrigin, Version
 
 CacheKey = tuple[int, bytes]
 """A (view index within the plan, entity key) pair."""
 
 _NEGATIVE_TTL_DIVISOR = 10
-_JITTER = 1_024
+_JITTER_STEPS = 1_024
 _NO_VERSION = (0, NEVER)
 
 
 @dataclass(frozen=True, slots=True)
-class Memo:
+class MemoizedValues:
     """Memoized feature values, valid for query times in [``begins``, ``ends``), in µs.
 
     ``parts`` contains one list of values per window, and ``starts`` the corresponding window
@@ -57,8 +57,8 @@ class CachedEntity:
     newest: int
     through: int
     fetched: int
-    origin: Origin | None = None
-    memo: Memo | None = None
+    origin: CacheOrigin | None = None
+    memo: MemoizedValues | None = None
     floor: int = field(init=False)
     since: int = field(init=False)
     expires: int = field(init=False, default=0)
@@ -87,24 +87,24 @@ class CellCache:
         self._life = ttl_us
         self._capacity = capacity
         self._entries: dict[CacheKey, CachedEntity] = {}
-        self._current: dict[int, tuple[int, int]] = {}
+        self._current_versions: dict[int, tuple[int, int]] = {}
         self._lock = threading.Lock()
 
-    def fresh(self, key: CacheKey, now: int, q: int) -> CachedEntity | None:
+    def get_fresh(self, key: CacheKey, now: int, q: int) -> CachedEntity | None:
         """Returns the entry if it has not expired and is valid for the query time ``q``."""
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
             return None
-        version_number, cut = self._current.get(key[0], _NO_VERSION)
+        version_number, cut = self._current_versions.get(key[0], _NO_VERSION)
         return entry if entry.position.version == version_number or q < cut else None
 
     def any(self, key: CacheKey) -> CachedEntity | None:
         """Returns the entry even if it has expired, or None if it is not cached."""
         return self._entries.get(key)
 
-    def see(self, view: int, version: Version) -> None:
+    def record_version(self, view: int, version: Version) -> None:
         """Records a view's current version; call it before the view's first ``put``."""
-        self._current[view] = version.number, version.cut
+        self._current_versions[view] = version.number, version.cut
 
     def put(self, key: CacheKey, entry: CachedEntity, stale_from: int = FOREVER) -> None:
         """Caches an entry. The view's current version must already be recorded.
@@ -135,4 +135,4 @@ def jittered_ttl(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -
     they can appear at any time.
     """
     ttl_us = ttl_us if is_known else ttl_us // _NEGATIVE_TTL_DIVISOR
-    return ttl_us - ttl_us * (crc32(key) % _JITTER) // (spread * _JITTER)
+    return ttl_us - ttl_us * (crc32(key) % _JITTER_STEPS) // (spread * _JITTER_STEPS)

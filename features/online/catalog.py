@@ -47,7 +47,7 @@ Entries = tuple[VersionEntry, ...]
 """A view's versions in order: current, previously published, unpublished."""
 
 
-def entry_of(entries: Entries, version: Version) -> VersionEntry:
+def get_entry(entries: Entries, version: Version) -> VersionEntry:
     """Returns a version's entry, or an empty entry if the version is not listed."""
     matching_entries = (entry for entry in entries if entry.version == version)
     return next(matching_entries, VersionEntry(version, heads=(None,) * version.partitions))
@@ -55,7 +55,7 @@ def entry_of(entries: Entries, version: Version) -> VersionEntry:
 
 def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
     """Returns the entries with a new tail, dropping failed attempts at the same version number."""
-    entry = dataclasses.replace(entry_of(entries, version), tail=tail)
+    entry = dataclasses.replace(get_entry(entries, version), tail=tail)
     remaining_entries = (
         e
         for e in entries
@@ -66,7 +66,7 @@ def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
 
 def with_head(entries: Entries, version: Version, partition: int, name: str) -> Entries:
     """Returns a copy of the entries with the partition's head set to ``name``."""
-    entry = entry_of(entries, version)
+    entry = get_entry(entries, version)
     heads = (*entry.heads[:partition], name, *entry.heads[partition + 1 :])
     return _upsert_entry(entries, dataclasses.replace(entry, heads=heads))
 
@@ -76,7 +76,7 @@ def with_current_version(entries: Entries, version: Version) -> Entries:
 
     Raises NotFound if it has no tail.
     """
-    entry = entry_of(entries, version)
+    entry = get_entry(entries, version)
     if entry.tail is None:
         raise NotFound(
             f"version {version.number} of {version.view} has no tail",
@@ -102,18 +102,18 @@ def published_versions(entries: Entries) -> tuple[Version, ...]:
     return tuple(entry.version for entry in entries if entry.published)
 
 
-def files(entries: Iterable[VersionEntry]) -> set[str]:
+def referenced_files(entries: Iterable[VersionEntry]) -> set[str]:
     """Returns the names of all files that the entries reference."""
-    return {name for entry in entries for name in piece_names(entry)}
+    return {name for entry in entries for name in part_names(entry)}
 
 
-def encode(entries: Entries) -> bytes:
+def encode_entries(entries: Entries) -> bytes:
     """Serializes entries as a checksum followed by JSON."""
     text = orjson.dumps(entries)
     return zlib.crc32(text).to_bytes(4, "big") + text
 
 
-def decode(raw: bytes) -> Entries:
+def decode_entries(raw: bytes) -> Entries:
     """Deserializes entries. Raises DamagedData on a checksum mismatch."""
     if zlib.crc32(raw[4:]).to_bytes(4, "big") != raw[:4]:
         raise DamagedData(
@@ -131,7 +131,7 @@ def decode(raw: bytes) -> Entries:
     )
 
 
-def piece_names(entry: VersionEntry) -> list[str]:
+def part_names(entry: VersionEntry) -> list[str]:
     """Returns the names of a version's tail and heads, in that order."""
     tail_names = [entry.tail.name] if entry.tail else []
     return tail_names + [name for name in entry.heads if name]

@@ -9,7 +9,7 @@ from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
+from tondo.features.offline.bad_value_remarks import error_remarks, view_error_causes
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
@@ -24,12 +24,14 @@ class CellErrors:
 
     def __init__(self, view: FeatureView, cut: int) -> None:
         keys = view.entity.keys
-        self._causes = view_causes(ViewPlan.of(view.name, view, keys, tuple(view.features)))
+        self._causes = view_error_causes(
+            ViewPlan.from_view(view.name, view, keys, tuple(view.features))
+        )
         fallible_features = tuple(
             name for name in view.features if self._causes[f"{view.name}:{name}"]
         )
-        self._plan, self._cut = ViewPlan.of(view.name, view, keys, fallible_features), cut
-        self._errors, self._entities = Counter[str](), 0
+        self._plan, self._cut = ViewPlan.from_view(view.name, view, keys, fallible_features), cut
+        self._error_counts, self._entity_count = Counter[str](), 0
 
     def count(self, cells: Iterable[Cell]) -> Iterator[Cell]:
         """Yields the cells unchanged, and counts their errors."""
@@ -41,11 +43,13 @@ class CellErrors:
             entry = CachedEntity((OpenCell(slots, cell[1]),), NOWHERE, NEVER, NEVER, self._cut)
             for name, value in zip(reader.names, reader.values(entry, self._cut), strict=True):
                 if value[1] == "error":
-                    self._errors[f"{self._plan.role}:{name}"] += 1
-            self._entities += 1
+                    self._error_counts[f"{self._plan.role}:{name}"] += 1
+            self._entity_count += 1
             yield cell
 
     def remarks(self) -> list[str]:
         """Returns messages that summarize the errors and their causes."""
-        total_label = f"{self._entities:,} {'entity' if self._entities == 1 else 'entities'}"
-        return error_remarks(self._causes, self._errors, total_label)
+        total_label = (
+            f"{self._entity_count:,} {'entity' if self._entity_count == 1 else 'entities'}"
+        )
+        return error_remarks(self._causes, self._error_counts, total_label)

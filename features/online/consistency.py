@@ -15,30 +15,35 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import late_event_mask, micros, well_formed_mask
-from tondo.features.batch.join import assemble, join_in_memory, key_table, stored_table
-from tondo.features.batch.kernel import AsOf, features_as_of
-from tondo.features.batch.queries import Ints, Mask, entity_codes, numbers_of
+from tondo.features.algebra.view import late_event_mask, to_micros_array, well_formed_mask
+from tondo.features.batch.join import (
+    assemble_output_table,
+    join_in_memory,
+    key_table,
+    stored_features_table,
+)
+from tondo.features.batch.kernel import PointInTimeFeatures, features_as_of
+from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import REPLACED_AT_KEY
-from tondo.features.offline.lake import OFFSET, PARTITION, Lake
-from tondo.features.online.behind import (
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
+from tondo.features.online.log_cut import events_for_cut
+from tondo.features.online.rejoined import RejoinFunction
+from tondo.features.online.served import NOWHERE, Position
+from tondo.features.online.served_events import (
     NEVER,
     ChunkReader,
     FreshnessGap,
     load_entity_events,
-    offset_of,
+    partition_offset,
 )
-from tondo.features.online.log_cut import events_for_cut
-from tondo.features.online.rejoined import Rejoin
-from tondo.features.online.served import NOWHERE, Position
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
-AT = "__at"
+REQUEST_TIME_COLUMN = "__at"
 _MIN_TIME = -(1 << 62)
-_POSITION_COLUMNS = [PARTITION, OFFSET]
+_POSITION_COLUMNS = [PARTITION_COLUMN, OFFSET_COLUMN]
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +51,7 @@ class LoggedRows:
     """Logged requests and the feature values served for them.
 
     Attributes:
-        spine: The entity keys, request fields and request timestamp (``AT``).
+        spine: The entity keys, request fields and request timestamp (``REQUEST_TIME_COLUMN``).
         values: The served values by output column.
         positions: Each row's served position, by role.
         checked: A mask per output column that excludes substituted and failed values.
@@ -59,7 +64,7 @@ class LoggedRows:
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class MismatchStats:
     """Mismatch statistics for one output column's served and recomputed values."""
 
     column: str
@@ -80,11 +85,11 @@ class Comparison:
         """The number of rows where both values are non-null. ``smape`` averages over these rows."""
         return self.rows - self.both_null - self.served_null - self.recomputed_null
 
-    def combine(self, other: Comparison) -> Comparison:
+    def combine(self, other: MismatchStats) -> MismatchStats:
         """Combines two comparisons of the same column over different rows."""
         smape_sum = self.smape * self.pairs + other.smape * other.pairs
         count_fields = ("rows", "both_null", "served_null", "recomputed_null", "different")
-        return Comparison(
+        return MismatchStats(
             column=self.column,
             smape=smape_sum / max(1, self.pairs + other.pairs),
             **{name: getattr(self, name) + getattr(other, name) for name in count_fields},
@@ -100,8 +105,8 @@ class ConsistencyReport:
     """
 
     rows: int
-    at_position: tuple[Comparison, ...]
-    at_time: tuple[Comparison, ...]
+    at_position: tuple[MismatchStats, ...]
+    at_time: tuple[MismatchStats, ...]
     gaps: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
 
     @property
@@ -128,7 +133,7 @@ def check_consistency(
     plan: ServicePlan,
     sources: Mapping[str, pa.Table],
     logged_rows: LoggedRows,
-    rejoin: Rejoin = _skip_rejoin,
+    rejoin: RejoinFunction = _skip_rejoin,
 ) -> ConsistencyReport:
     """Compares served rows with values recomputed at their positions and at request time.
 
@@ -148,27 +153,28 @@ def check_in_chunks(
     plan: ServicePlan,
     sources: Mapping[str, ChunkReader],
     logged_rows: LoggedRows,
-    rejoin: Rejoin = _skip_rejoin,
+    rejoin: RejoinFunction = _skip_rejoin,
 ) -> ConsistencyReport:
     """Checks consistency against sources of any size, loading only the served entities' events."""
     events, gaps = dict[str, pa.Table](), []
     for name, read_chunks in sources.items():
         views = [view for view in plan.views if view.view.source.name == name]
-        keys = [key_table(view, logged_rows.spine, AT, 0) for view in views]
+        keys = [key_table(view, logged_rows.spine, REQUEST_TIME_COLUMN, 0) for view in views]
         events[name] = load_entity_events(views, keys, read_chunks)
         gaps += _freshness_gaps(views, read_chunks, logged_rows)
     events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
     outputs_at_position = recompute_outputs(plan, events_by_role, logged_rows, rejoin)
     visible_events = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
-    outputs_at_time = join_in_memory(plan, visible_events, logged_rows.spine, AT)
+    outputs_at_time = join_in_memory(plan, visible_events, logged_rows.spine, REQUEST_TIME_COLUMN)
     return ConsistencyReport(
         rows=logged_rows.spine.num_rows,
         at_position=tuple(
-            compare(o.column, logged_rows, outputs_at_position.column(o.column))
+            compare_column(o.column, logged_rows, outputs_at_position.column(o.column))
             for o in plan.outputs
         ),
         at_time=tuple(
-            compare(o.column, logged_rows, outputs_at_time.column(o.column)) for o in plan.outputs
+            compare_column(o.column, logged_rows, outputs_at_time.column(o.column))
+            for o in plan.outputs
         ),
         gaps=np.concatenate([*gaps, np.zeros(0, dtype=np.int64)]),
     )
@@ -185,15 +191,17 @@ def _freshness_gaps(
     if any(gap.is_streamed for gap in gaps):
         for events in read_chunks([source.available_at, *_POSITION_COLUMNS]):
             for gap in gaps:
-                gap.look(events, source)
-    return [gap.before(micros(logged_rows.spine.column(AT))) for gap in gaps]
+                gap.update(events, source)
+    return [
+        gap.gaps_at(to_micros_array(logged_rows.spine.column(REQUEST_TIME_COLUMN))) for gap in gaps
+    ]
 
 
 def recompute_outputs(
     plan: ServicePlan,
     events: Mapping[str, pa.Table],
     logged_rows: LoggedRows,
-    rejoin: Rejoin = _skip_rejoin,
+    rejoin: RejoinFunction = _skip_rejoin,
 ) -> pa.Table:
     """Recomputes each row's outputs from the events visible at its served position.
 
@@ -205,14 +213,14 @@ def recompute_outputs(
         features = features_at_positions(
             view, events[view.role], logged_rows.spine, positions, rejoin
         )
-        stored_features[view.role] = stored_table(plan, view, features)
-    return assemble(plan, logged_rows.spine, AT, stored_features)
+        stored_features[view.role] = stored_features_table(plan, view, features)
+    return assemble_output_table(plan, logged_rows.spine, REQUEST_TIME_COLUMN, stored_features)
 
 
 def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
     """Merges reports, adding up the counts for each column."""
-    position_totals: dict[str, Comparison] = {}
-    time_totals: dict[str, Comparison] = {}
+    position_totals: dict[str, MismatchStats] = {}
+    time_totals: dict[str, MismatchStats] = {}
     for report in reports:
         for totals, comparisons in (
             (position_totals, report.at_position),
@@ -237,10 +245,10 @@ def features_at_positions(
     events: pa.Table,
     spine: pa.Table,
     positions: Sequence[Position],
-    rejoin: Rejoin = _skip_rejoin,
-) -> AsOf:
+    rejoin: RejoinFunction = _skip_rejoin,
+) -> PointInTimeFeatures:
     """Recomputes a view's features from the events visible at each row's served position."""
-    keys = key_table(view, spine, AT, 0)
+    keys = key_table(view, spine, REQUEST_TIME_COLUMN, 0)
     events = events.filter(well_formed_mask(events, view.view.source))
     events = events.filter(pa.array(~late_event_mask(events, view.view.source)))
     values: dict[str, list[pa.Array]] = {name: [] for name in view.features}
@@ -251,7 +259,9 @@ def features_at_positions(
             view.view.source, events_for_cut(events, view.view.source, cut), cut
         )
         for group_rows in _monotonic_groups(keys, view, rows, positions):
-            visibility_times = _visible_from(version_events, view, keys, group_rows, positions, cut)
+            visibility_times = _visibility_times(
+                version_events, view, keys, group_rows, positions, cut
+            )
             visible_indexes = np.flatnonzero(visibility_times < NEVER)
             group_keys = keys.take(pa.array(group_rows))
             visible_events = version_events.take(pa.array(visible_indexes))
@@ -267,18 +277,20 @@ def features_at_positions(
         n: pa.chunked_array(parts).combine_chunks().take(indexes) for n, parts in values.items()
     }
     masks = {n: np.concatenate(parts)[indexes.to_numpy()] for n, parts in errors.items()}
-    return AsOf(columns, {name: mask for name, mask in masks.items() if mask.any()})
+    return PointInTimeFeatures(columns, {name: mask for name, mask in masks.items() if mask.any()})
 
 
-def compare(column: str, logged_rows: LoggedRows, recomputed_values: pa.ChunkedArray) -> Comparison:
+def compare_column(
+    column: str, logged_rows: LoggedRows, recomputed_values: pa.ChunkedArray
+) -> MismatchStats:
     """Compares one output column. Floats must be equal to the last bit; NaN equals NaN."""
     mask = pa.array(logged_rows.checked[column])
     served_values = logged_rows.values[column].filter(mask)
     expected_values = recomputed_values.combine_chunks().cast(served_values.type).filter(mask)
     served_null, recomputed_null = _null_mask(served_values), _null_mask(expected_values)
     both_valid = ~served_null & ~recomputed_null
-    is_different = both_valid & ~_equal(served_values, expected_values)
-    return Comparison(
+    is_different = both_valid & ~_equal_mask(served_values, expected_values)
+    return MismatchStats(
         column=column,
         rows=len(served_values),
         both_null=int((served_null & recomputed_null).sum()),
@@ -301,7 +313,7 @@ def _monotonic_groups(
 
     Positions can only move backward with caching or multiple replicas.
     """
-    request_times = numbers_of(keys.column("__as_of").combine_chunks())
+    request_times = to_int64_array(keys.column("__as_of").combine_chunks())
     entities = [*zip(*(keys.column(name).to_pylist() for name in view.key_columns), strict=True)]
     chains: dict[tuple[Any, ...], list[tuple[int, tuple[int, ...]]]] = {}
     groups: dict[int, list[int]] = {}
@@ -331,7 +343,7 @@ def _append_to_chain(
     return len(chain_ends) - 1
 
 
-def _visible_from(
+def _visibility_times(
     events: pa.Table,
     view: ViewPlan,
     keys: pa.Table,
@@ -349,16 +361,16 @@ def _visible_from(
     ]
     event_keys = [events.column(name).combine_chunks() for name in view.view.entity.keys]
     row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
-    request_times = numbers_of(keys.column("__as_of").combine_chunks())[rows]
+    request_times = to_int64_array(keys.column("__as_of").combine_chunks())[rows]
     order = np.lexsort((request_times, row_codes))
     visible_from = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)
-    is_head = micros(events.column(view.view.source.available_at)) >= cut
-    event_partitions = numbers_of(events.column(PARTITION).combine_chunks())
-    offset = numbers_of(events.column(OFFSET).combine_chunks())
+    is_head = to_micros_array(events.column(view.view.source.available_at)) >= cut
+    event_partitions = to_int64_array(events.column(PARTITION_COLUMN).combine_chunks())
+    offset = to_int64_array(events.column(OFFSET_COLUMN).combine_chunks())
     for partition in np.unique(event_partitions[is_head]):
         in_partition = is_head & (event_partitions == partition)
         end_offsets = np.array(
-            [offset_of(positions[r], int(partition)) for r in rows[order]], dtype=np.int64
+            [partition_offset(positions[r], int(partition)) for r in rows[order]], dtype=np.int64
         )
         visible_from[in_partition] = _first_visible_times(
             row_codes[order],
@@ -389,7 +401,7 @@ def _null_mask(column: pa.Array) -> Mask:
     return np.asarray(column.is_null().to_numpy(zero_copy_only=False))
 
 
-def _equal(a: pa.Array, b: pa.Array) -> Mask:
+def _equal_mask(a: pa.Array, b: pa.Array) -> Mask:
     if pa.types.is_nested(a.type):
         pairs = zip(a.to_pylist(), b.to_pylist(), strict=True)
         return np.array([repr(x) == repr(y) for x, y in pairs], dtype=bool)
@@ -427,12 +439,14 @@ def comparable_rows(plan: ServicePlan, lake: Lake, logged_rows: LoggedRows, now:
     """
     is_in_lake = np.ones(logged_rows.spine.num_rows, dtype=bool)
     for view in plan.views:
-        is_in_lake &= _is_unchanged(view, lake, logged_rows) & _is_retained(view, logged_rows, now)
+        is_in_lake &= _unchanged_mask(view, lake, logged_rows) & _retained_mask(
+            view, logged_rows, now
+        )
     comparable_masks = {name: mask & is_in_lake for name, mask in logged_rows.checked.items()}
     return replace(logged_rows, checked=comparable_masks)
 
 
-def _is_unchanged(view: ViewPlan, lake: Lake, logged_rows: LoggedRows) -> Mask:
+def _unchanged_mask(view: ViewPlan, lake: Lake, logged_rows: LoggedRows) -> Mask:
     if view.view.source.at is not None:  # nothing records which of its rows were replaced
         return np.ones(logged_rows.spine.num_rows, dtype=bool)
     replaced_at = int(lake.describe(view.view.source.table).summary.get(REPLACED_AT_KEY, _MIN_TIME))
@@ -440,10 +454,13 @@ def _is_unchanged(view: ViewPlan, lake: Lake, logged_rows: LoggedRows) -> Mask:
     return np.array([p.cut > replaced_at or p == NOWHERE for p in positions], dtype=bool)
 
 
-def _is_retained(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
-    request_times, retention = micros(logged_rows.spine.column(AT)), view.view.source.keep
+def _retained_mask(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
+    request_times, retention = (
+        to_micros_array(logged_rows.spine.column(REQUEST_TIME_COLUMN)),
+        view.view.source.keep,
+    )
     if retention is None:
         return np.ones(len(request_times), dtype=bool)
     windows = [a.window for a in view.aggregations.values() if a.window is not None]
-    lookback = max((window + hop_of(window, view.view.hop) for window in windows), default=0)
+    lookback = max((window + resolve_hop(window, view.view.hop) for window in windows), default=0)
     return np.asarray(request_times - lookback >= (now - retention) // DAY * DAY)

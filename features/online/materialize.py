@@ -13,17 +13,17 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
-from tondo.features.offline.events import LakeEvents, events_of
+from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.join import pin_snapshots, thread_runner
-from tondo.features.offline.lake import OFFSET, Condition, Lake, filter_rows
-from tondo.features.offline.outputs import scratch_in
-from tondo.features.offline.staged_join import Runner
+from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake, filter_rows
+from tondo.features.offline.outputs import nested_scratch_dir
+from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.store import Cell, OnlineStore, Version
-from tondo.features.online.tail_cells import rechunk_tables, staged_cells, tail_cells
+from tondo.features.online.tail_cells import compute_cells_with_spill, rechunk_tables, tail_cells
 from tondo.features.system.progress import ProgressCallback
 
-StartHead = Callable[[Version], None]
+StartHeadsCallback = Callable[[Version], None]
 RETAINED_VERSIONS = 2
 """The number of versions retained per view: the current one, and one for rollback."""
 
@@ -53,9 +53,9 @@ def materialize(
     cut: int,
     *,
     now: int,
-    start_heads: StartHead | None = None,
+    start_heads: StartHeadsCallback | None = None,
     progress: ProgressCallback | None = None,
-    run: Runner | None = None,
+    run: StageRunner | None = None,
     scratch: ExchangePath | None = None,
     inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
 ) -> MaterializeOutcome:
@@ -77,16 +77,16 @@ def materialize(
             "Specify a timestamp in the past.",
         )
     source = view.source
-    snapshot = events_of(source, lake).latest()
+    snapshot = open_event_table(source, lake).latest()
     version_number = max((v.number for v in store.versions(view_id(view))), default=0) + 1
     partition_count = 0 if source.stream is None else source.partitions
     version = Version(view_id(view), version_number, cut, partition_count, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
         skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0
-        with scratch_in(scratch) as folder:
+        with nested_scratch_dir(scratch) as folder:
             run = run or thread_runner(progress, job="materialize")
-            cells = cells_before(view, lake, snapshot, cut, folder, run, progress)
+            cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
             keys = store.write_tail(version, inspect(cells))
         if start_heads is not None and partition_count:
             start_heads(version)
@@ -106,13 +106,13 @@ def materialize(
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:
     """Counts the events available at or after the cut (UTC µs) that were never streamed."""
     source = view.source
-    names = (source.event_time, source.available_at, *source.id_columns, OFFSET)
+    names = (source.event_time, source.available_at, *source.id_columns, OFFSET_COLUMN)
     columns = tuple(dict.fromkeys(names))
     cut_filter = [Condition(source.available_at, ">=", cut)]
 
     def read_events(are_streamed: bool) -> Iterator[pa.Table]:
         for chunk in LakeEvents(lake, source.table).pieces(snapshot, columns, cut_filter):
-            has_offset = pc.is_valid(chunk.column(OFFSET))
+            has_offset = pc.is_valid(chunk.column(OFFSET_COLUMN))
             yield chunk.filter(has_offset if are_streamed else pc.invert(has_offset))
 
     file_events = valid_events(pa.concat_tables(read_events(are_streamed=False)), source)
@@ -124,7 +124,7 @@ def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: i
     return int(file_events.num_rows)
 
 
-def chunks_before(
+def chunks_before_cut(
     view: FeatureView, lake: Lake, snapshot: int, cut: int, where: Sequence[Condition] = ()
 ) -> Iterator[pa.Table]:
     """Yields chunks of a snapshot's events that were available before a cut (UTC µs).
@@ -134,24 +134,24 @@ def chunks_before(
     input_columns = view.columns_read()
     columns = tuple(dict.fromkeys((*input_columns, *view.source.deciding_columns(input_columns))))
     cut_condition = Condition(view.source.available_at, "<", cut)
-    return events_of(view.source, lake).pieces(snapshot, columns, [cut_condition, *where])
+    return open_event_table(view.source, lake).pieces(snapshot, columns, [cut_condition, *where])
 
 
-def cells_before(
+def cells_before_cut(
     view: FeatureView,
     lake: Lake,
     snapshot: int,
     cut: int,
     folder: str,
-    runner: Runner,
+    runner: StageRunner,
     progress: ProgressCallback | None = None,
 ) -> Iterator[Cell]:
     """Yields a cell for each entity with events before the cut (UTC µs), sorted by key."""
-    blocks = rechunk_tables(chunks_before(view, lake, snapshot, cut))
+    blocks = rechunk_tables(chunks_before_cut(view, lake, snapshot, cut))
     first_block, second_block = next(blocks), next(blocks, None)
     if second_block is None:
         return tail_cells(view, valid_events(first_block, view.source), cut, progress)
-    return staged_cells(
+    return compute_cells_with_spill(
         view, itertools.chain([first_block, second_block], blocks), cut, folder, runner
     )
 
@@ -165,11 +165,11 @@ def entity_events(
     """
     source = view.source
     if None in key:
-        return pa.concat_tables(chunks_before(view, lake, 0, cut))
+        return pa.concat_tables(chunks_before_cut(view, lake, 0, cut))
     key_conditions = [
         Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)
     ]
-    events = pa.concat_tables(chunks_before(view, lake, snapshot, cut, key_conditions))
+    events = pa.concat_tables(chunks_before_cut(view, lake, snapshot, cut, key_conditions))
     if not source.id_columns:
         return valid_events(events, source)
     ids = event_ids(events, source)
@@ -179,7 +179,7 @@ def entity_events(
     # Only one event per id counts, and it may belong to another entity.
     duplicates = (
         chunk.filter(pc.is_in(event_ids(chunk, source), value_set=unique_ids))
-        for chunk in chunks_before(view, lake, snapshot, cut)
+        for chunk in chunks_before_cut(view, lake, snapshot, cut)
     )
     candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
     return filter_rows(valid_events(candidates, source), key_conditions)

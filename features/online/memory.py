@@ -16,7 +16,7 @@ class MemoryStore(OnlineStore):
 
     def __init__(self) -> None:
         self._entries: dict[str, Entries] = {}
-        self._pieces: dict[str | None, dict[bytes, bytes]] = {}
+        self._cells_by_part: dict[str | None, dict[bytes, bytes]] = {}
         self._positions: dict[str | None, Head] = {}
         self._names = map(str, itertools.count())
         self._lock = threading.Lock()
@@ -25,8 +25,10 @@ class MemoryStore(OnlineStore):
         tail = dict(cells)
         with self._lock:
             file = TailFile(next(self._names), len(tail), 0)
-            self._pieces[file.name] = tail
-            self._change(version.view, lambda entries: catalog.with_tail(entries, version, file))
+            self._cells_by_part[file.name] = tail
+            self._update_entries(
+                version.view, lambda entries: catalog.with_tail(entries, version, file)
+            )
         return len(tail)
 
     def write_head(
@@ -36,18 +38,18 @@ class MemoryStore(OnlineStore):
         new_cells = dict(cells)
         with self._lock:
             entries = self._entries.get(version.view, ())
-            name = catalog.entry_of(entries, version).heads[partition]
+            name = catalog.get_entry(entries, version).heads[partition]
             if name is None:
                 name = next(self._names)
-                self._pieces[name] = {}
+                self._cells_by_part[name] = {}
                 self._entries[version.view] = catalog.with_head(entries, version, partition, name)
             if head.offset >= self._positions.get(name, Head()).offset:
-                self._pieces[name] |= new_cells
+                self._cells_by_part[name] |= new_cells
                 self._positions[name] = head
 
     def publish(self, version: Version) -> None:
         with self._lock:
-            self._change(
+            self._update_entries(
                 version.view, lambda entries: catalog.with_current_version(entries, version)
             )
 
@@ -56,7 +58,7 @@ class MemoryStore(OnlineStore):
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         with self._lock:
-            return [self._find(view, key, at) for view, key in entities]
+            return [self._find_cells(view, key, at) for view, key in entities]
 
     def views(self) -> tuple[str, ...]:
         with self._lock:
@@ -64,7 +66,10 @@ class MemoryStore(OnlineStore):
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
         with self._lock:
-            parts = [self._pieces[n] for n in catalog.files(self._entries.get(view, ()))]
+            parts = [
+                self._cells_by_part[n]
+                for n in catalog.referenced_files(self._entries.get(view, ()))
+            ]
             return sum(part.pop(key, None) is not None for part in parts for key in set(keys))
 
     def remains(self) -> tuple[str, ...]:
@@ -73,23 +78,25 @@ class MemoryStore(OnlineStore):
 
     def drop(self, version: Version) -> None:
         with self._lock:
-            self._change(version.view, lambda entries: catalog.without_version(entries, version))
+            self._update_entries(
+                version.view, lambda entries: catalog.without_version(entries, version)
+            )
 
-    def _change(self, view: str, transform: Callable[[Entries], Entries]) -> None:
+    def _update_entries(self, view: str, transform: Callable[[Entries], Entries]) -> None:
         old_entries = self._entries.get(view, ())
         new_entries = self._entries[view] = transform(old_entries)
-        for name in catalog.files(old_entries) - catalog.files(new_entries):
-            del self._pieces[name]
+        for name in catalog.referenced_files(old_entries) - catalog.referenced_files(new_entries):
+            del self._cells_by_part[name]
 
-    def _find(self, view: str, key: bytes, query_time: int) -> EntityCells:
+    def _find_cells(self, view: str, key: bytes, query_time: int) -> EntityCells:
         entries = self._entries.get(view, ())
         version = catalog.version_at(catalog.published_versions(entries), query_time)
         if version is None:
             return EntityCells()
-        entry, initial_position = catalog.entry_of(entries, version), Head(0, None, version.cut)
+        entry, initial_position = catalog.get_entry(entries, version), Head(0, None, version.cut)
         assert entry.tail is not None, "a published version must have a tail"
-        tail = self._pieces[entry.tail.name].get(key)
-        heads = tuple(self._pieces.get(name, {}).get(key) for name in entry.heads)
+        tail = self._cells_by_part[entry.tail.name].get(key)
+        heads = tuple(self._cells_by_part.get(name, {}).get(key) for name in entry.heads)
         return EntityCells(
             version,
             tail,

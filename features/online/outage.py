@@ -15,10 +15,10 @@ from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.store import OnlineReads
-from tondo.features.online.views import UNKNOWN, ViewReader
+from tondo.features.online.views import UNKNOWN_VALUE, ViewReader
 
 OUTAGE_GRACE_US = HOUR
 """The maximum age (µs) of cached features in an outage, if ``max_staleness`` is not set.
@@ -28,7 +28,7 @@ Most outages are shorter. After a longer one a model may do better without the o
 _MAX_SNAPSHOT_AGE = 7 * DAY
 
 
-def snapshot_entry(
+def read_snapshot_entry(
     snapshot: OnlineReads, view: ViewReader, key: bytes, query_time: int
 ) -> CachedEntity | None:
     """Reads an entity from the snapshot for ``query_time`` (µs); None if it is unavailable.
@@ -55,7 +55,9 @@ def mask_missed_windows(
     Such a window would otherwise look as if it had no events.
     """
     spans = [view.windows.get(name, outage_us) for name in view.names]
-    return [v if span >= outage_us else UNKNOWN for v, span in zip(values, spans, strict=True)]
+    return [
+        v if span >= outage_us else UNKNOWN_VALUE for v, span in zip(values, spans, strict=True)
+    ]
 
 
 def snapshot_values(
@@ -73,7 +75,7 @@ def snapshot_values(
     ]
 
 
-class Substitution:
+class FallbackPolicy:
     """Substitutes fallbacks for failed values and values that exceed the staleness limit.
 
     Defaults never replace ``empty``, ``absent`` or ``expired`` values, because the model was
@@ -85,9 +87,9 @@ class Substitution:
 
     def __init__(self, plan: ServicePlan, windows: Sequence[Mapping[str, int]]) -> None:
         self._default_when_stale = plan.on_stale == "default"
-        view_masks, window_spans = _dependencies(plan, windows)
+        view_masks, window_spans = _view_dependencies(plan, windows)
         self._outputs = [(output.default, view_masks[output.ref]) for output in plan.outputs]
-        self._spans = [window_spans.get(output.ref, {}) for output in plan.outputs]
+        self._window_spans = [window_spans.get(output.ref, {}) for output in plan.outputs]
 
     def replace(
         self,
@@ -122,7 +124,7 @@ class Substitution:
 
     def _has_missed_window(self, index: int, idle_times: Mapping[int, int]) -> bool:
         """Whether an output's source has had no updates for longer than the output's window."""
-        return any(idle_times.get(j, 0) > span for j, span in self._spans[index].items())
+        return any(idle_times.get(j, 0) > span for j, span in self._window_spans[index].items())
 
     def _apply_stale_policy(
         self, index: int, values: list[Any], states: list[str], default: Any
@@ -136,7 +138,7 @@ class Substitution:
         return "default"
 
 
-def _dependencies(
+def _view_dependencies(
     plan: ServicePlan, windows: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], dict[str, dict[int, int]]]:
     """Maps each ``role:feature`` to the views that it depends on.
@@ -157,7 +159,7 @@ def _dependencies(
         for feature, expr in request.derived:
             ref = f"{request.view.name}:{feature}"
             view_masks[ref], window_spans[ref] = 0, {}
-            for name in read_features(expr):
+            for name in feature_references(expr):
                 input_ref = name if ":" in name else f"{request.view.name}:{name}"
                 view_masks[ref] |= view_masks[input_ref]
                 for view_index, span in window_spans.get(input_ref, {}).items():

@@ -14,26 +14,31 @@ from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
 from tondo.features.online.cache import CachedEntity, CellCache
-from tondo.features.online.outage import Substitution
+from tondo.features.online.outage import FallbackPolicy
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
 from tondo.features.online.store import EntityCells, OnlineReads
 from tondo.features.online.views import (
     Row,
     ViewReader,
-    add_derived,
+    append_derived_values,
     build_splitter,
-    request_features,
+    compile_request_features,
 )
 from tondo.features.system.clock import Clock
 
-MIN_SILENCE_US = 30 * SECOND
+MIN_IDLE_TIME_US = 30 * SECOND
 """The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""
-Entries = list[tuple[CachedEntity | None, str]]
+RowEntries = list[tuple[CachedEntity | None, str]]
 """A row's (cache entry, serving tier) pair for each view."""
 _MIN_BATCH_ROWS = 32
 """Below this many rows, reading row by row is faster than grouping by entity."""
-CACHED, FETCHED, OVERDUE, SNAPSHOT = "L1", "store", "L1, past its life", "snapshot"
-UNKNOWN = "none"
+TIER_CACHE, TIER_STORE, TIER_EXPIRED_CACHE, TIER_SNAPSHOT = (
+    "L1",
+    "store",
+    "L1, past its life",
+    "snapshot",
+)
+TIER_NONE = "none"
 ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
 """An entity's result for one view: (values, position, (cache tier, age))."""
 ViewLookup = Callable[[int, Row], ViewResult | None]
@@ -62,7 +67,7 @@ class FeatureReader:
     ) -> None:
         self._store = store
         self._snapshot = snapshot
-        self._tiers = Counter[str]() if tiers is None else tiers
+        self._tier_counts = Counter[str]() if tiers is None else tiers
         self._clock = clock
         self._is_replay = plan.clock == "replay"
         self._cache = CellCache(cache_us)
@@ -72,13 +77,13 @@ class FeatureReader:
         for view in self._views:
             for name in view.names:
                 indexes[f"{view.role}:{name}"] = len(indexes)
-        self._derived = request_features(plan.requests, indexes)
-        self._split = build_splitter([indexes[output.ref] for output in plan.outputs])
+        self._derived_features = compile_request_features(plan.requests, indexes)
+        self._split_outputs = build_splitter([indexes[output.ref] for output in plan.outputs])
         shortest_windows = (min(view.windows.values(), default=FOREVER) for view in self._views)
-        self._spans = [max(span, MIN_SILENCE_US) for span in shortest_windows]
+        self._max_idle_times = [max(span, MIN_IDLE_TIME_US) for span in shortest_windows]
         max_staleness = FOREVER if plan.max_staleness is None else plan.max_staleness
-        self._fresh_for = [min(span, max_staleness) for span in self._spans]
-        self._substitution = Substitution(plan, [view.windows for view in self._views])
+        self._freshness_limits = [min(span, max_staleness) for span in self._max_idle_times]
+        self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
         self._batch_reader: BatchFeatureReader | None = None
         with suppress(KeyError):
@@ -97,11 +102,11 @@ class FeatureReader:
                 rows, query_time, lambda j, row: self._read_cached_view(j, row, now, query_time)
             )
             if batch is not None:
-                self._tiers[CACHED] += len(rows) * len(self._views)
+                self._tier_counts[TIER_CACHE] += len(rows) * len(self._views)
                 return batch
         results = self._read_cached(rows, clock_times, q)
         misses = [i for i, result in enumerate(results) if result is None]
-        self._tiers[CACHED] += (len(rows) - len(misses)) * len(self._views)
+        self._tier_counts[TIER_CACHE] += (len(rows) - len(misses)) * len(self._views)
         if misses:
             times = [clock_times[i] for i in misses], [q[i] for i in misses]
             for i, entries in zip(
@@ -150,8 +155,8 @@ class FeatureReader:
                 return None
             view_values, positions[view.role], tiers[view.role] = view_result
             values += view_values
-        add_derived(values, self._derived, row, query_time)
-        outputs, states = self._split(values)
+        append_derived_values(values, self._derived_features, row, query_time)
+        outputs, states = self._split_outputs(values)
         if "error" in states:
             return None
         return Served(
@@ -164,26 +169,30 @@ class FeatureReader:
         """Returns a view's cached values as of ``query_time``, or None if missing or stale."""
         view = self._views[view_index]
         key = view.key(row)
-        entry = None if key is None else self._cache.fresh((view_index, key), now, query_time)
-        if entry is None or query_time - entry.through > self._fresh_for[view_index]:
+        entry = None if key is None else self._cache.get_fresh((view_index, key), now, query_time)
+        if entry is None or query_time - entry.through > self._freshness_limits[view_index]:
             return None
-        return self._view_values(view, entry, query_time), entry.position, ("L1", _age(entry, now))
+        return (
+            self._view_values(view, entry, query_time),
+            entry.position,
+            ("L1", _entry_age_us(entry, now)),
+        )
 
     def _load_entries(
         self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
-    ) -> list[Entries]:
+    ) -> list[RowEntries]:
         """Loads the entries for each row and view. Null keys and unavailable data yield None."""
-        get_fresh = self._cache.fresh
-        entries: list[Entries] = []
+        get_fresh = self._cache.get_fresh
+        entries: list[RowEntries] = []
         lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
         for i, (row, now, query_time) in enumerate(
             zip(rows, clock_times, query_times, strict=True)
         ):
-            row_entries: Entries = []
+            row_entries: RowEntries = []
             for view_index, view in enumerate(self._views):
                 key = view.key(row)
                 entry = None if key is None else get_fresh((view_index, key), now, query_time)
-                row_entries.append((entry, CACHED))
+                row_entries.append((entry, TIER_CACHE))
                 if entry is None and key is not None:
                     lookups_by_time.setdefault(query_time, []).append((i, view_index, key))
             entries.append(row_entries)
@@ -196,7 +205,7 @@ class FeatureReader:
         lookups: list[tuple[int, int, bytes]],
         query_time: int,
         clock_times: Sequence[int],
-        entries: list[Entries],
+        entries: list[RowEntries],
     ) -> None:
         entity_keys = {(self._views[view_index].id, key): None for _, view_index, key in lookups}
         results: Mapping[tuple[str, bytes], EntityCells | None] = {}
@@ -207,12 +216,12 @@ class FeatureReader:
         for i, view_index, key in lookups:
             if (view_index, key) not in entries_by_entity:
                 result = results.get((self._views[view_index].id, key))
-                entries_by_entity[view_index, key] = self._opened(
+                entries_by_entity[view_index, key] = self._decode_and_cache(
                     view_index, key, result, clock_times[i]
                 )
             entry = entries_by_entity[view_index, key]
             entries[i][view_index] = (
-                (entry, FETCHED) if entry else self._fallback_entry(view_index, key, query_time)
+                (entry, TIER_STORE) if entry else self._fallback_entry(view_index, key, query_time)
             )
 
     def _record_versions(self, views: Iterable[int]) -> None:
@@ -223,7 +232,7 @@ class FeatureReader:
         if self._cache.is_used and self._is_replay:
             for view_index in views:
                 for version in self._store.versions(self._views[view_index].id)[:1]:
-                    self._cache.see(view_index, version)
+                    self._cache.record_version(view_index, version)
 
     def _read_store(
         self, entity_keys: list[tuple[str, bytes]], query_time: int
@@ -241,7 +250,7 @@ class FeatureReader:
                 entity_key: result for part in single_reads for entity_key, result in part.items()
             }
 
-    def _opened(
+    def _decode_and_cache(
         self, view_index: int, key: bytes, result: EntityCells | None, now: int
     ) -> CachedEntity | None:
         if result is None:
@@ -252,8 +261,10 @@ class FeatureReader:
             return None
         if result.version is not None:
             if not self._is_replay:
-                self._cache.see(view_index, result.version)
-            self._cache.put((view_index, key), entry, entry.through + self._fresh_for[view_index])
+                self._cache.record_version(view_index, result.version)
+            self._cache.put(
+                (view_index, key), entry, entry.through + self._freshness_limits[view_index]
+            )
         return entry
 
     def _fallback_entry(
@@ -264,17 +275,17 @@ class FeatureReader:
         if self._snapshot is None or (
             entry is not None and self._covers_all_windows(view_index, entry, query_time)
         ):
-            return entry, OVERDUE
-        stored_entry = outage.snapshot_entry(
+            return entry, TIER_EXPIRED_CACHE
+        stored_entry = outage.read_snapshot_entry(
             self._snapshot, self._views[view_index], key, query_time
         )
         if stored_entry is None:
-            return entry, OVERDUE
+            return entry, TIER_EXPIRED_CACHE
         cached_entry = self._cache.any((view_index, key))
         if cached_entry is None or max(cached_entry.through, cached_entry.floor) >= query_time:
-            return stored_entry, SNAPSHOT
+            return stored_entry, TIER_SNAPSHOT
         # The cached entry is too stale to serve directly, but it may be newer than the snapshot.
-        return max(stored_entry, cached_entry, key=operator.attrgetter("through")), SNAPSHOT
+        return max(stored_entry, cached_entry, key=operator.attrgetter("through")), TIER_SNAPSHOT
 
     def _stale_entry(self, key: tuple[int, bytes], query_time: int) -> CachedEntity | None:
         """Returns a cached entry that is recent enough to serve during an outage, or None."""
@@ -288,10 +299,11 @@ class FeatureReader:
     def _covers_all_windows(self, view_index: int, entry: CachedEntity, query_time: int) -> bool:
         """Whether an expired entry is recent enough to have a value for every window."""
         return (
-            self._max_staleness is not None or query_time - entry.since <= self._spans[view_index]
+            self._max_staleness is not None
+            or query_time - entry.since <= self._max_idle_times[view_index]
         )
 
-    def _build_result(self, row: Row, query_time: int, now: int, entries: Entries) -> Served:
+    def _build_result(self, row: Row, query_time: int, now: int, entries: RowEntries) -> Served:
         effective_time = (
             query_time if self._is_replay else self._effective_query_time(query_time, entries)
         )
@@ -306,36 +318,36 @@ class FeatureReader:
             if entry is None:
                 has_null_key = any(row[name] is None for name in view.keys)
                 values += view.null if has_null_key else view.unknown
-                self._tiers[UNKNOWN] += not has_null_key
+                self._tier_counts[TIER_NONE] += not has_null_key
                 continue
             positions[view.role] = entry.position
-            if origin is SNAPSHOT:
+            if origin is TIER_SNAPSHOT:
                 values += outage.snapshot_values(view, entry, effective_time)
-                tiers[view.role] = (SNAPSHOT, effective_time - entry.through)
+                tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.through)
                 snapshot_mask |= 1 << view_index
                 continue
             view_values = self._view_values(view, entry, effective_time)
-            is_in_grace_period = origin is OVERDUE and self._max_staleness is None
+            is_in_grace_period = origin is TIER_EXPIRED_CACHE and self._max_staleness is None
             values += (
                 outage.mask_missed_windows(view, view_values, effective_time - entry.since)
                 if is_in_grace_period
                 else view_values
             )
-            tier = CACHED
-            if origin is FETCHED:
-                tier = entry.origin.tier if entry.origin else FETCHED
-            tiers[view.role] = (tier, _age(entry, now))
-            overdue_mask |= (origin is OVERDUE) << view_index
+            tier = TIER_CACHE
+            if origin is TIER_STORE:
+                tier = entry.origin.tier if entry.origin else TIER_STORE
+            tiers[view.role] = (tier, _entry_age_us(entry, now))
+            overdue_mask |= (origin is TIER_EXPIRED_CACHE) << view_index
             age = effective_time - entry.through
-            if age > self._fresh_for[view_index]:
-                late_mask |= self._is_late(entry, effective_time) << view_index
-                if age > self._spans[view_index]:
+            if age > self._freshness_limits[view_index]:
+                late_mask |= self._exceeds_max_staleness(entry, effective_time) << view_index
+                if age > self._max_idle_times[view_index]:
                     idle_times[view_index] = age
-        self._tiers.update(tier for tier, _ in tiers.values())
-        add_derived(values, self._derived, row, effective_time)
-        outputs, states = self._split(values)
+        self._tier_counts.update(tier for tier, _ in tiers.values())
+        append_derived_values(values, self._derived_features, row, effective_time)
+        outputs, states = self._split_outputs(values)
         if overdue_mask or late_mask or snapshot_mask or idle_times or "error" in states:
-            substitutes = self._substitution.replace(
+            substitutes = self._fallback_policy.replace(
                 outputs, states, overdue_mask, late_mask, idle_times, snapshot_mask
             )
         else:
@@ -355,21 +367,21 @@ class FeatureReader:
         except DamagedData:
             return view.unknown
 
-    def _effective_query_time(self, query_time: int, entries: Entries) -> int:
+    def _effective_query_time(self, query_time: int, entries: RowEntries) -> int:
         """Returns the query time, advanced past the newest head event if necessary."""
         newest_time = max(
             [entry.newest for entry, _ in entries if entry is not None], default=NEVER
         )
         return max(query_time, newest_time + 1)
 
-    def _is_late(self, entry: CachedEntity, query_time: int) -> bool:
+    def _exceeds_max_staleness(self, entry: CachedEntity, query_time: int) -> bool:
         """Whether an entry's watermark lags by more than the service's ``max_staleness``."""
         if self._max_staleness is None or not entry.is_published:
             return False
         return query_time - entry.through > self._max_staleness
 
 
-def _age(entry: CachedEntity, now: int) -> int:
+def _entry_age_us(entry: CachedEntity, now: int) -> int:
     """Returns the time (µs) since the store returned an entry."""
     return max(now - entry.since, 0)
 
@@ -380,8 +392,8 @@ class BatchFeatureReader:
     def __init__(self, plan: ServicePlan, views: Sequence[ViewReader]) -> None:
         """Compiles the plan. Raises KeyError if it mixes request fields and stored features."""
         indexes: dict[str, int] = {}
-        self._derived = request_features(plan.requests, indexes)
-        self._computed = _OutputSelector(plan, indexes)
+        self._derived_features = compile_request_features(plan.requests, indexes)
+        self._request_selector = _OutputSelector(plan, indexes)
         self._views = [
             (
                 view,
@@ -400,13 +412,15 @@ class BatchFeatureReader:
             if group is None:
                 return None
             groups.append(group)
-        if self._derived:
+        if self._derived_features:
             results = [
                 result for row in rows if (result := self._request_outputs(row, at)) is not None
             ]
             if len(results) < len(rows):
                 return None
-            groups.append(OutputGroup("", self._computed.outputs, results, [*range(len(rows))]))
+            groups.append(
+                OutputGroup("", self._request_selector.outputs, results, [*range(len(rows))])
+            )
         return ServedBatch(groups, at, len(rows))
 
     def _read_view(
@@ -418,7 +432,7 @@ class BatchFeatureReader:
         results = []
         for row in row_by_entity.values():
             view_result = look_up(view_index, row)
-            if view_result is None or (result := selector.of(*view_result)) is None:
+            if view_result is None or (result := selector.select(*view_result)) is None:
                 return None
             results.append(result)
         indexes = {entity: index for index, entity in enumerate(row_by_entity)}
@@ -428,8 +442,8 @@ class BatchFeatureReader:
 
     def _request_outputs(self, row: Row, query_time: int) -> EntityOutputs | None:
         values: list[ValueAndState] = []
-        add_derived(values, self._derived, row, query_time)
-        return self._computed.of(values)
+        append_derived_values(values, self._derived_features, row, query_time)
+        return self._request_selector.select(values)
 
 
 class _OutputSelector:
@@ -440,14 +454,14 @@ class _OutputSelector:
             n: indexes[output.ref] for n, output in enumerate(plan.outputs) if output.ref in indexes
         }
         self.outputs = tuple(value_index_by_output)
-        self._split = build_splitter([*value_index_by_output.values()])
+        self._split_outputs = build_splitter([*value_index_by_output.values()])
 
-    def of(
+    def select(
         self,
         values: list[ValueAndState],
         position: Position | None = None,
         tier: tuple[str, int] | None = None,
     ) -> EntityOutputs | None:
         """Returns an entity's outputs, or None if any output is an error."""
-        outputs, states = self._split(values)
+        outputs, states = self._split_outputs(values)
         return None if "error" in states else (outputs, states, position, tier)

@@ -10,12 +10,12 @@ import pyarrow as pa
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import events_of
-from tondo.features.offline.join import columns_read
-from tondo.features.offline.lake import OFFSET, PARTITION, Lake
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.join import columns_by_source
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.online.log_cut import events_for_cut
 
-Rejoin: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
+RejoinFunction: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
 """A function that recomputes the joined columns of a source's events for a given cut."""
 
 
@@ -28,9 +28,9 @@ def rejoin_events(lake: Lake, source: Source, events: pa.Table, cut: int) -> pa.
     if plan is None:
         return events
     sources = {}
-    for name, (joined_source, columns) in columns_read(plan).items():
-        table = events_of(joined_source, lake)
-        rows = table.scan(table.latest(), [*columns, PARTITION, OFFSET])
+    for name, (joined_source, columns) in columns_by_source(plan).items():
+        table = open_event_table(joined_source, lake)
+        rows = table.scan(table.latest(), [*columns, PARTITION_COLUMN, OFFSET_COLUMN])
         sources[name] = events_for_cut(rows, joined_source, cut)
     base_events = events.drop_columns([output.column for output in plan.outputs])
     return join_in_memory(plan, sources, base_events, source.available_at).select(

@@ -8,11 +8,11 @@ from zlib import crc32
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Head
 
-RESIDUE = 0x2144DF1C
+CRC32_RESIDUE = 0x2144DF1C
 """The constant CRC-32 of any data with its own CRC-32 appended."""
 
-_HEAD = struct.Struct("<qq?q")
-HEAD_BYTES = _HEAD.size
+_HEAD_STRUCT = struct.Struct("<qq?q")
+HEAD_BYTES = _HEAD_STRUCT.size
 """The length of a packed position."""
 
 
@@ -23,22 +23,22 @@ def seal_cell(key: bytes, cell: bytes) -> bytes:
 
 def unseal_cell(key: bytes, raw: bytes, description: str) -> bytes:
     """Verifies and strips a cell's checksum. Raises DamagedData if it does not match."""
-    if crc32(raw, crc32(key)) != RESIDUE:
-        raise damage_error(description)
+    if crc32(raw, crc32(key)) != CRC32_RESIDUE:
+        raise damaged_data_error(description)
     return raw[:-4]
 
 
 def pack_head(head: Head) -> bytes:
     """Encodes a head's position in 25 bytes."""
-    return _HEAD.pack(head.offset, head.through, head.newest is not None, head.newest or 0)
+    return _HEAD_STRUCT.pack(head.offset, head.through, head.newest is not None, head.newest or 0)
 
 
 def unpack_head(raw: bytes) -> Head:
     """Decodes a head position encoded by ``pack_head``."""
-    offset, watermark, has_newest, newest_time = _HEAD.unpack(raw)
+    offset, watermark, has_newest, newest_time = _HEAD_STRUCT.unpack(raw)
     return Head(offset, newest_time if has_newest else None, watermark)
 
 
-def damage_error(description: str) -> DamagedData:
+def damaged_data_error(description: str) -> DamagedData:
     """Returns the error for corrupt stored data."""
     return DamagedData(f"{description} is damaged", "Materialize the view again.")

@@ -100,7 +100,7 @@ class ServedBatch(Sequence[Served]):
 
     def __getitem__(self, rows: int | slice) -> Served | ServedBatch:
         if isinstance(rows, int):
-            return self._row(rows)
+            return self._build_row(rows)
         size = len(range(self._size)[rows])
         if size == self._size:
             return self
@@ -127,7 +127,7 @@ class ServedBatch(Sequence[Served]):
             other_states += chain.from_iterable(group.entities[index][1] for index in other_indexes)
         return ["value"] * value_count, other_states
 
-    def _row(self, row: int) -> Served:
+    def _build_row(self, row: int) -> Served:
         count = sum(len(group.outputs) for group in self.groups)
         values: list[Any] = [None] * count
         states = [""] * count

@@ -55,7 +55,7 @@ class Head:
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class CacheOrigin:
     """The cache tier that a result came from, and the time when the store returned it.
 
     No cache retains the result after ``until``. Times are UTC µs.
@@ -78,7 +78,7 @@ class EntityCells:
     tail: bytes | None = None
     heads: tuple[bytes | None, ...] = ()
     positions: tuple[Head, ...] = ()
-    origin: Origin | None = field(default=None, compare=False)
+    origin: CacheOrigin | None = field(default=None, compare=False)
 
 
 class OnlineReads(Protocol):
@@ -170,6 +170,6 @@ def batch_cells(
         yield batch
 
 
-def file_label(view: str) -> str:
+def view_file_prefix(view: str) -> str:
     """Returns a view's file name prefix, up to the first dot. Views may share a prefix."""
     return re.sub(r"[^\w@-]", "_", view, flags=re.ASCII)[:80]

@@ -15,18 +15,18 @@ import pyarrow as pa
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, valid_events
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.exchange import (
     ExchangePath,
     open_exchange,
     read_partition,
+    write_partitioned,
     write_parts,
-    write_split,
 )
-from tondo.features.offline.join_work import buckets_of_ids
-from tondo.features.offline.staged_join import Runner
+from tondo.features.offline.join_work import assign_id_buckets
+from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.store import Cell
 from tondo.features.system.progress import ProgressCallback
 
@@ -36,7 +36,7 @@ IN_MEMORY_ROWS = 500_000
 """The number of events processed in memory; larger inputs are spilled in blocks of this size."""
 _TASK_ROWS = 250_000
 """The minimum number of events per task, except for the last task."""
-_BUCKETS = 256
+_BUCKET_COUNT = 256
 _MERGE_BATCH_SIZE = 1_000
 """The number of cells read at a time from each task's output during the merge."""
 
@@ -57,11 +57,11 @@ def tail_cells(
     for start in range(0, events.num_rows, size):
         block = tile_updates(algebra, events.slice(start, size), settled=cut)
         cells += [
-            _finalize_cell(key, states.pop(key), cut) for key in states.keys() - block.touched
+            _finalize_cell(key, states.pop(key), cut) for key in states.keys() - block.affected_keys
         ]
-        for key in block.touched - states.keys():
+        for key in block.affected_keys - states.keys():
             states[key] = EntityState(algebra.slots)
-        block.add_to(states)
+        block.apply_to(states)
         processed_rows = min(start + size, events.num_rows)
         if progress is not None:
             progress(f"materialize {view.name}", processed_rows, events.num_rows)
@@ -82,7 +82,7 @@ class BucketFiles(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class TailPart:
+class TailTask:
     """A task that aggregates a range of buckets as of ``cut`` (UTC µs) into the file ``result``."""
 
     view: FeatureView
@@ -104,8 +104,12 @@ def rechunk_tables(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
         yield pa.concat_tables(buffer)
 
 
-def staged_cells(
-    view: FeatureView, blocks: Iterable[pa.Table], cut: int, folder: ExchangePath, runner: Runner
+def compute_cells_with_spill(
+    view: FeatureView,
+    blocks: Iterable[pa.Table],
+    cut: int,
+    folder: ExchangePath,
+    runner: StageRunner,
 ) -> Iterator[Cell]:
     """Computes tail cells from events that do not fit in memory.
 
@@ -116,24 +120,27 @@ def staged_cells(
     source, keys = view.source, view.entity.keys
     if source.id_columns:  # deduplication needs all events with the same id together
         id_buckets = _spill_to_buckets(
-            blocks, folder, "ids", lambda rows: buckets_of_ids(rows, source, _BUCKETS)
+            blocks, folder, "ids", lambda rows: assign_id_buckets(rows, source, _BUCKET_COUNT)
         )
         blocks = rechunk_tables(
-            read_partition(id_buckets.files, bucket) for bucket in range(_BUCKETS)
+            read_partition(id_buckets.files, bucket) for bucket in range(_BUCKET_COUNT)
         )
     valid_blocks = (_drop_null_keys(valid_events(rows, source), keys) for rows in blocks)
     events = _spill_to_buckets(
-        valid_blocks, folder, "events", lambda rows: bucket_of(rows.select(keys), _BUCKETS)
+        valid_blocks,
+        folder,
+        "events",
+        lambda rows: assign_buckets(rows.select(keys), _BUCKET_COUNT),
     )
     tasks = [
-        TailPart(view, events.files, buckets, cut, f"{folder}/cells-{buckets.start}.arrow")
+        TailTask(view, events.files, buckets, cut, f"{folder}/cells-{buckets.start}.arrow")
         for buckets in _task_ranges(events.rows)
     ]
     runner("entities", write_cells, tasks)
     return heapq.merge(*(_read_cells(task.result) for task in tasks))
 
 
-def write_cells(task: TailPart) -> None:
+def write_cells(task: TailTask) -> None:
     """Computes a task's cells and writes them to its result file."""
     events = pa.concat_tables([read_partition(task.events, bucket) for bucket in task.buckets])
     cells = tail_cells(task.view, events, task.cut)
@@ -153,10 +160,10 @@ def _spill_to_buckets(
     name: str,
     assign_buckets: Callable[[pa.Table], npt.NDArray[np.int64]],
 ) -> BucketFiles:
-    files, rows = [], np.zeros(_BUCKETS, np.int64)
+    files, rows = [], np.zeros(_BUCKET_COUNT, np.int64)
     for block_index, block in enumerate(blocks):
         files.append(f"{folder}/{name}-{block_index}.arrow")
-        rows += write_split(files[-1], block, assign_buckets(block), _BUCKETS)
+        rows += write_partitioned(files[-1], block, assign_buckets(block), _BUCKET_COUNT)
     return BucketFiles(tuple(files), rows.tolist())
 
 

@@ -20,9 +20,9 @@ from tondo.features.definitions.plan import RequestPlan, ViewPlan
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.derivation import read_features, time_dependent_features
+from tondo.features.language.derivation import feature_references, time_dependent_features
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.online.cache import CachedEntity, Memo
+from tondo.features.online.cache import CachedEntity, MemoizedValues
 from tondo.features.online.materialize import view_id
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import EntityCells, Head, Version
@@ -32,9 +32,9 @@ from tondo.features.values.keys import key_reader
 Row = Mapping[str, Any]
 Freshness = tuple[Position, int, int]
 """A (position, newest available_at, watermark) tuple, with timestamps in µs."""
-UNKNOWN = Value(None, "error")
-NULL = Value(None, "absent")
-EMPTY = Value(None, "empty")
+UNKNOWN_VALUE = Value(None, "error")
+ABSENT_VALUE = Value(None, "absent")
+EMPTY_VALUE = Value(None, "empty")
 _EMPTY_ROW: Row = {}
 
 
@@ -60,28 +60,30 @@ class ViewReader:
         indexes = [i for i, slot in enumerate(self._slots) if slot.name in plan.aggregations]
         groups = _group_readers(self._slots, indexes)
         windowed_groups = [group for group in groups if group.window]
-        self._windows = [(group.window, group.hop, group) for group in windowed_groups]
-        self._unwindowed = [group for group in groups if not group.window]
+        self._windowed_groups = [(group.window, group.hop, group) for group in windowed_groups]
+        self._unwindowed_groups = [group for group in groups if not group.window]
         members = chain.from_iterable(
-            group.members for group in (*windowed_groups, *self._unwindowed)
+            group.members for group in (*windowed_groups, *self._unwindowed_groups)
         )
-        self._ordered = [(index, self._slots[index]) for index in members]
-        self.windows = {slot.name: slot.window for _, slot in self._ordered if slot.window}
-        self._order_derived([slot.name for _, slot in self._ordered], plan)
-        self.unknown: list[ValueAndState] = [UNKNOWN] * len(self.names)
-        self.null: list[ValueAndState] = [NULL] * len(self.names)
-        self._last: tuple[Version | None, tuple[Head, ...], Freshness]
-        self._last = None, (), (NOWHERE, NEVER, NEVER)
-        self._absent = self._add_time_independent([*aggregate(self._ordered, (), 0, None)])
+        self._ordered_slots = [(index, self._slots[index]) for index in members]
+        self.windows = {slot.name: slot.window for _, slot in self._ordered_slots if slot.window}
+        self._compile_derived_features([slot.name for _, slot in self._ordered_slots], plan)
+        self.unknown: list[ValueAndState] = [UNKNOWN_VALUE] * len(self.names)
+        self.null: list[ValueAndState] = [ABSENT_VALUE] * len(self.names)
+        self._last_freshness: tuple[Version | None, tuple[Head, ...], Freshness]
+        self._last_freshness = None, (), (NOWHERE, NEVER, NEVER)
+        self._absent_values = self._add_time_independent(
+            [*aggregate(self._ordered_slots, (), 0, None)]
+        )
 
-    def _order_derived(self, names: list[str], plan: ViewPlan) -> None:
+    def _compile_derived_features(self, names: list[str], plan: ViewPlan) -> None:
         time_dependent_names = time_dependent_features(plan.derived)
         indexes = {name: index for index, name in enumerate(names)}
-        self._time_independent: list[DerivedEvaluator] = []
-        self._time_dependent: list[DerivedEvaluator] = []
+        self._time_independent_features: list[DerivedEvaluator] = []
+        self._time_dependent_features: list[DerivedEvaluator] = []
         for is_time_dependent, features in (
-            (False, self._time_independent),
-            (True, self._time_dependent),
+            (False, self._time_independent_features),
+            (True, self._time_dependent_features),
         ):
             for name, expr in plan.derived:
                 if (name in time_dependent_names) == is_time_dependent:
@@ -89,7 +91,7 @@ class ViewReader:
                     indexes[name] = len(indexes)
         self.names = list(indexes)
         for name, expr in plan.derived:
-            if spans := [self.windows[r] for r in read_features(expr) if r in self.windows]:
+            if spans := [self.windows[r] for r in feature_references(expr) if r in self.windows]:
                 self.windows[name] = min(spans)
 
     def decode(self, result: EntityCells, now: int) -> CachedEntity:
@@ -99,19 +101,23 @@ class ViewReader:
             return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
         blobs = [result.tail, *result.heads]
         cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
-        position, newest_time, watermark = self._moment(version, result.positions)
+        position, newest_time, watermark = self._compute_freshness(version, result.positions)
         return CachedEntity(cells, position, newest_time, watermark, now, result.origin)
 
-    def _moment(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
+    def _compute_freshness(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """Computes a version's position and freshness, memoizing the last result."""
-        last_version, last_heads, freshness = self._last
+        last_version, last_heads, freshness = self._last_freshness
         if last_version is version and last_heads is heads:
             return freshness
         newest_time = max([h.newest for h in heads if h.newest is not None], default=NEVER)
         watermark = min([h.through for h in heads], default=version.cut)
         position = Position(version.number, version.cut, tuple([head.offset for head in heads]))
         freshness = position, newest_time, max(watermark, version.cut)
-        self._last = version, heads, freshness  # one assignment, because threads share a reader
+        self._last_freshness = (
+            version,
+            heads,
+            freshness,
+        )  # one assignment, because threads share a reader
         return freshness
 
     def values(self, entry: CachedEntity, query_time: int) -> list[ValueAndState]:
@@ -120,7 +126,9 @@ class ViewReader:
         Raises DamagedData for corrupt cells.
         """
         return self.with_time_dependent(
-            self._time_independent_values(entry, query_time) if entry.cells else self._absent,
+            self._time_independent_values(entry, query_time)
+            if entry.cells
+            else self._absent_values,
             query_time,
         )
 
@@ -128,10 +136,10 @@ class ViewReader:
         self, base_values: list[ValueAndState], query_time: int
     ) -> list[ValueAndState]:
         """Returns the time-independent values followed by the values derived at ``query_time``."""
-        if not self._time_dependent:
+        if not self._time_dependent_features:
             return base_values
         values = list(base_values)
-        add_derived(values, self._time_dependent, _EMPTY_ROW, query_time)
+        append_derived_values(values, self._time_dependent_features, _EMPTY_ROW, query_time)
         return values
 
     def _time_independent_values(self, entry: CachedEntity, query_time: int) -> list[ValueAndState]:
@@ -140,22 +148,22 @@ class ViewReader:
             return memo.values
         if memo is None and any(cell.waiting for cell in entry.cells):
             return self._add_time_independent(
-                [*aggregate(self._ordered, entry.cells, query_time, self._ttl)]
+                [*aggregate(self._ordered_slots, entry.cells, query_time, self._ttl)]
             )
         # Replaced, never modified: several threads may read the same entry.
         entry.memo = memo = self._compute_memo(memo, entry.cells, query_time)
         return memo.values
 
     def _compute_memo(
-        self, old_memo: Memo | None, cells: tuple[OpenCell, ...], query_time: int
-    ) -> Memo:
+        self, old_memo: MemoizedValues | None, cells: tuple[OpenCell, ...], query_time: int
+    ) -> MemoizedValues:
         """Computes the values as of ``query_time``, reusing those still valid in ``old_memo``."""
-        start_hops = [(query_time - window) // hop for window, hop, _ in self._windows]
+        start_hops = [(query_time - window) // hop for window, hop, _ in self._windowed_groups]
         group_values = [
-            group.since(cells, start_hops[i] * hop)
+            group.read_window(cells, start_hops[i] * hop)
             if old_memo is None or old_memo.starts[i] != start_hops[i]
             else old_memo.parts[i]
-            for i, (_, hop, group) in enumerate(self._windows)
+            for i, (_, hop, group) in enumerate(self._windowed_groups)
         ]
         if old_memo is not None and old_memo.since <= query_time < old_memo.until:
             unwindowed_from, unwindowed_until = old_memo.since, old_memo.until
@@ -163,17 +171,17 @@ class ViewReader:
         else:
             unwindowed_from, unwindowed_until = query_time, FOREVER
             unwindowed_values: list[ValueAndState] = []
-            for group in self._unwindowed:
-                values, end = group.whole(cells, query_time, self._ttl)
+            for group in self._unwindowed_groups:
+                values, end = group.read_unwindowed(cells, query_time, self._ttl)
                 unwindowed_values += values
                 unwindowed_until = min(unwindowed_until, end)
             group_values.append(unwindowed_values)
         valid_from, valid_until = unwindowed_from, unwindowed_until
-        for start, (window, hop, _) in zip(start_hops, self._windows, strict=True):
+        for start, (window, hop, _) in zip(start_hops, self._windowed_groups, strict=True):
             valid_from = max(valid_from, start * hop + window)
             valid_until = min(valid_until, (start + 1) * hop + window)
         values = self._add_time_independent([*chain(*group_values)])
-        return Memo(
+        return MemoizedValues(
             start_hops,
             group_values,
             unwindowed_from,
@@ -184,45 +192,45 @@ class ViewReader:
         )
 
     def _add_time_independent(self, values: list[ValueAndState]) -> list[ValueAndState]:
-        add_derived(values, self._time_independent, _EMPTY_ROW, 0)
+        append_derived_values(values, self._time_independent_features, _EMPTY_ROW, 0)
         return values
 
 
 class DerivedEvaluator:
     """Computes a derived feature from request fields and other features' values."""
 
-    __slots__ = ("_compute", "_copied", "_reads")
+    __slots__ = ("_compute", "_inputs", "_passthrough_column")
 
     def __init__(self, expr: Expr, schema: Mapping[str, DType], indexes: Mapping[str, int]) -> None:
         self._compute = compile_row(expr, schema)
-        self._copied = expr.name if isinstance(expr, Col) else None
-        self._reads = [(f"@{feature}", indexes[feature]) for feature in read_features(expr)]
+        self._passthrough_column = expr.name if isinstance(expr, Col) else None
+        self._inputs = [(f"@{feature}", indexes[feature]) for feature in feature_references(expr)]
 
     def value(self, values: Sequence[ValueAndState], row: Row, q: int) -> ValueAndState:
         """Computes the feature for a request row at ``q``. An error in any input propagates."""
-        if self._copied is not None:
-            value = row[self._copied]
-            return EMPTY if value is None else (value, "value")
-        if self._reads:
+        if self._passthrough_column is not None:
+            value = row[self._passthrough_column]
+            return EMPTY_VALUE if value is None else (value, "value")
+        if self._inputs:
             row = dict(row)
-            for name, index in self._reads:
+            for name, index in self._inputs:
                 row[name], state = values[index]
                 if state == "error":
-                    return UNKNOWN
+                    return UNKNOWN_VALUE
         try:
             value = self._compute(row, q)
         except ValueStateError:
-            return UNKNOWN
-        return (value, "value") if value is not None else self._null(values)
+            return UNKNOWN_VALUE
+        return (value, "value") if value is not None else self._null_value(values)
 
-    def _null(self, values: Sequence[ValueAndState]) -> ValueAndState:
-        states = {values[index][1] for _, index in self._reads}
+    def _null_value(self, values: Sequence[ValueAndState]) -> ValueAndState:
+        states = {values[index][1] for _, index in self._inputs}
         return Value(
             None, next((s for s in ("expired", "empty", "absent") if s in states), "empty")
         )
 
 
-def request_features(
+def compile_request_features(
     plans: Iterable[RequestPlan], indexes: dict[str, int]
 ) -> list[DerivedEvaluator]:
     """Compiles the request views' features, and adds each ``role:feature`` to ``indexes``."""
@@ -235,7 +243,7 @@ def request_features(
     return features
 
 
-def add_derived(
+def append_derived_values(
     values: list[ValueAndState], features: Iterable[DerivedEvaluator], row: Row, query_time: int
 ) -> None:
     """Computes derived features in order and appends them to ``values``."""

@@ -14,16 +14,16 @@ from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import (
+    ColumnTypes,
     ExternalSchema,
     ExternalTable,
-    Types,
-    count_query,
-    read_counts,
-    select,
+    build_count_query,
+    build_select,
+    parse_null_counts,
     wrap_driver_errors,
 )
 
-_HINT = "Check the address and the credentials in the environment."
+_CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
 class DeltaEvents(ExternalTable):
@@ -40,7 +40,7 @@ class DeltaEvents(ExternalTable):
     def as_of(self, moment: int) -> int:
         """Returns the version that was current at the given time."""
         table = self._table(None)
-        with wrap_driver_errors(self.address, _HINT, DeltaError):
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
             first_commit_ms = min(commit["timestamp"] for commit in table.history())
             if moment < first_commit_ms * 1_000:
                 raise NotFound(
@@ -50,19 +50,21 @@ class DeltaEvents(ExternalTable):
             table.load_as_version(datetime.fromtimestamp(moment / 1e6, UTC))
         return table.version()
 
-    def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
+    def rows(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
         """Yields a version's rows, pruning files by partition and statistics."""
         table = self._table(snapshot)
-        schema = ExternalSchema.of(self.source, pa.schema(table.schema()))
-        query = select(schema.needed(types), "t", schema.bounds(where))
-        with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
+        schema = ExternalSchema.from_source(self.source, pa.schema(table.schema()))
+        query = build_select(schema.required_columns(types), "t", schema.bounds(where))
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
             batches = QueryBuilder().register("t", table).execute(query)
             try:
                 for batch in pa.RecordBatchReader.from_stream(batches):
-                    yield schema.typed(batch, types, self._remarks)
+                    yield schema.cast(batch, types, self._remarks)
             except pa.ArrowInvalid as error:
                 if "not found" in str(error):  # the log entry exists, but its data files are gone
-                    raise self._gone(snapshot) from error
+                    raise self._missing_version_error(snapshot) from error
                 raise
 
     def null_counts(
@@ -70,27 +72,31 @@ class DeltaEvents(ExternalTable):
     ) -> NullCounts:
         """Counts the nulls in the given columns with Delta's query engine."""
         table = self._table(snapshot)
-        schema = ExternalSchema.of(self.source, pa.schema(table.schema()))
+        schema = ExternalSchema.from_source(self.source, pa.schema(table.schema()))
         if not schema.preserves_nulls(columns):
             return super().null_counts(snapshot, columns)
-        with wrap_driver_errors(self.address, _HINT, DeltaError, pa.ArrowInvalid):
-            result = QueryBuilder().register("t", table).execute(count_query(schema, columns, "t"))
-            return read_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError, pa.ArrowInvalid):
+            result = (
+                QueryBuilder().register("t", table).execute(build_count_query(schema, columns, "t"))
+            )
+            return parse_null_counts(pa.RecordBatchReader.from_stream(result).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
         is_http = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")
         options = {"allow_http": "true"} if is_http else None
-        with wrap_driver_errors(self.address, _HINT, DeltaError):
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, DeltaError):
             try:
                 return DeltaTable(self.address, version, options)
             except TableNotFoundError:
-                raise NotFound(f"no Delta table found at {self.address}", _HINT) from None
+                raise NotFound(
+                    f"no Delta table found at {self.address}", _CONNECTION_HINT
+                ) from None
             except DeltaError as error:
                 if version is not None and "version" in str(error).lower():
-                    raise self._gone(version) from error
+                    raise self._missing_version_error(version) from error
                 raise
 
-    def _gone(self, version: int) -> NotFound:
+    def _missing_version_error(self, version: int) -> NotFound:
         message = f"version {version} of Delta table {self.address} is no longer available"
         return NotFound(
             message, "Some of its files are missing. VACUUM deletes the files of old versions."

@@ -16,12 +16,21 @@ from pyiceberg.types import NestedField
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
-from tondo.features.offline.iceberg.catalogs import HINT, open_named_catalog, storage_properties
+from tondo.features.offline.iceberg.catalogs import (
+    CATALOG_HINT,
+    open_named_catalog,
+    storage_properties,
+)
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Iceberg
-from tondo.features.outside.table import ExternalSchema, ExternalTable, Types, wrap_driver_errors
+from tondo.features.outside.table import (
+    ColumnTypes,
+    ExternalSchema,
+    ExternalTable,
+    wrap_driver_errors,
+)
 
 
 class IcebergEvents(ExternalTable):
@@ -59,22 +68,24 @@ class IcebergEvents(ExternalTable):
             )
         return 0 if snapshot is None else snapshot.snapshot_id
 
-    def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
+    def rows(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and statistics."""
         if snapshot == 0:
             return
         table = self._table()
-        fields = {field.name: field for field in _fields(table, snapshot)}
+        fields = {field.name: field for field in _readable_fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        external_schema = ExternalSchema.of(self.source, schema)
-        projection = Schema(*(fields[name] for name in external_schema.needed(types)))
+        external_schema = ExternalSchema.from_source(self.source, schema)
+        projection = Schema(*(fields[name] for name in external_schema.required_columns(types)))
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
-        with wrap_driver_errors(self.address, HINT, Exception):
+        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
             for task in table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files():
                 for batch in scan.to_record_batches([task]):
-                    yield external_schema.typed(batch, types, self._remarks)
+                    yield external_schema.cast(batch, types, self._remarks)
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -83,10 +94,10 @@ class IcebergEvents(ExternalTable):
         if snapshot == 0:
             return NullCounts()
         table = self._table()
-        fields = {field.name: field for field in _fields(table, snapshot)}
+        fields = {field.name: field for field in _readable_fields(table, snapshot)}
         schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        external_schema = ExternalSchema.of(self.source, schema)
-        with wrap_driver_errors(self.address, HINT, Exception):
+        external_schema = ExternalSchema.from_source(self.source, schema)
+        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             tasks = list(table.scan(snapshot_id=snapshot).plan_files())
         if not external_schema.preserves_nulls(columns) or any(task.delete_files for task in tasks):
             return super().null_counts(snapshot, columns)
@@ -101,13 +112,13 @@ class IcebergEvents(ExternalTable):
 
     def _table(self) -> Table:
         location = self._place
-        with wrap_driver_errors(self.address, HINT, Exception):
+        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             try:
                 if location.is_file:
                     return StaticTable.from_metadata(str(location.table), storage_properties())
                 return open_named_catalog(location.catalog).load_table(location.table)
             except (NoSuchTableError, FileNotFoundError):
-                raise NotFound(f"Iceberg table {location} not found", HINT) from None
+                raise NotFound(f"Iceberg table {location} not found", CATALOG_HINT) from None
 
 
 def _has_expired_between(
@@ -123,7 +134,7 @@ def _has_expired_between(
     return (later_snapshot.sequence_number or 0) > (previous_sequence_number or 0) + 1
 
 
-def _fields(table: Table, snapshot: int) -> list[NestedField]:
+def _readable_fields(table: Table, snapshot: int) -> list[NestedField]:
     """Returns a snapshot's readable fields, under both their current and former names."""
     iceberg_snapshot = table.snapshot_by_id(snapshot)
     if snapshot and iceberg_snapshot is None:
@@ -150,13 +161,13 @@ def _build_row_filter(
     }
     return pushdown_filter(
         [
-            Condition(name, condition.operator, _literal(condition.value))
+            Condition(name, condition.operator, _to_iceberg_literal(condition.value))
             for condition in where
             if (name := names[condition.column]) is not None
         ]
     )
 
 
-def _literal(value: Any) -> Any:
+def _to_iceberg_literal(value: Any) -> Any:
     """Formats times and dates as strings, which Iceberg casts to the column type."""
     return value if isinstance(value, int | str) else value.isoformat()

@@ -22,21 +22,32 @@ import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
 from tondo.features.errors import NotFound
-from tondo.features.offline.lake import Condition, expression, filter_rows
+from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.outside.table import ExternalSchema, ExternalTable, Types, wrap_driver_errors
+from tondo.features.outside.table import (
+    ColumnTypes,
+    ExternalSchema,
+    ExternalTable,
+    wrap_driver_errors,
+)
 from tondo.features.reading.arrow_files import ParquetRows
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.files import COMPRESSED, KINDS, DataFile, folder_columns, is_partition
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import TypedRows, cast_piece
+from tondo.features.reading.column import ConversionWarnings
+from tondo.features.reading.files import (
+    COMPRESSION_BY_SUFFIX,
+    FILE_KIND_BY_SUFFIX,
+    DataFile,
+    is_partition,
+    parse_partition_values,
+)
+from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.table import TypedRows, cast_batch
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 from tondo.features.values.frozen import FrozenMap
 
 _CHECKSUM_BITS = 22
-_MAX_LISTED = 5
-_SUFFIXES = ("", ".parquet", ".parq", ".pq")
-_HINT = "Check the address and the credentials in the environment."
+_MAX_LISTED_FILES = 5
+_DATA_FILE_SUFFIXES = ("", ".parquet", ".parq", ".pq")
+_CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
 class ParquetEvents(ExternalTable):
@@ -44,15 +55,15 @@ class ParquetEvents(ExternalTable):
 
     def schema(self) -> pa.Schema:
         """Returns the newest file's schema, plus the partition columns as strings."""
-        return self._schema(self._current()[-1])
+        return self._file_schema(self._current_files()[-1])
 
     def latest(self) -> int:
         """Returns the snapshot id that covers all current files."""
-        return _compute_snapshot_id(self._current())
+        return _compute_snapshot_id(self._current_files())
 
     def as_of(self, moment: int) -> int:
         """Returns the snapshot of the files written at or before the given time."""
-        files = [file for file in self._current() if _mtime_ms(file) <= moment // 1_000]
+        files = [file for file in self._current_files() if _mtime_ms(file) <= moment // 1_000]
         if not files:
             raise NotFound(
                 f"no files found in {self.address} as of the requested time",
@@ -60,16 +71,20 @@ class ParquetEvents(ExternalTable):
             )
         return _compute_snapshot_id(files)
 
-    def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
+    def rows(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
         files = self._snapshot_files(snapshot)
-        ExternalSchema.of(self.source, self._schema(files[-1])).needed(types)
+        ExternalSchema.from_source(self.source, self._file_schema(files[-1])).required_columns(
+            types
+        )
         for file in map(self._file, files):
-            if self._matches(file, where):
-                with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
-                    rows = TypedRows.of(file, types, self.source.format)
+            if self._partition_matches(file, where):
+                with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+                    rows = TypedRows.from_file(file, types, self.source.format)
                     rows = replace(rows, remarks=self._remarks)
-                    yield from rows.tables(self._groups(rows, where))
+                    yield from rows.tables(self._matching_row_groups(rows, where))
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -77,9 +92,11 @@ class ParquetEvents(ExternalTable):
         """Counts the nulls in the given columns, using file footers where possible."""
         counts = NullCounts()
         for file in map(self._file, self._snapshot_files(snapshot)):
-            with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
+            with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
                 footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
-                external_schema = ExternalSchema.of(self.source, footer.schema.to_arrow_schema())
+                external_schema = ExternalSchema.from_source(
+                    self.source, footer.schema.to_arrow_schema()
+                )
                 counts.rows += footer.num_rows
                 columns_to_scan = {}
                 for name in dict.fromkeys([*columns, *others]):
@@ -87,21 +104,23 @@ class ParquetEvents(ExternalTable):
                         if file.folders.get(name) is None:
                             counts.add_absent(name, footer.num_rows)
                     elif name in columns:
-                        null_count = _footer_nulls(footer, external_schema.names[name])
+                        null_count = _footer_null_count(footer, external_schema.names[name])
                         if null_count is not None and external_schema.preserves_nulls([name]):
                             counts.nulls[name] += null_count
                         else:
                             columns_to_scan[name] = self.source.columns[name]
                 if columns_to_scan:
-                    for rows in TypedRows.of(file, columns_to_scan, self.source.format).tables():
+                    for rows in TypedRows.from_file(
+                        file, columns_to_scan, self.source.format
+                    ).tables():
                         counts.add_nulls(rows)
         return counts
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
         """Yields conversion warnings, and lists skipped files that may contain rows."""
         yield from super().reading_remarks(snapshot, columns)
-        _, root = self._place
-        entries = self._entries()
+        _, root = self._location
+        entries = self._list_files()
         if newer_file_count := sum(
             _mtime_ms(file) > snapshot >> _CHECKSUM_BITS for file in self._data_files(entries)
         ):
@@ -111,51 +130,56 @@ class ParquetEvents(ExternalTable):
                 "time of this join. Folders are not versioned: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
-        skipped_files = (entry for entry in entries if not _is_data(root, entry))
+        skipped_files = (entry for entry in entries if not _is_data_file(root, entry))
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in skipped_files)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
             overflow_note = (
-                f" and {len(names) - _MAX_LISTED:,} more" if len(names) > _MAX_LISTED else ""
+                f" and {len(names) - _MAX_LISTED_FILES:,} more"
+                if len(names) > _MAX_LISTED_FILES
+                else ""
             )
             yield (
-                f"{self.address}: skipped {', '.join(names[:_MAX_LISTED])}{overflow_note}. Only "
+                f"{self.address}: skipped "
+                f"{', '.join(names[:_MAX_LISTED_FILES])}{overflow_note}. Only "
                 "files that end "
                 "in .parquet, .parq or .pq, or have no suffix, are read. Names that start "
                 "with _ or a dot are ignored"
             )
 
-    def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
+    def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns the columns to check for conversion warnings.
 
         These are ambiguous timestamp columns, and partition columns whose values may conflict with
         the file contents.
         """
-        files = map(self._file, self._data_files(self._entries()))
+        files = map(self._file, self._data_files(self._list_files()))
         partition_columns = {name for file in files for name in file.folders}
         return [
-            *super()._doubtful_columns(columns),
+            *super()._ambiguous_columns(columns),
             *(c for c in columns if c in partition_columns),
         ]
 
-    def _matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
+    def _partition_matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
         """Checks whether a file's partition values satisfy the conditions."""
         where = [condition for condition in where if condition.column in file.folders]
         types = {condition.column: self.source.columns[condition.column] for condition in where}
-        row = cast_piece(file, Piece({}, 1), types, self.source.format, {}, Remarks())
+        row = cast_batch(
+            file, FileBatch({}, 1), types, self.source.format, {}, ConversionWarnings()
+        )
         return not where or filter_rows(row, where).num_rows > 0
 
-    def _groups(self, rows: TypedRows, where: Sequence[Condition]) -> list[int] | None:
+    def _matching_row_groups(self, rows: TypedRows, where: Sequence[Condition]) -> list[int] | None:
         """Returns the row groups that may match ``where``, or None to read them all."""
         schema = _top_level_schema(rows.reader)
-        bounds = ExternalSchema.of(self.source, schema).bounds(where)
+        bounds = ExternalSchema.from_source(self.source, schema).bounds(where)
         if not bounds:
             return None
         path, storage = rows.file.path.as_posix(), rows.file.storage or LocalFileSystem()
         fragment = ds.ParquetFileFormat().make_fragment(path, storage)
-        filters = (expression(bound, schema.field(bound.column).type) for bound in bounds)
+        filters = (to_arrow_expression(bound, schema.field(bound.column).type) for bound in bounds)
         return [group.id for group in fragment.subset(reduce(and_, filters), schema).row_groups]
 
-    def _schema(self, info: FileInfo) -> pa.Schema:
+    def _file_schema(self, info: FileInfo) -> pa.Schema:
         file = self._file(info)
         schema = _top_level_schema(ParquetRows.open(file, self.source.format, {}))
         partition_fields = [
@@ -164,15 +188,15 @@ class ParquetEvents(ExternalTable):
         return pa.schema([*schema, *partition_fields])
 
     def _file(self, info: FileInfo) -> DataFile:
-        filesystem, _ = self._place
+        filesystem, _ = self._location
         storage = None if isinstance(filesystem, LocalFileSystem) else filesystem
         path = Path(info.path)
-        return DataFile(path, "parquet", None, FrozenMap(folder_columns(path)), storage)
+        return DataFile(path, "parquet", None, FrozenMap(parse_partition_values(path)), storage)
 
     @cached_property
-    def _place(self) -> tuple[FileSystem, str]:
+    def _location(self) -> tuple[FileSystem, str]:
         """The file system and the table's root path."""
-        with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
             if "://" not in self.address:
                 return LocalFileSystem(), self.address
             if self.address.startswith("s3://") and os.environ.get("AWS_REGION"):
@@ -180,20 +204,20 @@ class ParquetEvents(ExternalTable):
             filesystem, root = FileSystem.from_uri(self.address)
             return filesystem, root
 
-    def _entries(self) -> list[FileInfo]:
+    def _list_files(self) -> list[FileInfo]:
         """Lists all files under the root folder, recursively."""
-        filesystem, root = self._place
-        with wrap_driver_errors(self.address, _HINT, pa.ArrowInvalid):
+        filesystem, root = self._location
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
             infos = filesystem.get_file_info(
                 FileSelector(root, allow_not_found=True, recursive=True)
             )
             infos = infos or [filesystem.get_file_info(root)]
         return [info for info in infos if info.type == FileType.File]
 
-    def _current(self) -> list[FileInfo]:
+    def _current_files(self) -> list[FileInfo]:
         """Lists the data files. Raises BadInput if table metadata marks any file as obsolete."""
-        storage, root = self._place
-        entries = self._entries()
+        storage, root = self._location
+        entries = self._list_files()
         data_files = self._data_files(entries)
         folders = {PurePosixPath(entry.path).parent for entry in entries}
         tables = [folder.parent for folder in folders if folder.name in METADATA_FOLDERS]
@@ -206,16 +230,16 @@ class ParquetEvents(ExternalTable):
 
     def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
         """Selects the data files from ``entries``, oldest first."""
-        _, root = self._place
-        data_files = [entry for entry in entries if _is_data(root, entry)]
+        _, root = self._location
+        data_files = [entry for entry in entries if _is_data_file(root, entry)]
         if not data_files:
-            raise NotFound(f"no Parquet files found in {self.address}", _HINT)
+            raise NotFound(f"no Parquet files found in {self.address}", _CONNECTION_HINT)
         return sorted(data_files, key=lambda file: (_mtime_ms(file), file.path))
 
     def _snapshot_files(self, snapshot: int) -> list[FileInfo]:
         files = [
             file
-            for file in self._data_files(self._entries())
+            for file in self._data_files(self._list_files())
             if _mtime_ms(file) <= snapshot >> _CHECKSUM_BITS
         ]
         if not files or _compute_snapshot_id(files) != snapshot:
@@ -231,7 +255,7 @@ def _top_level_schema(reader: Any) -> pa.Schema:
     return pa.schema([reader.schema.field(name) for name in reader.top])
 
 
-def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
+def _footer_null_count(footer: pq.FileMetaData, column: str) -> int | None:
     """Returns a scalar column's null count, or None if the footer doesn't record it."""
     paths = [footer.schema.column(index).path for index in range(footer.num_columns)]
     if column not in paths:
@@ -260,7 +284,9 @@ def _may_have_rows(path: PurePosixPath) -> bool:
     """Checks whether a path looks like data rather than a marker, checksum or metadata."""
     suffixes = {suffix.lower() for suffix in path.suffixes}
     is_metadata = ".crc" in suffixes or not set(METADATA_FOLDERS).isdisjoint(path.parts)
-    return not is_metadata and bool(suffixes & {*KINDS, *COMPRESSED, ".snappy", ".orc", ".avro"})
+    return not is_metadata and bool(
+        suffixes & {*FILE_KIND_BY_SUFFIX, *COMPRESSION_BY_SUFFIX, ".snappy", ".orc", ".avro"}
+    )
 
 
 def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
@@ -271,8 +297,8 @@ def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
         yield PurePosixPath(folder)
 
 
-def _is_data(root: str, file: FileInfo) -> bool:
+def _is_data_file(root: str, file: FileInfo) -> bool:
     """Checks whether a file contains Parquet data, ignoring names that start with "_" or "."."""
     parts = file.path[len(root) :].strip("/").split("/")
     suffix = os.path.splitext(file.path)[1].lower()
-    return suffix in _SUFFIXES and not any(part.startswith(("_", ".")) for part in parts)
+    return suffix in _DATA_FILE_SUFFIXES and not any(part.startswith(("_", ".")) for part in parts)

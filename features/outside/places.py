@@ -12,12 +12,12 @@ from urllib.parse import parse_qsl, urlsplit
 from tondo.features.errors import DefinitionError
 from tondo.features.values.checks import check_type, set_fields
 
-_SECRETS = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
+_SECRET_PARAM_SUFFIXES = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
 _CREDENTIALS_HINT = "Move the credentials to the environment or the driver's config file."
 
 
 @dataclass(frozen=True, slots=True)
-class _Folder:
+class _FolderTable:
     """Base class for tables stored in a folder, given as an absolute path or a URL."""
 
     path: str | os.PathLike[str]
@@ -30,7 +30,7 @@ class _Folder:
 
 
 @dataclass(frozen=True, slots=True)
-class Parquet(_Folder):
+class Parquet(_FolderTable):
     """A folder of Parquet files. Hive partitions such as ``country=de`` become columns.
 
     Args:
@@ -39,7 +39,7 @@ class Parquet(_Folder):
 
 
 @dataclass(frozen=True, slots=True)
-class Delta(_Folder):
+class Delta(_FolderTable):
     """A Delta table that is read in place.
 
     Args:
@@ -120,9 +120,9 @@ class Query:
         return f"{self.database}#{self.sql if self.is_table else digest}"
 
 
-Outside: TypeAlias = Parquet | Delta | Iceberg | Query
+ExternalLocation: TypeAlias = Parquet | Delta | Iceberg | Query
 """An external table. ``str()`` returns its unique address, which has no credentials."""
-EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(Outside)
+EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(ExternalLocation)
 
 
 def _validate_path(kind: str, path: str | os.PathLike[str]) -> str:
@@ -142,7 +142,9 @@ def _reject_secrets(kind: str, address: str) -> None:
     """Raises DefinitionError if the address contains a secret, without revealing the secret."""
     url_parts = urlsplit(address)
     secret_params = [
-        name for name, _ in parse_qsl(url_parts.query) if name.lower().endswith(_SECRETS)
+        name
+        for name, _ in parse_qsl(url_parts.query)
+        if name.lower().endswith(_SECRET_PARAM_SUFFIXES)
     ]
     if "://" in address and (url_parts.password is not None or secret_params):
         secret_name = secret_params[0] if secret_params else "a password"

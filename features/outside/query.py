@@ -11,27 +11,29 @@ from typing import Any
 import pyarrow as pa
 from adbc_driver_manager import Error, dbapi
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Query
 from tondo.features.outside.table import (
+    ColumnTypes,
     ExternalSchema,
     ExternalTable,
-    Types,
-    count_query,
+    build_count_query,
+    build_select,
+    parse_null_counts,
     quote_identifier,
-    read_counts,
-    select,
     wrap_driver_errors,
 )
 
-_HINT = "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
+_CONNECTION_HINT = (
+    "Check the address. Set the password where the driver looks for it, such as ~/.pgpass."
+)
 _FILE_DATABASES = ("duckdb", "sqlite")
 """Databases whose driver takes a file path instead of a URL."""
 
-_QUOTES = '"`'
+_IDENTIFIER_QUOTES = '"`'
 
 
 class QueryEvents(ExternalTable):
@@ -43,39 +45,46 @@ class QueryEvents(ExternalTable):
     def __init__(self, source: Source, query: Query) -> None:
         super().__init__(source)
         self._place = query
-        self._from = query.sql if query.is_table else f"({query.sql}) AS t"
+        self._from_clause = query.sql if query.is_table else f"({query.sql}) AS t"
 
     def schema(self) -> pa.Schema:
         """Returns the query's result schema."""
-        with self._answer(f"SELECT * FROM {self._from} WHERE 1 = 0") as rows:
+        with self._execute(f"SELECT * FROM {self._from_clause} WHERE 1 = 0") as rows:
             return pa.schema([(field.name, _storage_type(field.type)) for field in rows.schema])
 
     def latest(self) -> int:
         """Returns the maximum ``available_at`` in UTC µs, or 0 if there are no rows."""
-        column, schema = self.source.available_at, ExternalSchema.of(self.source, self.schema())
-        (table_column,) = schema.needed([column])
-        name = quote_identifier(table_column, self._quote)
-        with self._answer(f"SELECT max({name}) AS {name} FROM {self._from}") as rows:
+        column, schema = (
+            self.source.available_at,
+            ExternalSchema.from_source(self.source, self.schema()),
+        )
+        (table_column,) = schema.required_columns([column])
+        name = quote_identifier(table_column, self._quote_char)
+        with self._execute(f"SELECT max({name}) AS {name} FROM {self._from_clause}") as rows:
             (max_time_table,) = (
-                schema.typed(_unwrap_extensions(batch), {column: "time"}) for batch in rows
+                schema.cast(_unwrap_extensions(batch), {column: "time"}) for batch in rows
             )
-        times = micros(max_time_table.column(column).drop_null())
+        times = to_micros_array(max_time_table.column(column).drop_null())
         return int(times[0]) if len(times) else 0
 
     def as_of(self, moment: int) -> int:
         """Returns the given timestamp as a snapshot id, capped at the latest snapshot."""
         return min(moment, self.latest())
 
-    def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
+    def rows(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
         """Streams the rows that were available at the snapshot time."""
         snapshot_condition = Condition(self.source.available_at, "<=", snapshot)
-        schema = ExternalSchema.of(self.source, self.schema())
+        schema = ExternalSchema.from_source(self.source, self.schema())
         bounds = schema.bounds([*where, snapshot_condition])
-        query = select(schema.needed(types), self._from, bounds, self._quote)
-        with self._answer(query) as rows:
+        query = build_select(
+            schema.required_columns(types), self._from_clause, bounds, self._quote_char
+        )
+        with self._execute(query) as rows:
             for batch in rows:
                 yield filter_rows(
-                    schema.typed(_unwrap_extensions(batch), types, self._remarks),
+                    schema.cast(_unwrap_extensions(batch), types, self._remarks),
                     [snapshot_condition],
                 )
 
@@ -83,29 +92,32 @@ class QueryEvents(ExternalTable):
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
         """Counts the current nulls in the given columns with a SQL query."""
-        schema = ExternalSchema.of(self.source, self.schema())
+        schema = ExternalSchema.from_source(self.source, self.schema())
         columns = [name for name in columns if schema.names.get(name) in schema.schema.names]
-        with self._answer(count_query(schema, columns, self._from, self._quote)) as result:
-            return read_counts(result.read_all(), columns)
+        with self._execute(
+            build_count_query(schema, columns, self._from_clause, self._quote_char)
+        ) as result:
+            return parse_null_counts(result.read_all(), columns)
 
     @contextmanager
-    def _answer(self, sql: str) -> Iterator[pa.RecordBatchReader]:
-        with self._cursor() as cursor:
+    def _execute(self, sql: str) -> Iterator[pa.RecordBatchReader]:
+        with self._open_cursor() as cursor:
             cursor.execute(sql)
             yield cursor.fetch_record_batch()
 
     @cached_property
-    def _quote(self) -> str:
+    def _quote_char(self) -> str:
         """The identifier quote character. MySQL, for example, uses double quotes for strings."""
-        with self._cursor() as cursor:
+        with self._open_cursor() as cursor:
             return next(
-                (quote for quote in _QUOTES if _is_identifier_quote(quote, cursor)), _QUOTES[0]
+                (quote for quote in _IDENTIFIER_QUOTES if _is_identifier_quote(quote, cursor)),
+                _IDENTIFIER_QUOTES[0],
             )
 
     @contextmanager
-    def _cursor(self) -> Iterator[Any]:
+    def _open_cursor(self) -> Iterator[Any]:
         with (
-            wrap_driver_errors(self.address, _HINT, Error),
+            wrap_driver_errors(self.address, _CONNECTION_HINT, Error),
             _connect(self._place.database) as connection,
             connection.cursor() as cursor,
         ):

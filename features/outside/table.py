@@ -15,23 +15,28 @@ import pyarrow as pa
 from tondo.features.algebra.view import well_formed_mask
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
-from tondo.features.offline.lake import OFFSET, PARTITION, Condition, filter_rows
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
-from tondo.features.reading.casts import kind_of
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.format import UNITS, Format
-from tondo.features.reading.names import flatten_schema, match_columns, nested_column, top_columns
-from tondo.features.reading.natural import natural_type
-from tondo.features.reading.piece import Piece
+from tondo.features.reading.casts import arrow_type_kind
+from tondo.features.reading.column import ConversionWarnings
+from tondo.features.reading.format import TICKS_PER_SECOND, Format
+from tondo.features.reading.names import (
+    flatten_schema,
+    match_columns,
+    nested_column,
+    top_level_columns,
+)
+from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.preview import PreviewColumn, suggested_schema
-from tondo.features.reading.table import cast_piece
+from tondo.features.reading.table import cast_batch
+from tondo.features.reading.type_inference import to_logical_type
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _EQUALITY_PUSHDOWN_TYPES = {("text", "str"), ("int", "int")}
-_OPERATORS = {"==": "=", "<": "<", ">=": ">="}
+_SQL_OPERATORS = {"==": "=", "<": "<", ">=": ">="}
 """Maps condition operators to their SQL equivalents."""
 
 
@@ -44,12 +49,12 @@ class ExternalSchema:
     names: Mapping[str, str]
 
     @classmethod
-    def of(cls, source: Source, schema: pa.Schema) -> ExternalSchema:
+    def from_source(cls, source: Source, schema: pa.Schema) -> ExternalSchema:
         """Matches source columns to table columns. Raises BadInput if a match is ambiguous."""
         names = match_columns(source.table, source.columns, flatten_schema(schema)[2].names)
         return cls(source, schema, names)
 
-    def needed(self, columns: Iterable[str]) -> list[str]:
+    def required_columns(self, columns: Iterable[str]) -> list[str]:
         """Returns the top-level columns to read. Raises Conflict if a column is missing."""
         columns = [name for name in columns if name in self.source.columns]
         for name in columns:
@@ -60,7 +65,7 @@ class ExternalSchema:
                     f"{did_you_mean(name, flatten_schema(self.schema)[2].names, 'columns')} "
                     "Correct the source's schema, or restore the column's original name.",
                 )
-        return top_columns(self.schema, [self.names[name] for name in columns])
+        return top_level_columns(self.schema, [self.names[name] for name in columns])
 
     def bounds(self, where: Sequence[Condition]) -> list[Condition]:
         """Returns conditions to push down, which select a superset of the matching rows.
@@ -72,7 +77,7 @@ class ExternalSchema:
             column = self.names.get(condition.column, "")
             if column not in self.schema.names:
                 continue
-            kind = kind_of(self.schema.field(column).type)
+            kind = arrow_type_kind(self.schema.field(column).type)
             dtype = self.source.columns[condition.column]
             if dtype == "time" and (bound := _time_bound(condition, kind, self.source.format)):
                 bounds.append(Condition(column, *bound))
@@ -80,20 +85,25 @@ class ExternalSchema:
                 bounds.append(Condition(column, "==", condition.value))
         return bounds
 
-    def typed(
+    def cast(
         self,
         rows: pa.RecordBatch | pa.Table,
         types: Mapping[str, DType],
-        remarks: Remarks | None = None,
+        remarks: ConversionWarnings | None = None,
     ) -> pa.Table:
         """Casts rows to the declared types. Missing columns are null.
 
         Raises BadColumn for a value that cannot be converted.
         """
         names = {name: table_column for name, table_column in self.names.items() if name in types}
-        batch = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
-        return cast_piece(
-            self.source.table, batch, types, self.source.format, names, remarks or Remarks()
+        batch = FileBatch({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
+        return cast_batch(
+            self.source.table,
+            batch,
+            types,
+            self.source.format,
+            names,
+            remarks or ConversionWarnings(),
         )
 
     def preserves_nulls(self, columns: Iterable[str]) -> bool:
@@ -105,7 +115,7 @@ class ExternalSchema:
         return all(
             self.names.get(name) in self.schema.names
             and (
-                kind_of(self.schema.field(self.names[name]).type) != "text"
+                arrow_type_kind(self.schema.field(self.names[name]).type) != "text"
                 or self.source.columns[name] == "str"
             )
             for name in columns
@@ -113,8 +123,8 @@ class ExternalSchema:
 
     def check(self) -> None:
         """Raises Conflict for a missing column, or BadColumn for an incompatible type."""
-        self.needed(self.source.columns)
-        self.typed(self.schema.empty_table(), self.source.columns)
+        self.required_columns(self.source.columns)
+        self.cast(self.schema.empty_table(), self.source.columns)
 
 
 def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, Any] | None:
@@ -134,15 +144,17 @@ def _time_bound(condition: Condition, kind: str, format: Format) -> tuple[str, A
         if kind == "day":
             return operator, (_EPOCH + offset + 2 * margin).date()
         if kind == "int" and format.unit is not None:
-            return operator, value * UNITS[format.unit] // 10**6 + margin.days
+            return operator, value * TICKS_PER_SECOND[format.unit] // 10**6 + margin.days
     return None
 
 
-def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote: str = '"') -> str:
+def build_select(
+    columns: Sequence[str], table: str, where: Sequence[Condition], quote: str = '"'
+) -> str:
     """Builds a portable ``SELECT``. Times are string literals that the database casts."""
     names = ", ".join(quote_identifier(name, quote) for name in columns) or "1"
     predicates = [
-        f"{quote_identifier(term.column, quote)} {_OPERATORS[term.operator]} "
+        f"{quote_identifier(term.column, quote)} {_SQL_OPERATORS[term.operator]} "
         f"{_sql_literal(term.value)}"
         for term in where
         if "\\" not in str(term.value)  # which some dialects read as an escape
@@ -151,7 +163,7 @@ def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote
     return f"SELECT {names} FROM {table}" + (f" WHERE {where_clause}" if where_clause else "")
 
 
-def count_query(
+def build_count_query(
     schema: ExternalSchema, columns: Sequence[str], table: str, quote: str = '"'
 ) -> str:
     """Builds a ``SELECT`` that counts all rows and each column's non-null values."""
@@ -160,8 +172,8 @@ def count_query(
     return f"SELECT {', '.join(counts)} FROM {table}"
 
 
-def read_counts(result: pa.Table, columns: Sequence[str]) -> NullCounts:
-    """Converts the result of ``count_query`` to null counts."""
+def parse_null_counts(result: pa.Table, columns: Sequence[str]) -> NullCounts:
+    """Converts the result of ``build_count_query`` to null counts."""
     rows, *values = (int(column[0].as_py()) for column in result.columns)
     return NullCounts(rows, Counter({n: rows - v for n, v in zip(columns, values, strict=True)}))
 
@@ -179,9 +191,9 @@ def _sql_literal(value: Any) -> str:
     return "'" + text.replace("'", "''") + "'"
 
 
-Types = Mapping[str, DType]
+ColumnTypes = Mapping[str, DType]
 """The columns of a source to read, with their types."""
-_LAKE_ONLY_COLUMNS = {PARTITION: "int", OFFSET: "int"}
+_LAKE_ONLY_COLUMNS = {PARTITION_COLUMN: "int", OFFSET_COLUMN: "int"}
 """Columns that exist only in lake tables. They are null in external tables."""
 
 
@@ -194,7 +206,7 @@ class ExternalTable(ABC):
     def __init__(self, source: Source) -> None:
         self.source = source
         self.address = str(source.at)
-        self._remarks = Remarks()  # on the values that `rows` has converted
+        self._remarks = ConversionWarnings()  # on the values that `rows` has converted
 
     def names(self) -> Sequence[str]:
         """Returns the source's declared column names."""
@@ -208,7 +220,7 @@ class ExternalTable(ABC):
         schema = self.schema()
         if self.source.schema is None:
             _, names, flat_schema = flatten_schema(schema)
-            types = {name: natural_type(flat_schema.field(name).type) for name in names}
+            types = {name: to_logical_type(flat_schema.field(name).type) for name in names}
             columns = [
                 PreviewColumn(name, dtype, [], reason) for name, (dtype, reason) in types.items()
             ]
@@ -216,7 +228,7 @@ class ExternalTable(ABC):
                 f"source {self.source.name!r} has no schema",
                 f"Declare the columns that you need:\n{suggested_schema(columns)}",
             )
-        ExternalSchema.of(self.source, schema).check()
+        ExternalSchema.from_source(self.source, schema).check()
 
     @abstractmethod
     def schema(self) -> pa.Schema:
@@ -231,7 +243,9 @@ class ExternalTable(ABC):
         """Returns the snapshot current at ``moment`` (UTC µs). Raises NotFound if none."""
 
     @abstractmethod
-    def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
+    def rows(
+        self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
+    ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows in the given types, in batches that fit in memory.
 
         The result may include rows that don't match ``where``. Raises NotFound if the snapshot no
@@ -254,17 +268,19 @@ class ExternalTable(ABC):
 
     def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
         """Yields conversion warnings, scanning only the columns that could trigger a warning."""
-        self._remarks = Remarks()
-        types = {name: self.source.columns[name] for name in self._doubtful_columns(columns)}
+        self._remarks = ConversionWarnings()
+        types = {name: self.source.columns[name] for name in self._ambiguous_columns(columns)}
         for _ in self.rows(snapshot, types, ()) if types else ():
             pass
-        yield from (f"{self.address}: {text}" for text in self._remarks.texts())
+        yield from (f"{self.address}: {text}" for text in self._remarks.messages())
 
-    def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
+    def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns time columns stored as strings, local times, or numbers with a set unit."""
-        schema = ExternalSchema.of(self.source, self.schema())
+        schema = ExternalSchema.from_source(self.source, self.schema())
         has_local_zone = self.source.format.zone not in (None, "UTC")
-        kinds = {field.name: kind_of(field.type) for field in flatten_schema(schema.schema)[2]}
+        kinds = {
+            field.name: arrow_type_kind(field.type) for field in flatten_schema(schema.schema)[2]
+        }
         ambiguous_kinds = ["text", "local time"] if has_local_zone else ["text"]
         ambiguous_kinds += ["int", "float"] if self.source.format.unit else []
         time_columns = (name for name in columns if self.source.columns[name] == "time")

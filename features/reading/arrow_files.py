@@ -13,10 +13,10 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import flatten_schema, nested_column, top_columns
-from tondo.features.reading.pandas_periods import periods_as_text, with_period_texts
-from tondo.features.reading.piece import PIECE_ROWS, FileReader, Piece, row_ranges
-from tondo.features.values.dtypes import SCALARS, DType
+from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
+from tondo.features.reading.pandas_periods import periods_as_text, with_periods_as_strings
+from tondo.features.reading.piece import BATCH_ROWS, FileBatch, FileReader, row_ranges
+from tondo.features.values.dtypes import SCALAR_TYPES, DType
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,34 +40,36 @@ class ParquetRows(FileReader):
                 frozenset() if str(metadata.created_by).startswith("impala") else int96_columns
             )
             fields = [
-                pa.field(field.name, SCALARS["time"]) if field.name in utc_columns else field
-                for field in with_period_texts(parquet.schema_arrow)
+                pa.field(field.name, SCALAR_TYPES["time"]) if field.name in utc_columns else field
+                for field in with_periods_as_strings(parquet.schema_arrow)
             ]
             return cls(file, *flatten_schema(pa.schema(fields)), metadata.num_rows, utc_columns)
 
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the named columns in batches."""
         with _open_parquet(self.file) as parquet:
-            top_level_names = top_columns(parquet.schema_arrow, names)
+            top_level_names = top_level_columns(parquet.schema_arrow, names)
             first_row = 1
             for batch in parquet.iter_batches(
-                PIECE_ROWS, row_groups=groups, columns=top_level_names
+                BATCH_ROWS, row_groups=groups, columns=top_level_names
             ):
                 batch.validate(full=True)  # strings may contain invalid UTF-8
                 rows = periods_as_text(batch)
-                columns = {name: self._column(rows, name) for name in names}
-                yield Piece(columns, batch.num_rows, first_row)
+                columns = {name: self._extract_column(rows, name) for name in names}
+                yield FileBatch(columns, batch.num_rows, first_row)
                 first_row += batch.num_rows
 
     def groups(self) -> list[list[int]]:
         """Returns row group indices, batched by row count."""
         with _open_parquet(self.file) as parquet:
             groups = map(parquet.metadata.row_group, range(parquet.metadata.num_row_groups))
-            return list(map(list, row_ranges([group.num_rows for group in groups], PIECE_ROWS)))
+            return list(map(list, row_ranges([group.num_rows for group in groups], BATCH_ROWS)))
 
-    def _column(self, batch: pa.RecordBatch, name: str) -> pa.Array:
+    def _extract_column(self, batch: pa.RecordBatch, name: str) -> pa.Array:
         column = nested_column(batch, name)
-        return column.cast(SCALARS["time"]) if name in self.instants else column
+        return column.cast(SCALAR_TYPES["time"]) if name in self.instants else column
 
 
 class ArrowRows(FileReader):
@@ -79,17 +81,19 @@ class ArrowRows(FileReader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ArrowRows:
         """Reads the file's schema."""
         with ExitStack() as stack:
-            return cls(file, *flatten_schema(with_period_texts(_open_arrow(file, stack)[0])))
+            return cls(file, *flatten_schema(with_periods_as_strings(_open_arrow(file, stack)[0])))
 
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the named columns in batches."""
         with ExitStack() as stack:
             (_, batches), first_row = _open_arrow(self.file, stack), 1
             for batch in batches:
                 batch.validate(full=True)  # corrupt offsets would crash the process
-                for start in range(0, batch.num_rows, PIECE_ROWS):
-                    chunk = periods_as_text(batch.slice(start, PIECE_ROWS))
-                    yield Piece(
+                for start in range(0, batch.num_rows, BATCH_ROWS):
+                    chunk = periods_as_text(batch.slice(start, BATCH_ROWS))
+                    yield FileBatch(
                         {n: nested_column(chunk, n) for n in names}, chunk.num_rows, first_row
                     )
                     first_row += chunk.num_rows

@@ -17,8 +17,8 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.cells import apply_read_as, strip_unit
-from tondo.features.reading.column import BadColumn, Column
-from tondo.features.reading.numbers import HINTS, parse_bools, parse_floats, parse_ints
+from tondo.features.reading.column import BadColumn, ColumnContext
+from tondo.features.reading.numbers import HINTS_BY_DTYPE, parse_bools, parse_floats, parse_ints
 from tondo.features.reading.times import (
     clamp_to_calendar,
     times_from_dates,
@@ -26,15 +26,15 @@ from tondo.features.reading.times import (
     times_from_numbers,
     times_from_text,
 )
-from tondo.features.values.dtypes import DType, as_dtype, element_of, to_arrow
+from tondo.features.values.dtypes import DType, as_dtype, element_dtype, to_arrow
 
-Cast = Callable[[Column, pa.Array], pa.Array]
+CastFunction = Callable[[ColumnContext, pa.Array], pa.Array]
 _MAX_EXACT_INT = 2**53
 _MAX_EXACT_INT_BY_BITS = {16: 2**11, 32: 2**24}
 
 
 def cast_column(
-    column: Column, values: pa.Array | pa.ChunkedArray | list[Any], dtype: DType
+    column: ColumnContext, values: pa.Array | pa.ChunkedArray | list[Any], dtype: DType
 ) -> Any:
     """Casts values to a logical type. Raises BadColumn for the first invalid value.
 
@@ -44,7 +44,7 @@ def cast_column(
     return clamp_to_calendar(column, typed_values) if dtype == "time" else typed_values
 
 
-def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
+def _convert(column: ColumnContext, values: Any, dtype: DType) -> pa.Array:
     if isinstance(values, list):
         return _cast_json(column, values, dtype)
     if isinstance(values, pa.ChunkedArray):
@@ -53,7 +53,7 @@ def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
         return values
     if pa.types.is_dictionary(values.type):
         values = values.dictionary_decode()
-    kind = kind_of(values.type)
+    kind = arrow_type_kind(values.type)
     # The type of a column without values means nothing: pandas makes it float, whatever it is.
     # Without any rows, the type is checked, which is how a plan finds changes in external tables.
     if kind == "null" or pc.all(values.is_null(nan_is_null=dtype != "float"), min_count=1).as_py():
@@ -65,28 +65,28 @@ def _convert(column: Column, values: Any, dtype: DType) -> pa.Array:
         hint = "Cast the column to the declared type, or correct the source's schema."
         if pa.types.is_duration(values.type):
             hint = "Convert the column to seconds. In pandas, use .dt.total_seconds()."
-        raise column.refused(f" has type {values.type}, but the source declares {dtype}", hint)
+        raise column.column_error(f" has type {values.type}, but the source declares {dtype}", hint)
     return cast(column, values)
 
 
-def kind_of(arrow_type: pa.DataType) -> str:
+def arrow_type_kind(arrow_type: pa.DataType) -> str:
     """Returns an Arrow type's kind as used in ``CASTS``, falling back to the type's name."""
     kinds = (
         kind
-        for kind, predicates in _KINDS.items()
+        for kind, predicates in _PREDICATES_BY_KIND.items()
         if any(predicate(arrow_type) for predicate in predicates)
     )
     return next(kinds, str(arrow_type))
 
 
-def _cast_directly(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
+def _cast_directly(column: ColumnContext, values: pa.Array, dtype: DType) -> pa.Array:
     try:
         return as_dtype(values, dtype)
     except BadInput as error:
-        raise column.refused(f": {error.what}", HINTS[dtype]) from None
+        raise column.column_error(f": {error.what}", HINTS_BY_DTYPE[dtype]) from None
 
 
-def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
+def _parse_floats(column: ColumnContext, values: pa.Array) -> pa.Array:
     """Parses floats after stripping the column's unit symbol. 12% becomes 0.12."""
     strings, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit is None:
@@ -106,25 +106,27 @@ def _parse_floats(column: Column, values: pa.Array) -> pa.Array:
     return pc.if_else(pc.match_substring(strings, "%"), fractions, numbers)
 
 
-def _parse_ints(column: Column, values: pa.Array) -> pa.Array:
+def _parse_ints(column: ColumnContext, values: pa.Array) -> pa.Array:
     strings, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
     if unit == "%":
-        raise column.refused(
+        raise column.column_error(
             " contains percentages, so it cannot be read as int", "Declare the column as float."
         )
     return parse_ints(column, strings if unit is None else strip_unit(strings, unit))
 
 
-def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
+def _ints_as_floats(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     try:
         return pc.cast(numbers, pa.float64())
     except pa.ArrowInvalid:
         bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, pa.float64()))
     reason = "is too large for a float to represent exactly"
-    raise column.bad_value(bad_row, numbers[bad_row].as_py(), reason, "Declare the column as int.")
+    raise column.value_error(
+        bad_row, numbers[bad_row].as_py(), reason, "Declare the column as int."
+    )
 
 
-def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
+def _floats_as_ints(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     """Casts integral floats to int64. Integer columns with nulls are often stored as floats."""
     numbers = _widen_floats(column, numbers)
     is_exact = pc.and_(
@@ -132,39 +134,45 @@ def _floats_as_ints(column: Column, numbers: pa.Array) -> pa.Array:
     )
     bad_row = pc.index(pc.fill_null(is_exact, True), False).as_py()
     if bad_row >= 0:
-        raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not int", HINTS["int"])
+        raise column.value_error(
+            bad_row, numbers[bad_row].as_py(), "is not int", HINTS_BY_DTYPE["int"]
+        )
     return pc.cast(numbers, pa.int64())
 
 
-def _ints_as_bools(column: Column, numbers: pa.Array) -> pa.Array:
+def _ints_as_bools(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     non_null_numbers = numbers.drop_null()
     bad_row = pc.index(pc.is_in(non_null_numbers, pa.array([0, 1], numbers.type)), False).as_py()
     if bad_row >= 0:
-        raise column.refused(f": {non_null_numbers[bad_row].as_py()} is not bool", HINTS["bool"])
+        raise column.column_error(
+            f": {non_null_numbers[bad_row].as_py()} is not bool", HINTS_BY_DTYPE["bool"]
+        )
     return pc.cast(numbers, pa.bool_())
 
 
-def _decimal_cast(parse: Cast) -> Cast:
+def _build_decimal_cast(parse: CastFunction) -> CastFunction:
     """Converts decimals through text: Arrow's cast to float is often wrong in the last digit."""
     return lambda column, numbers: parse(
         replace(column, decimal="."), pc.cast(numbers, pa.string())
     )
 
 
-def _format_uuids(column: Column, values: pa.Array) -> pa.Array:
+def _format_uuids(column: ColumnContext, values: pa.Array) -> pa.Array:
     strings = [None if v is None else str(uuid.UUID(bytes=v)) for v in values.storage.to_pylist()]
     return pa.array(strings, pa.string())
 
 
-def _decode_bytes(column: Column, values: pa.Array) -> pa.Array:
+def _decode_bytes(column: ColumnContext, values: pa.Array) -> pa.Array:
     """Decodes binary values as UTF-8. Impala and older Spark store strings as binary."""
     try:
         return pc.cast(pc.cast(values, pa.binary()), pa.string())
     except pa.ArrowInvalid:
-        raise column.refused(" contains invalid UTF-8", "Encode the values as UTF-8.") from None
+        raise column.column_error(
+            " contains invalid UTF-8", "Encode the values as UTF-8."
+        ) from None
 
 
-CASTS: Mapping[tuple[str, DType], Cast] = {
+CASTS: Mapping[tuple[str, DType], CastFunction] = {
     ("text", "bool"): lambda c, v: parse_bools(c, pc.cast(v, pa.string())),
     ("text", "float"): _parse_floats,
     ("text", "int"): _parse_ints,
@@ -179,8 +187,8 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
     ("float", "float"): lambda c, v: _cast_directly(c, v, "float"),
     ("float", "int"): _floats_as_ints,
     ("float", "time"): lambda c, v: times_from_numbers(c, _widen_floats(c, v)),
-    ("decimal", "float"): _decimal_cast(parse_floats),
-    ("decimal", "int"): _decimal_cast(parse_ints),
+    ("decimal", "float"): _build_decimal_cast(parse_floats),
+    ("decimal", "int"): _build_decimal_cast(parse_ints),
     ("time", "time"): lambda c, v: _cast_directly(c, v, "time"),
     ("local time", "time"): times_from_local,
     ("day", "time"): times_from_dates,
@@ -190,7 +198,7 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
 """Maps (column kind, logical type) to a cast function. Other pairs are rejected."""
 
 
-def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
+def _widen_floats(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     """Widens floats that represent integers or times to float64, replacing NaN with null."""
     bit_width, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
     if limit := _MAX_EXACT_INT_BY_BITS.get(bit_width):
@@ -201,12 +209,12 @@ def _widen_floats(column: Column, numbers: pa.Array) -> pa.Array:
     return pc.if_else(pc.is_nan(numbers), pa.scalar(None, pa.float64()), numbers)
 
 
-def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> pa.Array:
+def _cast_nested(column: ColumnContext, values: pa.Array, dtype: DType, kind: str) -> pa.Array:
     """Converts lists and maps element by element. Text is parsed as JSON."""
     if kind == "text":
         return _cast_json(column, _parse_json_cells(column, values), dtype)
     if kind != dtype.partition("<")[0]:
-        raise column.refused(f" has type {values.type}, but the source declares {dtype}", "")
+        raise column.column_error(f" has type {values.type}, but the source declares {dtype}", "")
     if kind == "list":
         return _build_nested(column, pc.list_value_length(values), values.flatten(), None, dtype)
     # Arrow cannot flatten maps, so they become lists of their entries.
@@ -217,13 +225,13 @@ def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> p
 
 
 def _build_nested(
-    column: Column, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
+    column: ColumnContext, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
 ) -> pa.Array:
     """Builds lists, or maps if ``keys`` is given, casting each element like a scalar."""
     sizes = pc.fill_null(lengths, 0).to_numpy(zero_copy_only=False)
     offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
     typed_elements = cast_column(
-        column.of_elements(offsets.to_numpy()), elements, element_of(dtype)
+        column.for_elements(offsets.to_numpy()), elements, element_dtype(dtype)
     )
     null_mask = lengths.is_null() if lengths.null_count else None
     if keys is None:
@@ -234,21 +242,21 @@ def _build_nested(
             offsets, key_strings, typed_elements, to_arrow(dtype), mask=null_mask
         )
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
-        raise column.refused(f" is not {dtype}", "Use strings as keys.") from None
+        raise column.column_error(f" is not {dtype}", "Use strings as keys.") from None
 
 
-def _parse_json_cells(column: Column, strings: pa.Array) -> list[Any]:
+def _parse_json_cells(column: ColumnContext, strings: pa.Array) -> list[Any]:
     values = []
     for row, text in enumerate(strings.to_pylist()):
         try:
             values.append(orjson.loads(text) if text else None)
         except orjson.JSONDecodeError:
             hint = "Use a JSON list, such as [0.1, 0.2]."
-            raise column.bad_value(row, text, "is not a list", hint) from None
+            raise column.value_error(row, text, "is not a list", hint) from None
     return values
 
 
-def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
+def _cast_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa.Array:
     """Casts JSON values. Strings can be parsed as any type, but ``str`` accepts only strings."""
     if "<" in dtype:
         return _cast_nested_json(column, values, dtype)
@@ -258,7 +266,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
     if not value_types <= _ALLOWED_JSON_TYPES[dtype]:
         invalid_types = value_types - _ALLOWED_JSON_TYPES[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in invalid_types)
-        raise column.bad_value(row, values[row], f"is not {dtype}", HINTS[dtype])
+        raise column.value_error(row, values[row], f"is not {dtype}", HINTS_BY_DTYPE[dtype])
     if str in value_types:
         strings = [value if type(value) is str else None for value in values]
         non_strings = [None if type(value) is str else value for value in values]
@@ -277,7 +285,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
             default=0,
         )
         hint = "If the value is an id, quote it and declare the column as str."
-        raise column.bad_value(row, values[row], "has too many digits to store", hint) from None
+        raise column.value_error(row, values[row], "has too many digits to store", hint) from None
 
 
 _ALLOWED_JSON_TYPES: Mapping[DType, set[type]] = {
@@ -289,21 +297,21 @@ _ALLOWED_JSON_TYPES: Mapping[DType, set[type]] = {
 }
 
 
-def _cast_nested_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
+def _cast_nested_json(column: ColumnContext, values: Sequence[Any], dtype: DType) -> pa.Array:
     is_map = dtype.startswith("map<")
     elements, keys = list[Any](), list[str]()
     for row, value in enumerate(values):
         if value is None:
             continue
         items = list(value.items()) if is_map and isinstance(value, dict) else value
-        if not isinstance(items, list | tuple) or (is_map and not all(map(_is_entry, items))):
+        if not isinstance(items, list | tuple) or (is_map and not all(map(_is_map_entry, items))):
             hint = f"Use a JSON {'object' if is_map else 'list'}, or null."
-            raise column.bad_value(row, value, f"is not {dtype}", hint)
+            raise column.value_error(row, value, f"is not {dtype}", hint)
         if is_map:
             keys += [key for key, _ in items]
             items = [item for _, item in items]
         elements += items
-    if element_of(dtype) == "float":  # embeddings may have flags among their numbers
+    if element_dtype(dtype) == "float":  # embeddings may have flags among their numbers
         elements = [float(item) if type(item) is bool else item for item in elements]
     lengths = pa.array([None if value is None else len(value) for value in values], pa.int32())
     return _build_nested(
@@ -311,11 +319,11 @@ def _cast_nested_json(column: Column, values: Sequence[Any], dtype: DType) -> pa
     )
 
 
-def _is_entry(item: object) -> bool:
+def _is_map_entry(item: object) -> bool:
     return isinstance(item, list | tuple) and len(item) == 2 and isinstance(item[0], str)
 
 
-_KINDS: Mapping[str, Sequence[Callable[[pa.DataType], bool]]] = {
+_PREDICATES_BY_KIND: Mapping[str, Sequence[Callable[[pa.DataType], bool]]] = {
     "text": (pa.types.is_string, pa.types.is_large_string, pa.types.is_string_view),
     "null": (pa.types.is_null,),
     "bool": (pa.types.is_boolean,),

@@ -9,12 +9,12 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 
-_SPACES = "[ \u00a0\u202f]*"
+_SPACES_PATTERN = "[ \u00a0\u202f]*"
 
 
-def apply_read_as(column: Column, values: Any) -> Any:
+def apply_read_as(column: ColumnContext, values: Any) -> Any:
     """Applies the column's ``read_as`` replacements to string values.
 
     ``values`` is an Arrow array or a list of JSON values.
@@ -50,8 +50,8 @@ def strip_unit(strings: pa.Array, unit: str) -> pa.Array:
     unit_pattern = "".join(re.escape(char) if char.isascii() else char for char in unit)
     for pattern, replacement in (
         (r"^\s*\((.*)\)\s*$", r"-\1"),
-        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{unit_pattern}{_SPACES}(.)", r"\1\2"),
-        (rf"(\d-?){_SPACES}{unit_pattern}\s*$", r"\1"),
+        (rf"^\s*([-+\x{{2212}}]?){_SPACES_PATTERN}{unit_pattern}{_SPACES_PATTERN}(.)", r"\1\2"),
+        (rf"(\d-?){_SPACES_PATTERN}{unit_pattern}\s*$", r"\1"),
     ):
         strings = pc.replace_substring_regex(strings, pattern, replacement)
     return strings

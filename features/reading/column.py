@@ -14,7 +14,7 @@ import pyarrow as pa
 from tondo.features.errors import BadInput
 from tondo.features.reading.format import Format
 
-UNCLEAR = "?"
+AMBIGUOUS_MARKER = "?"
 """Marks the decimal separator as unknown, so 1.280 may mean 1.28 or 1280."""
 
 
@@ -34,12 +34,12 @@ class BadColumn(BadInput):
         self.index = index
 
 
-class Unclear(BadColumn):
+class AmbiguousValue(BadColumn):
     """Raised when a value is ambiguous and no format option resolves the ambiguity."""
 
 
 @dataclass(slots=True)
-class Remarks:
+class ConversionWarnings:
     """Warnings about how values were interpreted, with the number of rows affected by each.
 
     ``sentences`` are complete remarks, such as those about rows that were skipped.
@@ -53,17 +53,17 @@ class Remarks:
         if rows:
             self.counts[what] += rows
 
-    def __add__(self, other: Remarks) -> Remarks:
-        return Remarks(self.counts + other.counts, self.sentences + other.sentences)
+    def __add__(self, other: ConversionWarnings) -> ConversionWarnings:
+        return ConversionWarnings(self.counts + other.counts, self.sentences + other.sentences)
 
-    def texts(self) -> tuple[str, ...]:
+    def messages(self) -> tuple[str, ...]:
         """Returns one message per warning."""
         messages = (f"{warning} in {rows:,} of the rows" for warning, rows in self.counts.items())
         return (*dict.fromkeys(self.sentences), *messages)
 
 
 @dataclass(frozen=True, slots=True)
-class Column:
+class ColumnContext:
     """The context for parsing one column: its file, name, first row number and format.
 
     Attributes:
@@ -78,37 +78,37 @@ class Column:
     first_row: int = 1
     format: Format = field(default_factory=Format)
     decimal: str | None = None
-    remarks: Remarks = field(default_factory=Remarks)
+    remarks: ConversionWarnings = field(default_factory=ConversionWarnings)
     row_numbers: Sequence[int] | None = None
     offsets: npt.NDArray[np.int32] | None = None
 
     def __str__(self) -> str:
         return f"{self.file}, column {self.name!r}"
 
-    def of_elements(self, offsets: npt.NDArray[np.int32]) -> Column:
+    def for_elements(self, offsets: npt.NDArray[np.int32]) -> ColumnContext:
         """Returns a context for list or map elements, so that errors report the parent row."""
         return replace(self, offsets=offsets if self.offsets is None else offsets[self.offsets])
 
-    def refused(self, why: str, hint: str) -> BadColumn:
+    def column_error(self, why: str, hint: str) -> BadColumn:
         """Builds an error that applies to the whole column."""
         return BadColumn(f"{self}{why}", hint, self.name)
 
-    def bad_value(self, row: int, value: Any, reason: str, hint: str) -> BadColumn:
+    def value_error(self, row: int, value: Any, reason: str, hint: str) -> BadColumn:
         """Builds an error for an invalid value. ``row`` is zero-based."""
         return self.row_error(row, f"{value!r} {reason}", hint)
 
     def row_error(self, row: int, reason: str, hint: str) -> BadColumn:
         """Builds an error for a zero-based row, without showing its value."""
-        row = self._row_of(row)
+        row = self._row_for_element(row)
         return BadColumn(f"{self}{self._format_row(row)}: {reason}", hint, self.name, row)
 
-    def ambiguity_error(self, row: int | None, reason: str, hint: str) -> Unclear:
+    def ambiguity_error(self, row: int | None, reason: str, hint: str) -> AmbiguousValue:
         """Builds an error for an ambiguous value, or for the whole column if ``row`` is None."""
-        row = None if row is None else self._row_of(row)
+        row = None if row is None else self._row_for_element(row)
         location = "" if row is None else self._format_row(row)
-        return Unclear(f"{self}{location}: {reason}", hint, self.name, row)
+        return AmbiguousValue(f"{self}{location}: {reason}", hint, self.name, row)
 
-    def _row_of(self, index: int) -> int:
+    def _row_for_element(self, index: int) -> int:
         if self.offsets is None:
             return index
         return int(np.searchsorted(self.offsets, index, side="right")) - 1

@@ -17,22 +17,24 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import (
     detect_encoding,
     encoding_error,
+    open_native_text_stream,
     open_text,
-    plain_text,
     read_sample,
 )
 from tondo.features.reading.extra_rows import ExtraRow, classify_line
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader, detect_layout
-from tondo.features.reading.piece import Piece
+from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.quotes import check_quotes
 from tondo.features.values.dtypes import DType
 
 _BLOCK_BYTES = 32 << 20
-_NULLS = ["", "\\N"]
+_NULL_MARKERS = ["", "\\N"]
 _PYTHON_BATCH_SIZE = 50_000
-_FIELD_COUNT_ERROR = re.compile(r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)")
+_FIELD_COUNT_ERROR_PATTERN = re.compile(
+    r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)"
+)
 LineFilter = Callable[[Iterable[bytes]], Iterable[bytes]]
 
 
@@ -56,7 +58,9 @@ class DelimitedRows(TextTableReader):
         layout = detect_layout(sample, columns, format.decimal)
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the named columns in batches.
 
         Raises BadInput for stray quotes. Large files are checked only after the last batch.
@@ -68,8 +72,8 @@ class DelimitedRows(TextTableReader):
         skipped_rows: list[ExtraRow] = []
         first_row = 1
         try:
-            for columns in self._batches(names, skipped_rows):
-                batch = self.piece(names, columns, first_row, skipped_rows)
+            for columns in self._read_column_batches(names, skipped_rows):
+                batch = self.build_batch(names, columns, first_row, skipped_rows)
                 yield replace(batch, remarks=(*remarks, *batch.remarks))
                 first_row, remarks = first_row + len(columns[0]), ()
                 skipped_rows.clear()
@@ -78,9 +82,9 @@ class DelimitedRows(TextTableReader):
             raise
         if remarks := remarks if fits_in_one_block else check_quotes_once():
             columns = [pa.array([], pa.string()) for _ in names]
-            yield Piece(dict(zip(names, columns, strict=True)), 0, first_row, remarks=remarks)
+            yield FileBatch(dict(zip(names, columns, strict=True)), 0, first_row, remarks=remarks)
 
-    def _batches(
+    def _read_column_batches(
         self, names: Sequence[str], skipped_rows: list[ExtraRow]
     ) -> Iterator[list[pa.Array]]:
         """Yields batches of all columns.
@@ -149,7 +153,7 @@ class DelimitedRows(TextTableReader):
         types = [pa.string() if name in names else pa.binary() for name in self.names]
         options = csv.ConvertOptions(
             column_types=dict(zip(columns, types, strict=True)),
-            null_values=_NULLS,
+            null_values=_NULL_MARKERS,
             strings_can_be_null=True,
             quoted_strings_can_be_null=False,
         )
@@ -167,7 +171,7 @@ class DelimitedRows(TextTableReader):
         if self.layout.has_blank or self.layout.escaped:
             line_filter = partial(self._clean_lines, line_filter or iter)
         try:
-            with plain_text(self.file, self.encoding, line_filter) as text:
+            with open_native_text_stream(self.file, self.encoding, line_filter) as text:
                 for batch in csv.open_csv(text, read_options, parse_options, options):
                     yield list(batch.columns)
         except (pa.ArrowInvalid, OSError, UnicodeDecodeError) as error:
@@ -198,14 +202,16 @@ class DelimitedRows(TextTableReader):
         This is needed when separators are followed by spaces, which Arrow does not skip.
         """
         indices = range(len(self.names))
-        open_stream = partial(plain_text, clean=line_filter) if line_filter else open_text
+        open_stream = (
+            partial(open_native_text_stream, clean=line_filter) if line_filter else open_text
+        )
         with open_stream(self.file, self.encoding) as text:
             lines = io.TextIOWrapper(io.BufferedReader(text), "utf-8", newline="")
             for _ in range(self.layout.lines):
                 lines.readline()
             table = python_csv.reader(lines, delimiter=self.layout.separator, skipinitialspace=True)
             valid_rows = (
-                self._checked(row_number, cells)
+                self._validate_field_count(row_number, cells)
                 for row_number, cells in enumerate(table, 1)
                 if cells
             )
@@ -215,7 +221,7 @@ class DelimitedRows(TextTableReader):
             except UnicodeDecodeError as error:
                 raise self._translate_error(error) from None
 
-    def _checked(self, row_number: int, cells: list[str]) -> list[str]:
+    def _validate_field_count(self, row_number: int, cells: list[str]) -> list[str]:
         if len(cells) != len(self.names):
             raise _field_count_error(self, row_number, len(cells))
         return cells
@@ -224,7 +230,7 @@ class DelimitedRows(TextTableReader):
         """Translates a parser error into BadInput if its cause is recognized."""
         if isinstance(error, UnicodeDecodeError) or "invalid UTF8" in str(error):
             return encoding_error(self.file, self.encoding)
-        if match := _FIELD_COUNT_ERROR.search(str(error)):
+        if match := _FIELD_COUNT_ERROR_PATTERN.search(str(error)):
             row, fields = int(match["row"]) - self.layout.lines, int(match["fields"])
             return _field_count_error(self, row, fields)
         return error

@@ -53,7 +53,7 @@ def open_text(file: DataFile, encoding: str) -> pa.NativeFile:
 
 
 @contextmanager
-def plain_text(
+def open_native_text_stream(
     file: DataFile, encoding: str, clean: Callable[[Iterable[bytes]], Iterable[bytes]] | None
 ) -> Iterator[pa.NativeFile]:
     """Opens a text file as a native Arrow stream, using a temporary copy if necessary.

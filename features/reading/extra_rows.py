@@ -23,42 +23,49 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
-from tondo.features.reading.subtotals import subtotal_rows
+from tondo.features.reading.subtotals import find_subtotal_rows
 
-TOTALS, NOTE, UNITS, HEADER = "totals", "a note", "units", "a repeated header"
-_KIND_DESCRIPTIONS = {TOTALS: "a total", NOTE: "a note"}
+TOTALS_ROW, NOTE_ROW, UNITS_ROW, HEADER_ROW = "totals", "a note", "units", "a repeated header"
+_KIND_DESCRIPTIONS = {TOTALS_ROW: "a total", NOTE_ROW: "a note"}
 Mask = npt.NDArray[np.bool_]
 RowVerdict = tuple[str, bool]
 """The suspected kind of a non-data row, and whether the classification is certain."""
 
-_SUBTOTAL = r"(?:sub|sous|grand)[ -]?totals?|zwischensumme|gesamt(?:summe|ergebnis)"
-_TOTAL = (
-    rf"{_SUBTOTAL}|total[se]?|totaal|total g[eé]n[eé]ral|sum|summe|suma|gesamt|insgesamt|ergebnis"
+_SUBTOTAL_WORDS = r"(?:sub|sous|grand)[ -]?totals?|zwischensumme|gesamt(?:summe|ergebnis)"
+_TOTAL_WORDS = (
+    rf"{_SUBTOTAL_WORDS}|total[se]?|totaal|total "
+    "g[eé]n[eé]ral|sum|summe|suma|gesamt|insgesamt|ergebnis"
     "|razem|итого|合计|合計|总计|小计"
 )
-_MEAN = r"average|avg|mean|durchschnitt"
-_STATISTIC = rf"{_MEAN}|all|overall|median|count|min|max|minimum|maximum"
-_LABEL = re.compile(rf"\W*(?:{_TOTAL}|{_STATISTIC})(?: ?\(.*\))?\W*", re.IGNORECASE)
-_LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W*", re.IGNORECASE)
+_MEAN_WORDS = r"average|avg|mean|durchschnitt"
+_STATISTIC_WORDS = rf"{_MEAN_WORDS}|all|overall|median|count|min|max|minimum|maximum"
+_TOTAL_LABEL_PATTERN = re.compile(
+    rf"\W*(?:{_TOTAL_WORDS}|{_STATISTIC_WORDS})(?: ?\(.*\))?\W*", re.IGNORECASE
+)
+_LONG_LABEL_PATTERN = re.compile(
+    rf"\W*(?:{_TOTAL_WORDS})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL_WORDS})\W*", re.IGNORECASE
+)
 """A label with the name of a group, such as ``Paris Total`` or ``Total for June``."""
-_UNAMBIGUOUS_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
+_SUBTOTAL_PATTERN = re.compile(rf"\b(?:{_SUBTOTAL_WORDS})\b", re.IGNORECASE)
 """Words that always label a total and are never names."""
-_MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
+_LABEL_PREFILTER = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
 _LABEL_BYTES = b"aAeEuU\xe5\xe8"
 """Bytes for a fast prefilter: every label contains one, but numbers and dates don't."""
-_NOTE = re.compile(
+_NOTE_PATTERN = re.compile(
     r"(?:#|\*+|//|--) ?[^\W\d]+ |```|©|[-=_*]{3}|\(?\d[\d,.]* (?:rows?|records?)\b|page \d"
     r"|(?:notes?|sources?|quelle|stand|filters?|applied filters)\s*:"
     r"|(?:report |data )?(?:generated|exported|created|printed|downloaded|prepared)"
     r"(?: on\b| by\b| at\b| from\b|:)|end of |copyright |confidential\b",
     re.IGNORECASE,
 )
-_UNIT = re.compile(rf"[(\[]\D+[)\]]|(?:in )?(?:{CURRENCIES}|%|{UNIT_NAMES})|(?i:[dmy./-]{{8,10}})")
-_NUMBER = re.compile(
+_UNIT_PATTERN = re.compile(
+    rf"[(\[]\D+[)\]]|(?:in )?(?:{CURRENCIES}|%|{UNIT_NAMES})|(?i:[dmy./-]{{8,10}})"
+)
+_NUMBER_PATTERN = re.compile(
     rf"[-+(\u2212]?(?:{CURRENCIES})? ?[-\u2212]?\d[\d.,'\s]*(?:(?<=\d)- ?)?"
     rf"(?:{CURRENCIES}|%|{UNIT_NAMES})?\)?"
 )
-_DATE = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
+_DATE_PATTERN = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
 _TRAILING_ROWS = 8
 """The number of trailing rows that are checked for totals regardless of their label."""
 _SAMPLE_ROWS, _MIN_ROWS = 500, 5
@@ -100,14 +107,18 @@ def describe_extra_rows(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
 def classify_line(cells: Sequence[str], *, is_at_end: bool) -> str | None:
     """Classifies a line with the wrong field count. Returns None if it may be a damaged row."""
     first_cell, *other_cells = [cell.strip() for cell in cells if cell.strip()]
-    if _LONG_LABEL.fullmatch(first_cell) and all(map(_NUMBER.fullmatch, other_cells)):
-        is_clear_label = _LABEL.fullmatch(first_cell) or _UNAMBIGUOUS_LABEL.search(first_cell)
-        return TOTALS if is_clear_label or is_at_end else None
+    if _LONG_LABEL_PATTERN.fullmatch(first_cell) and all(
+        map(_NUMBER_PATTERN.fullmatch, other_cells)
+    ):
+        is_clear_label = _TOTAL_LABEL_PATTERN.fullmatch(first_cell) or _SUBTOTAL_PATTERN.search(
+            first_cell
+        )
+        return TOTALS_ROW if is_clear_label or is_at_end else None
     is_sentence = len(cells) == 1 and len(first_cell.split()) > 2 and first_cell[0].isupper()
-    return NOTE if _NOTE.match(first_cell) or (is_at_end and is_sentence) else None
+    return NOTE_ROW if _NOTE_PATTERN.match(first_cell) or (is_at_end and is_sentence) else None
 
 
-def extra_rows(
+def find_extra_rows(
     names: Sequence[str], columns: Sequence[pa.Array], first_row: int, decimal: str | None
 ) -> dict[int, ExtraRow]:
     """Finds confirmed and suspected non-data rows, keyed by row index.
@@ -120,7 +131,7 @@ def extra_rows(
         names, [column.cast(pa.binary()) for column in columns], decimal, first_row
     )
     rows_by_index: dict[int, ExtraRow] = {}
-    for row in classifier.candidates():
+    for row in classifier.candidate_rows():
         cells = classifier.cells(row)
         if classifier.is_reordered_header(cells):
             raise BadInput(
@@ -128,18 +139,18 @@ def extra_rows(
                 f"{', '.join(cells)}",
                 "Split the file at this row. Columns in separate files are matched by name.",
             )
-        if any(cells) and (verdict := classifier.judge(row, cells)):
+        if any(cells) and (verdict := classifier.classify(row, cells)):
             kind, is_certain = verdict
             text = next(filter(None, cells))
             rows_by_index[row] = ExtraRow(
                 f"row {first_row + row}", kind, text, is_kept=not is_certain
             )
             if is_certain:
-                classifier.leave_out(row, kind)
+                classifier.exclude(row, kind)
     skipped_rows = [index for index, row in rows_by_index.items() if not row.is_kept]
-    for row, label in classifier.subtotals(skipped_rows).items():
+    for row, label in classifier.subtotal_labels(skipped_rows).items():
         rows_by_index.setdefault(
-            row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True)
+            row, ExtraRow(f"row {first_row + row}", TOTALS_ROW, label, is_kept=True)
         )
     return dict(sorted(rows_by_index.items()))
 
@@ -173,63 +184,66 @@ class _RowClassifier:
         self, names: Sequence[str], columns: Sequence[pa.Array], decimal: str | None, first_row: int
     ) -> None:
         self._names, self._columns, self._decimal = names, columns, decimal
-        self._rows, self._is_first_piece = len(columns[0]), first_row == 1
-        self._filled = np.full(self._rows, len(columns))
+        self._row_count, self._is_first_batch = len(columns[0]), first_row == 1
+        self._filled_counts = np.full(self._row_count, len(columns))
         for column in columns:
             if column.null_count:
-                self._filled -= _to_mask(column.is_null())
-        self._texts = [column for column in columns if _may_have_labels(column)]
+                self._filled_counts -= _to_mask(column.is_null())
+        self._text_columns = [column for column in columns if _may_have_labels(column)]
         self._has_label = self._find_labeled_rows()
-        self._suspects = (self._has_label | self._find_sparse_rows() | self._find_header_rows()) & (
-            self._filled > 0
-        )
-        self._running: dict[int, npt.NDArray[np.float64]] = {}
+        self._suspect_mask = (
+            self._has_label | self._find_sparse_rows() | self._find_header_rows()
+        ) & (self._filled_counts > 0)
+        self._running_sums_cache: dict[int, npt.NDArray[np.float64]] = {}
         self._skipped_sums = np.zeros(len(columns))
         self._group_start = self._skipped_count = 0
         self._has_subtotals = False
-        self._last = self._rows - 1 - int(np.argmax(self._filled[::-1] > 0))
-        self._closing = self._last + 1  # the first of the labeled rows at the end
-        while self._closing > max(1, self._last + 1 - _TRAILING_ROWS):
-            if not any(map(_LABEL.fullmatch, self.cells(self._closing - 1))):
+        self._last_filled_row = self._row_count - 1 - int(np.argmax(self._filled_counts[::-1] > 0))
+        self._footer_start = self._last_filled_row + 1  # the first of the labeled rows at the end
+        while self._footer_start > max(1, self._last_filled_row + 1 - _TRAILING_ROWS):
+            if not any(map(_TOTAL_LABEL_PATTERN.fullmatch, self.cells(self._footer_start - 1))):
                 break
-            self._closing -= 1
-            self._suspects[self._closing] = True
+            self._footer_start -= 1
+            self._suspect_mask[self._footer_start] = True
 
-    def candidates(self) -> list[int]:
+    def candidate_rows(self) -> list[int]:
         """Returns the sorted indices of rows that might not be data."""
-        edge_rows = [0, *range(max(0, self._last + 1 - _TRAILING_ROWS), self._last + 1)]
-        return sorted({*edge_rows, *np.flatnonzero(self._suspects).tolist()})
+        edge_rows = [
+            0,
+            *range(max(0, self._last_filled_row + 1 - _TRAILING_ROWS), self._last_filled_row + 1),
+        ]
+        return sorted({*edge_rows, *np.flatnonzero(self._suspect_mask).tolist()})
 
     def cells(self, row: int) -> list[str]:
         """Returns a row's cells as strings, with "" for null."""
         return [_decode_cell(column[row].as_py()) for column in self._columns]
 
-    def judge(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
+    def classify(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         """Classifies a row as a header, units, totals or a note. Returns None for data."""
         if [cell.casefold() for cell in cells] == [name.casefold() for name in self._names]:
-            return HEADER, True
+            return HEADER_ROW, True
         if not self._column_profiles:
             return None
-        if self._is_first_piece and row == 0 and self._has_units(cells):
-            return UNITS, True
+        if self._is_first_batch and row == 0 and self._has_units(cells):
+            return UNITS_ROW, True
         return self._classify_totals(row, cells) or self._classify_note(row, cells)
 
     def is_reordered_header(self, cells: Sequence[str]) -> bool:
         """Checks whether a row repeats the header names in a different order."""
         is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
-        has_words = is_reordered and not any(map(_NUMBER.fullmatch, cells))
+        has_words = is_reordered and not any(map(_NUMBER_PATTERN.fullmatch, cells))
         return has_words and any(profile.is_typed for profile in self._column_profiles)
 
-    def leave_out(self, row: int, kind: str) -> None:
+    def exclude(self, row: int, kind: str) -> None:
         """Excludes a row from the running sums and starts a new subtotal group."""
         self._skipped_sums += np.nan_to_num([self._parse_number(cell) for cell in self.cells(row)])
         self._group_start = row + 1
         self._skipped_count += 1
-        self._has_subtotals |= kind == TOTALS
+        self._has_subtotals |= kind == TOTALS_ROW
 
-    def subtotals(self, skipped_rows: list[int]) -> dict[int, str]:
+    def subtotal_labels(self, skipped_rows: list[int]) -> dict[int, str]:
         """Returns subtotal labels by row index, ignoring the rows in ``skipped_rows``."""
-        return subtotal_rows(self._texts, lambda: self._number_columns(skipped_rows))
+        return find_subtotal_rows(self._text_columns, lambda: self._number_columns(skipped_rows))
 
     def _number_columns(self, skipped_rows: list[int]) -> Iterator[npt.NDArray[np.float64]]:
         for index in (
@@ -246,23 +260,27 @@ class _RowClassifier:
             yield numbers
 
     def _find_labeled_rows(self) -> Mask:
-        has_label = np.zeros(self._rows, np.bool_)
-        for column in self._texts:
+        has_label = np.zeros(self._row_count, np.bool_)
+        for column in self._text_columns:
             # One search through all of a column's bytes is much faster than one for each cell.
             data = column.buffers()[2]
             offsets = pa.py_buffer(np.array([0, data.size], np.int64))
             all_bytes = pa.Array.from_buffers(pa.large_binary(), 1, [None, offsets, data])
-            if pc.match_substring_regex(all_bytes, _MAY_BE_LABEL)[0].as_py():
-                has_label |= _to_mask(pc.match_substring_regex(column, _MAY_BE_LABEL))
+            if pc.match_substring_regex(all_bytes, _LABEL_PREFILTER)[0].as_py():
+                has_label |= _to_mask(pc.match_substring_regex(column, _LABEL_PREFILTER))
         return has_label
 
     def _find_sparse_rows(self) -> Mask:
         """Flags rows with at most half the median cell count, unless such rows are common."""
-        median_cells = np.median(self._filled[self._filled > 0]) if self._filled.any() else 0
-        is_sparse: Mask = (self._filled > 0) & (self._filled <= median_cells / 2)
+        median_cells = (
+            np.median(self._filled_counts[self._filled_counts > 0])
+            if self._filled_counts.any()
+            else 0
+        )
+        is_sparse: Mask = (self._filled_counts > 0) & (self._filled_counts <= median_cells / 2)
         return (
             is_sparse
-            if is_sparse.sum() <= max(_TRAILING_ROWS, self._rows / 4)
+            if is_sparse.sum() <= max(_TRAILING_ROWS, self._row_count / 4)
             else np.zeros_like(is_sparse)
         )
 
@@ -282,8 +300,8 @@ class _RowClassifier:
     @cached_property
     def _column_profiles(self) -> list[_ColumnProfile]:
         """Each column's profile, or an empty list if there are no data rows to sample."""
-        rows = np.flatnonzero(~self._suspects & (self._filled > 0))
-        rows = rows[rows != self._last]
+        rows = np.flatnonzero(~self._suspect_mask & (self._filled_counts > 0))
+        rows = rows[rows != self._last_filled_row]
         rows = rows[1:] if len(rows) > 1 else rows  # the first may have units
         sample = pa.array(rows[:: -(len(rows) // _SAMPLE_ROWS + 1)])
         if not len(sample):
@@ -299,7 +317,7 @@ class _RowClassifier:
         return _ColumnProfile(
             is_filled=len(strings) >= _MIN_MATCH_FRACTION * len(cells),
             is_number=len(numbers) >= threshold,
-            is_date=sum(_DATE.fullmatch(text) is not None for text in strings) >= threshold,
+            is_date=sum(_DATE_PATTERN.fullmatch(text) is not None for text in strings) >= threshold,
             has_digits=sum(map(_has_digits, strings)) >= threshold,
             is_one_word=sum(" " not in text for text in strings) >= threshold,
             largest=max(numbers, default=0.0),
@@ -317,22 +335,30 @@ class _RowClassifier:
         number_cells = [cell for cell, profile in pairs if profile.is_number]
         if not pairs:  # only dashes, for numbers without a unit
             return (
-                self._last >= _MIN_ROWS and not all(cells) and len(self._blank_columns(cells)) > 2
+                self._last_filled_row >= _MIN_ROWS
+                and not all(cells)
+                and len(self._blank_columns(cells)) > 2
             )
-        if not number_cells or self._last < _MIN_ROWS or any(map(_NUMBER.fullmatch, number_cells)):
+        if (
+            not number_cells
+            or self._last_filled_row < _MIN_ROWS
+            or any(map(_NUMBER_PATTERN.fullmatch, number_cells))
+        ):
             return False
         text_cells = [cell for cell, profile in pairs if not profile.is_number]
-        if not all(map(_UNIT.fullmatch, text_cells)):
+        if not all(map(_UNIT_PATTERN.fullmatch, text_cells)):
             return False
-        has_known_unit = any(map(_UNIT.fullmatch, number_cells))
+        has_known_unit = any(map(_UNIT_PATTERN.fullmatch, number_cells))
         return has_known_unit or (len(number_cells) > 1 and not any(map(_has_digits, number_cells)))
 
     def _classify_totals(self, row: int, cells: Sequence[str]) -> RowVerdict | None:
         text_indexes = [
-            i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER.fullmatch(c))
+            i for i, c in enumerate(cells) if not (_is_blank(c) or _NUMBER_PATTERN.fullmatch(c))
         ]
         for index in text_indexes:
-            if _LABEL.fullmatch(cells[index]) or _LONG_LABEL.fullmatch(cells[index]):
+            if _TOTAL_LABEL_PATTERN.fullmatch(cells[index]) or _LONG_LABEL_PATTERN.fullmatch(
+                cells[index]
+            ):
                 return self._classify_labeled_totals(
                     row, cells, index, is_alone=len(text_indexes) == 1
                 )
@@ -340,7 +366,9 @@ class _RowClassifier:
             return None
         min_matches = 1 if self._blank_columns(cells) else 2
         return (
-            (TOTALS, True) if len(self._matching_sum_columns(row, cells)) >= min_matches else None
+            (TOTALS_ROW, True)
+            if len(self._matching_sum_columns(row, cells)) >= min_matches
+            else None
         )
 
     def _classify_labeled_totals(
@@ -355,19 +383,21 @@ class _RowClassifier:
             self._column_profiles[index],
             self._blank_columns(cells),
         )
-        is_clear_label = bool(_LABEL.fullmatch(label) or _UNAMBIGUOUS_LABEL.search(label))
-        is_in_footer = row >= self._closing
+        is_clear_label = bool(
+            _TOTAL_LABEL_PATTERN.fullmatch(label) or _SUBTOTAL_PATTERN.search(label)
+        )
+        is_in_footer = row >= self._footer_start
         if profile.is_typed and not _looks_like_code(label):
             if is_alone and (
-                blank_columns or (is_clear_label and row > self._last - _TRAILING_ROWS)
+                blank_columns or (is_clear_label and row > self._last_filled_row - _TRAILING_ROWS)
             ):
-                return TOTALS, True
+                return TOTALS_ROW, True
         elif is_clear_label and is_alone and self._lacks_id_and_time(cells, index):
-            return TOTALS, True
+            return TOTALS_ROW, True
         elif blank_columns:
-            if label in self._ordinary_labels and not (is_clear_label and profile.has_ids):
+            if label in self._labels_in_data_rows and not (is_clear_label and profile.has_ids):
                 return None
-        elif not (profile.has_ids or (is_alone and _UNAMBIGUOUS_LABEL.search(label))):
+        elif not (profile.has_ids or (is_alone and _SUBTOTAL_PATTERN.search(label))):
             # A complete row is data, such as the rows for both sexes in statistics, unless it is
             # the only one of its kind, below all others.
             column = self._columns[index]
@@ -376,10 +406,10 @@ class _RowClassifier:
             if pc.equal(column, column[row]).true_count > 1:
                 return None
         if self._is_sum_row(row, cells, label):
-            return TOTALS, True
+            return TOTALS_ROW, True
         if is_alone and is_in_footer and self._has_means(row, cells, label):
-            return TOTALS, True
-        return (TOTALS, False) if is_alone and (blank_columns or is_clear_label) else None
+            return TOTALS_ROW, True
+        return (TOTALS_ROW, False) if is_alone and (blank_columns or is_clear_label) else None
 
     def _lacks_id_and_time(self, cells: Sequence[str], index: int) -> bool:
         """Checks whether a row has a label as its id, no timestamp, and another blank cell."""
@@ -393,8 +423,12 @@ class _RowClassifier:
 
     def _is_sum_row(self, row: int, cells: Sequence[str], label: str) -> bool:
         """Checks whether a row is the sum of other rows, ignoring likely coincidences."""
-        numbers = {i: n for i, n in self._numbers(cells).items() if n}
-        if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
+        numbers = {i: n for i, n in self._numbers_by_column(cells).items() if n}
+        if (
+            not self._is_first_batch
+            and row >= self._footer_start
+            and self._exceeds_sums(row, numbers)
+        ):
             return True
         sum_columns = self._matching_sum_columns(row, cells)
         if all(numbers[column] == 1 and self._is_binary(column) for column in sum_columns):
@@ -403,7 +437,7 @@ class _RowClassifier:
         mentions_group = any(
             cell and label != cell and cell in label.split() for cell in previous_row
         )
-        if mentions_group or _UNAMBIGUOUS_LABEL.search(label):
+        if mentions_group or _SUBTOTAL_PATTERN.search(label):
             return True
         all_match = len(sum_columns) == len(numbers)
         if all_match and self._has_subtotals:
@@ -422,7 +456,7 @@ class _RowClassifier:
             if (
                 all_match
                 and magnitude > column_max
-                and (len(sum_columns) > 1 or row >= self._closing)
+                and (len(sum_columns) > 1 or row >= self._footer_start)
             ):
                 return True
         return False
@@ -444,8 +478,8 @@ class _RowClassifier:
 
     def _has_means(self, row: int, cells: Sequence[str], label: str) -> bool:
         """Checks whether a row contains the column means of the preceding rows."""
-        numbers, count = self._numbers(cells), row - self._skipped_count
-        if not re.search(_MEAN, label, re.IGNORECASE) or count < _MIN_ROWS:
+        numbers, count = self._numbers_by_column(cells), row - self._skipped_count
+        if not re.search(_MEAN_WORDS, label, re.IGNORECASE) or count < _MIN_ROWS:
             return False
         for index, number in numbers.items():
             mean = (self._running_sums(index)[row] - self._skipped_sums[index]) / count
@@ -455,7 +489,7 @@ class _RowClassifier:
         return any(abs(n) < self._column_profiles[index].largest for index, n in numbers.items())
 
     @cached_property
-    def _ordinary_labels(self) -> frozenset[str]:
+    def _labels_in_data_rows(self) -> frozenset[str]:
         """Strings that resemble total labels but appear in complete rows, so count as data."""
         is_complete = self._has_label.copy()
         placeholders = pa.array([text.encode() for text in PLACEHOLDERS], pa.binary())
@@ -474,19 +508,19 @@ class _RowClassifier:
             return None
         index = next(index for index, cell in enumerate(cells) if cell)
         if self._column_profiles[index].is_typed or self._lacks_id_and_time(cells, index):
-            return NOTE, True
-        is_marked = _NOTE.match(cells[index]) or cells[index].endswith(":")
-        return (NOTE, False) if is_marked or self._column_profiles[index].is_one_word else None
+            return NOTE_ROW, True
+        is_marked = _NOTE_PATTERN.match(cells[index]) or cells[index].endswith(":")
+        return (NOTE_ROW, False) if is_marked or self._column_profiles[index].is_one_word else None
 
     def _looks_like_note(self, row: int, cells: Sequence[str]) -> bool:
         filled_indexes = [index for index, cell in enumerate(cells) if cell]
         text, profile = cells[filled_indexes[0]], self._column_profiles[filled_indexes[0]]
         if len(self._blank_columns(cells)) < len(filled_indexes):
             return False
-        is_at_end = row > self._last - _TRAILING_ROWS
-        if _NOTE.match(text) or (text.endswith(":") and is_at_end):
+        is_at_end = row > self._last_filled_row - _TRAILING_ROWS
+        if _NOTE_PATTERN.match(text) or (text.endswith(":") and is_at_end):
             return is_at_end or profile.has_digits or profile.is_one_word
-        if len(filled_indexes) > 1 or self._last < _MIN_ROWS or _is_blank(text):
+        if len(filled_indexes) > 1 or self._last_filled_row < _MIN_ROWS or _is_blank(text):
             return False
         has_words = re.search(r"[^\W\d]{3}", text) is not None
         if profile.has_digits and has_words and not _has_digits(text):
@@ -506,7 +540,7 @@ class _RowClassifier:
             for cell, profile in pairs
         )
 
-    def _numbers(self, cells: Sequence[str]) -> dict[int, float]:
+    def _numbers_by_column(self, cells: Sequence[str]) -> dict[int, float]:
         """Returns a row's values in the numeric columns, keyed by column index."""
         numbers = enumerate(map(self._parse_number, cells))
         return {
@@ -519,7 +553,7 @@ class _RowClassifier:
         The first row is compared with the rows below it.
         """
         indices = []
-        for index, number in self._numbers(cells).items():
+        for index, number in self._numbers_by_column(cells).items():
             prefix_sums = self._running_sums(index)
             baselines = (self._skipped_sums[index], prefix_sums[self._group_start])
             sums = (
@@ -533,18 +567,18 @@ class _RowClassifier:
 
     def _running_sums(self, index: int) -> npt.NDArray[np.float64]:
         """Returns a column's prefix sums, starting with 0."""
-        if index not in self._running:
+        if index not in self._running_sums_cache:
             codes = self._columns[index].fill_null(b"").dictionary_encode()
             numbers = np.array(
                 [self._parse_number(_decode_cell(c)) for c in codes.dictionary.to_pylist()]
             )
             column = np.nan_to_num(numbers)[codes.indices.to_numpy()]
-            self._running[index] = np.concatenate([[0.0], np.cumsum(column)])
-        return self._running[index]
+            self._running_sums_cache[index] = np.concatenate([[0.0], np.cumsum(column)])
+        return self._running_sums_cache[index]
 
     def _parse_number(self, text: str) -> float:
         """Parses a cell as a number. Returns NaN if it is not numeric."""
-        if _NUMBER.fullmatch(text):
+        if _NUMBER_PATTERN.fullmatch(text):
             decimal_mark = "," if self._decimal == "," else "."
             with suppress(ValueError):
                 number = float(re.sub(rf"[^\d{decimal_mark}]", "", text).replace(",", "."))

@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from tondo.features.durations import DAY
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.value_changes import abrupt_change
+from tondo.features.reading.value_changes import detect_abrupt_change
 
 Floats = npt.NDArray[np.float64]
 _MIN_NUMBERS, _MIN_TIMES = 10, 50
@@ -22,7 +22,7 @@ _MIN_CONCENTRATION, _SHIFT_HOURS = 0.5, 1.5
 """How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
 
 
-def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
+def range_warnings(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
     """Yields warnings for columns whose scale, time of day or distribution varies by file."""
     if len(rows_by_file) < 2:
         return
@@ -49,7 +49,7 @@ def _unit_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]
 
 def _change_warnings(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
     for previous_path, path in pairwise(columns):
-        if change := abrupt_change(
+        if change := detect_abrupt_change(
             columns[previous_path], columns[path], is_id=is_named_like_an_id(name)
         ):
             yield (

@@ -20,7 +20,7 @@ from tondo.features.errors import BadInput, NotFound
 from tondo.features.reading.table_formats import check_files_are_current
 from tondo.features.values.frozen import FrozenMap
 
-KINDS = {
+FILE_KIND_BY_SUFFIX = {
     ".parquet": "parquet",
     ".pq": "parquet",
     ".parq": "parquet",
@@ -39,7 +39,13 @@ KINDS = {
     ".xlsb": "workbook",
     ".ods": "workbook",
 }
-COMPRESSED = {".gz": "gzip", ".zst": "zstd", ".zstd": "zstd", ".bz2": "bz2", ".lz4": "lz4"}
+COMPRESSION_BY_SUFFIX = {
+    ".gz": "gzip",
+    ".zst": "zstd",
+    ".zstd": "zstd",
+    ".bz2": "bz2",
+    ".lz4": "lz4",
+}
 SUPPORTED_SUFFIXES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
 _NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 
@@ -63,7 +69,7 @@ class DataFile:
         return self.path.name
 
 
-def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
+def list_data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     """Lists the data files at the given paths. Files within a folder are sorted by name.
 
     Raises NotFound for a missing path, and BadInput for an unknown file type, an empty folder, or
@@ -72,7 +78,9 @@ def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     files = [file for path in paths for file in _list_files(Path(path))]
     if not files:
         raise BadInput("no files specified", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
-    parquet_files = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
+    parquet_files = [
+        file for file in files if FILE_KIND_BY_SUFFIX.get(file.suffix.lower()) == "parquet"
+    ]
     absolute_paths = [PurePosixPath(file.resolve()) for file in parquet_files]
     folders = (folder for file in absolute_paths for folder in file.parents)
     check_files_are_current(LocalFileSystem(), absolute_paths, folders)
@@ -83,15 +91,15 @@ def data_file(path: str | Path) -> DataFile:
     """Creates a DataFile for a path. Raises BadInput for an unsupported extension."""
     path = Path(path)
     suffixes = [suffix.lower() for suffix in path.suffixes]
-    compression = COMPRESSED.get(suffixes[-1]) if suffixes else None
-    kind = KINDS.get(next(iter(suffixes[-2 if compression else -1 :]), ""))
+    compression = COMPRESSION_BY_SUFFIX.get(suffixes[-1]) if suffixes else None
+    kind = FILE_KIND_BY_SUFFIX.get(next(iter(suffixes[-2 if compression else -1 :]), ""))
     if kind is None or (compression and kind not in ("csv", "json")):
         extension = "".join(suffixes[-1:]) or "no suffix"
         raise BadInput(
             f"{path.name} cannot be read: {extension} is not a known file type",
             f"Use {SUPPORTED_SUFFIXES}.",
         )
-    return DataFile(path, kind, compression, FrozenMap(folder_columns(path)))
+    return DataFile(path, kind, compression, FrozenMap(parse_partition_values(path)))
 
 
 def file_digest(path: Path) -> str:
@@ -109,7 +117,7 @@ def _list_files(path: Path) -> Iterator[Path]:
         return
     files = [entry for entry, reason in _walk_folder(path) if reason is None]
     if not files:
-        message = "; ".join([f"no files found in {path}", *omission_remarks([path])])
+        message = "; ".join([f"no files found in {path}", *skipped_file_warnings([path])])
         raise BadInput(message, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
     yield from files
 
@@ -134,8 +142,8 @@ def _walk_folder(folder: Path) -> Iterator[tuple[Path, str | None]]:
             yield entry, "permission denied"
 
 
-def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
-    """Yields warnings that list the files and subfolders skipped by ``data_files``."""
+def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[str]:
+    """Yields warnings that list the files and subfolders skipped by ``list_data_files``."""
     for folder in filter(Path.is_dir, map(Path, paths)):
         names_by_reason: dict[str, list[str]] = {}
         checksum_count = 0
@@ -157,7 +165,7 @@ def is_partition(folder: Path) -> bool:
     return folder.name.find("=") > 0
 
 
-def folder_columns(path: Path) -> dict[str, str | None]:
+def parse_partition_values(path: Path) -> dict[str, str | None]:
     """Parses the Hive partition values in a file's path, outermost first."""
     columns: list[tuple[str, str | None]] = []
     for folder in takewhile(is_partition, path.absolute().parents):
@@ -168,7 +176,7 @@ def folder_columns(path: Path) -> dict[str, str | None]:
 
 _FORMAT_NAMES = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "parquet": "Parquet"}
 
-_ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
+_READ_ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
 
 
 @contextmanager
@@ -176,7 +184,7 @@ def wrap_read_errors(file: DataFile) -> Iterator[None]:
     """Converts read errors to BadInput. Remote storage errors propagate unchanged."""
     try:
         yield
-    except _ERRORS as error:
+    except _READ_ERRORS as error:
         if file.storage is not None and isinstance(error, OSError):
             raise
         reason = str(error).partition("\n")[0]

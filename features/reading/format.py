@@ -12,15 +12,15 @@ from tondo.features.errors import BadInput
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
 
-UNITS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
+TICKS_PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 """Unix timestamp units, mapped to ticks per second."""
-ORDERS = ("day-first", "month-first", "year-first")
-SERIAL = "serial"
+DATE_ORDERS = ("day-first", "month-first", "year-first")
+SERIAL_DATES = "serial"
 """Dates as spreadsheets store them: the number of days since 30 December 1899."""
-MONTHS = "months"
+MONTH_DATES = "months"
 """Months with their year, such as Nov-25 or 202511. Each is read as its first day."""
-DATES = (*ORDERS, SERIAL, MONTHS)
-DECIMALS = (".", ",")
+DATE_CHOICES = (*DATE_ORDERS, SERIAL_DATES, MONTH_DATES)
+DECIMAL_MARKS = (".", ",")
 PER_COLUMN_OPTIONS = {
     "units": '{"amount": "$"}',
     "read_as": '{"amount": {"unknown": None}, "city": {"PARIS": "Paris"}}',
@@ -60,10 +60,10 @@ class Format:
                 object.__setattr__(self, name, _freeze_option(name, value))
             elif not isinstance(value, str):
                 raise BadInput(f"{name}={value!r} must be a string", "Put the value in quotes.")
-        if self.times is not None and self.times not in UNITS:
+        if self.times is not None and self.times not in TICKS_PER_SECOND:
             _check_zone(self.times)
-        _check_choice("dates", self.dates, DATES)
-        _check_choice("decimal", self.decimal, DECIMALS)
+        _check_choice("dates", self.dates, DATE_CHOICES)
+        _check_choice("decimal", self.decimal, DECIMAL_MARKS)
         if self.encoding is not None and not _is_encoding(self.encoding):
             message = f"unknown encoding {self.encoding!r}"
             raise BadInput(message, "Use an encoding such as cp1252 or utf-16.")
@@ -71,12 +71,12 @@ class Format:
     @property
     def zone(self) -> str | None:
         """The time zone for naive times, if set."""
-        return None if self.times in UNITS else self.times
+        return None if self.times in TICKS_PER_SECOND else self.times
 
     @property
     def unit(self) -> str | None:
         """The unit of numeric times, if set."""
-        return self.times if self.times in UNITS else None
+        return self.times if self.times in TICKS_PER_SECOND else None
 
     def over(self, other: Format) -> Format:
         """Returns this format with unset options filled in from ``other``."""

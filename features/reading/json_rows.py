@@ -18,24 +18,24 @@ from tondo.features.reading.encodings import detect_encoding, encoding_error, op
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_text import (
-    RepeatedKeys,
-    may_repeat_keys,
+    DuplicateKeyCollector,
+    find_duplicate_keys,
+    may_have_duplicate_keys,
     parse_json,
-    repeated_keys,
 )
 from tondo.features.reading.names import normalize_name
-from tondo.features.reading.piece import FileReader, Piece
+from tondo.features.reading.piece import FileBatch, FileReader
 from tondo.features.values.dtypes import DType
 
 _PIECE_ROWS = 50_000
 _BATCH_LINES = 1_000
-_MAX_LISTED = 5
+_MAX_LISTED_FIELDS = 5
 _CHARACTERS = 1 << 20
 _MAX_OBJECT_CHARS = 32 << 20
 """The size limit for one object of an array, in characters."""
-_SPACE = re.compile(r"[\s,]+")
-_HINT = "Use one JSON object per line, or an array of objects."
-Rows = Iterator[tuple[int, dict[str, Any]]]
+_ITEM_SEPARATOR = re.compile(r"[\s,]+")
+_JSON_FORMAT_HINT = "Use one JSON object per line, or an array of objects."
+NumberedRows = Iterator[tuple[int, dict[str, Any]]]
 KeyCheck = Callable[[str, Sequence[str]], None]
 """A callback that receives a file position and the conflicting duplicate keys found there."""
 
@@ -57,14 +57,14 @@ class JsonRows(FileReader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Infers column names from the first rows. Raises BadInput if a row is not an object."""
         encoding = detect_encoding(file, format.encoding)
-        single_object, duplicate_keys = _single_object(file, encoding)
-        document_rows = None if single_object is None else rows_of(single_object, columns)
+        single_object, duplicate_keys = _parse_single_object(file, encoding)
+        document_rows = None if single_object is None else extract_rows(single_object, columns)
         rows = _iter_objects(file, encoding, document_rows, lambda position, keys: None)
         sample = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
         top_level_names = dict.fromkeys(name for row in sample for name in row)
-        names = dict.fromkeys(name for row in sample for name in names_of(row, columns))
+        names = dict.fromkeys(name for row in sample for name in field_paths(row, columns))
         has_objects = any(
-            isinstance(value_of(r, n), dict) for r in sample[:_BATCH_LINES] for n in columns
+            isinstance(get_nested_value(r, n), dict) for r in sample[:_BATCH_LINES] for n in columns
         )
         # In a document of rows, keys such as "data" are not columns but still hold values.
         reads_every_key = has_objects or (
@@ -80,7 +80,9 @@ class JsonRows(FileReader):
             reads_every_key=reads_every_key,
         )
 
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the named columns in batches, as lists of JSON values."""
         used_keys = {*names, *(part for name in names for part in name.split("."))}
 
@@ -97,49 +99,55 @@ class JsonRows(FileReader):
         seen_fields = {*self.top, *names, *(name.partition(".")[0] for name in names)}
         while batch := list(itertools.islice(rows, _PIECE_ROWS)):
             objects = [row for _, row in batch]
-            columns = {name: values_of(objects, name) for name in names}
+            columns = {name: column_values(objects, name) for name in names}
             new_fields = sorted(set[str]().union(*objects) - seen_fields)
             seen_fields.update(new_fields)
             remarks = [self._late_fields_warning(new_fields)] if new_fields else []
-            yield Piece(columns, len(batch), batch[0][0], remarks=remarks)
+            yield FileBatch(columns, len(batch), batch[0][0], remarks=remarks)
 
     def _late_fields_warning(self, names: Sequence[str]) -> str:
-        listing = ", ".join(map(repr, names[:_MAX_LISTED])) + ", …" * (len(names) > _MAX_LISTED)
+        listing = ", ".join(map(repr, names[:_MAX_LISTED_FIELDS])) + ", …" * (
+            len(names) > _MAX_LISTED_FIELDS
+        )
         return (
             f"{self.file.name}: skipped {listing} (not present in the first {_PIECE_ROWS:,} rows). "
             "To load a skipped field, add its exact name to schema="
         )
 
 
-def names_of(row: Mapping[str, Any], columns: Collection[str], prefix: str = "") -> Iterator[str]:
+def field_paths(
+    row: Mapping[str, Any], columns: Collection[str], prefix: str = ""
+) -> Iterator[str]:
     """Yields a row's field paths. Nested objects are flattened unless listed in ``columns``."""
     for name, value in row.items():
         path = f"{prefix}{name}"
         if isinstance(value, dict) and path not in columns:
-            yield from names_of(value, columns, f"{path}.")
+            yield from field_paths(value, columns, f"{path}.")
         elif value is not None or not any(name.startswith(f"{path}.") for name in columns):
             yield path
 
 
-def values_of(rows: Sequence[Mapping[str, Any]], name: str) -> list[Any]:
+def column_values(rows: Sequence[Mapping[str, Any]], name: str) -> list[Any]:
     """Returns a column's values. ``name`` may be a nested path such as address.city."""
     if "." in name:
-        return [value_of(row, name) for row in rows]
+        return [get_nested_value(row, name) for row in rows]
     return [row.get(name) for row in rows]
 
 
-def value_of(row: Mapping[str, Any], name: str) -> Any:
+def get_nested_value(row: Mapping[str, Any], name: str) -> Any:
     """Returns a row's value for ``name``, which may be a nested path such as address.city."""
     if name in row or "." not in name:
         return row.get(name)
     top_level_key, _, nested_path = name.partition(".")
     nested_value = row.get(top_level_key)
-    return value_of(nested_value, nested_path) if isinstance(nested_value, Mapping) else None
+    return (
+        get_nested_value(nested_value, nested_path) if isinstance(nested_value, Mapping) else None
+    )
 
 
 def _iter_objects(
     file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check_keys: KeyCheck
-) -> Rows:
+) -> NumberedRows:
     """Yields each JSON object with its line number or array position."""
     if document is not None:
         yield from (
@@ -157,7 +165,7 @@ def _iter_objects(
         raise encoding_error(file, encoding) from None
 
 
-def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None, list[str]]:
+def _parse_single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None, list[str]]:
     """Parses a file that consists of one object. Returns the object and its duplicate keys.
 
     The object is None if the file has several objects or is too large.
@@ -170,13 +178,15 @@ def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None
                 return None, []
             text = start + stream.read(_MAX_OBJECT_CHARS)
             document = parse_json(text)
-            duplicate_keys = repeated_keys(text) if may_repeat_keys(text, document) else []
+            duplicate_keys = (
+                find_duplicate_keys(text) if may_have_duplicate_keys(text, document) else []
+            )
     except (ValueError, pa.ArrowInvalid, OSError):
         return None, []  # the error is reported when the rows are read
     return (document, duplicate_keys) if isinstance(document, dict) else (None, [])
 
 
-def _read_lines(file: DataFile, lines: io.BufferedReader, check_keys: KeyCheck) -> Rows:
+def _read_lines(file: DataFile, lines: io.BufferedReader, check_keys: KeyCheck) -> NumberedRows:
     non_blank_lines = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
     while batch := list(itertools.islice(non_blank_lines, _BATCH_LINES)):
         if batch[0][0] == 1:
@@ -195,8 +205,8 @@ def _parse_lines(
         text = b"[" + b",".join(line for _, line in lines) + b"]"
         values = orjson.loads(text)
         if len(values) == len(lines):
-            for line_number, line in lines if may_repeat_keys(text, values) else ():
-                check_keys(f", line {line_number}", repeated_keys(line))
+            for line_number, line in lines if may_have_duplicate_keys(text, values) else ():
+                check_keys(f", line {line_number}", find_duplicate_keys(line))
             yield from values
             return
     except orjson.JSONDecodeError:
@@ -206,22 +216,22 @@ def _parse_lines(
             value = json.loads(line)  # takes NaN and Infinity, which Python and others write
         except json.JSONDecodeError as error:
             message = f"{file.name}, line {line_number}: invalid JSON ({error.msg})"
-            raise BadInput(message, _HINT) from None
-        if may_repeat_keys(line, value):
-            check_keys(f", line {line_number}", repeated_keys(line))
+            raise BadInput(message, _JSON_FORMAT_HINT) from None
+        if may_have_duplicate_keys(line, value):
+            check_keys(f", line {line_number}", find_duplicate_keys(line))
         yield value
 
 
-def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck) -> Rows:
+def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck) -> NumberedRows:
     """Streams objects from a JSON array one at a time to limit memory use."""
-    duplicate_hook = RepeatedKeys()
+    duplicate_hook = DuplicateKeyCollector()
     decoder, text_stream = (
         json.JSONDecoder(object_pairs_hook=duplicate_hook),
         io.TextIOWrapper(stream, "utf-8-sig"),
     )
     buffer, offset, object_number = text_stream.read(_CHARACTERS).lstrip()[1:], 0, 1
     while True:
-        if separator := _SPACE.match(buffer, offset):
+        if separator := _ITEM_SEPARATOR.match(buffer, offset):
             offset = separator.end()
         if buffer[offset : offset + 1] == "]":
             # Paginated API responses are often saved one after another.
@@ -231,7 +241,9 @@ def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck)
             if buffer.startswith("["):
                 continue
             if "{" in buffer:
-                raise BadInput(f"{file.name} contains extra objects after the JSON array", _HINT)
+                raise BadInput(
+                    f"{file.name} contains extra objects after the JSON array", _JSON_FORMAT_HINT
+                )
             return
         try:
             value, offset = decoder.raw_decode(buffer, offset)
@@ -239,7 +251,7 @@ def _read_array(file: DataFile, stream: io.BufferedReader, check_keys: KeyCheck)
             chunk = text_stream.read(_CHARACTERS)
             if not chunk or len(buffer) - offset > _MAX_OBJECT_CHARS:
                 message = f"{file.name}, object {object_number}: invalid JSON ({error.msg})"
-                raise BadInput(message, _HINT) from None
+                raise BadInput(message, _JSON_FORMAT_HINT) from None
             buffer, offset = buffer[offset:] + chunk, 0
             continue
         if duplicate_hook.keys:
@@ -261,19 +273,19 @@ def _require_object(file: DataFile, location: str, value: Any) -> dict[str, Any]
 _Row = dict[str, Any]
 
 
-def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
+def extract_rows(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
     """Extracts the rows from a JSON document, or treats the document as a single row.
 
     ``columns`` lists the expected columns, if known.
     """
-    if (frame := _read_split(document)) is not None:
+    if (frame := _read_split_layout(document)) is not None:
         return frame
     column_names = {normalize_name(name) for name in columns}
     cells = list(document.values())
     if cells and all(isinstance(cell, dict) and cell.keys() == cells[0].keys() for cell in cells):
-        if _are_labels(cells[0], column_names) and not _are_labels(document, column_names):
+        if _are_row_labels(cells[0], column_names) and not _are_row_labels(document, column_names):
             return [{name: document[name][row] for name in document} for row in cells[0]]
-        if _are_labels(document, column_names) and not _are_labels(cells[0], column_names):
+        if _are_row_labels(document, column_names) and not _are_row_labels(cells[0], column_names):
             return cells
     if column_names.isdisjoint(map(normalize_name, document)):
         tables = list(_find_tables(document))
@@ -283,7 +295,7 @@ def rows_of(document: _Row, columns: Collection[str]) -> Sequence[_Row]:
     return [document]
 
 
-def _read_split(document: _Row) -> Sequence[_Row] | None:
+def _read_split_layout(document: _Row) -> Sequence[_Row] | None:
     """Reads pandas' orient="split" layout. Returns None for any other layout."""
     names, rows = document.get("columns"), document.get("data")
     if not (isinstance(names, list) and isinstance(rows, list)):
@@ -293,7 +305,7 @@ def _read_split(document: _Row) -> Sequence[_Row] | None:
     return [dict(zip(map(str, names), row, strict=True)) for row in rows]
 
 
-def _are_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool:
+def _are_row_labels(names: Mapping[str, Any], column_names: Collection[str]) -> bool:
     """Checks whether the keys are row labels rather than column names."""
     if column_names:
         return not any(normalize_name(name) in column_names for name in names)

@@ -26,7 +26,7 @@ def parse_json(text: bytes) -> Any:
         raise
 
 
-def may_repeat_keys(text: bytes, value: object) -> bool:
+def may_have_duplicate_keys(text: bytes, value: object) -> bool:
     """Cheaply checks whether ``text``, parsed as ``value``, may have duplicate keys.
 
     Parsing drops duplicates, so serializing ``value`` again would produce fewer colons.
@@ -37,7 +37,7 @@ def may_repeat_keys(text: bytes, value: object) -> bool:
         return True
 
 
-class RepeatedKeys:
+class DuplicateKeyCollector:
     """An ``object_pairs_hook`` that collects duplicate keys with conflicting values."""
 
     def __init__(self) -> None:
@@ -51,8 +51,8 @@ class RepeatedKeys:
         return values
 
 
-def repeated_keys(text: bytes) -> list[str]:
+def find_duplicate_keys(text: bytes) -> list[str]:
     """Returns the duplicate keys with conflicting values in a JSON document."""
-    hook = RepeatedKeys()
+    hook = DuplicateKeyCollector()
     json.loads(text, object_pairs_hook=hook)
     return hook.keys

@@ -14,11 +14,11 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.reading.column import UNCLEAR
-from tondo.features.reading.extra_rows import ExtraRow, Mask, describe_extra_rows, extra_rows
+from tondo.features.reading.column import AMBIGUOUS_MARKER
+from tondo.features.reading.extra_rows import ExtraRow, Mask, describe_extra_rows, find_extra_rows
 from tondo.features.reading.names import normalize_name
 from tondo.features.reading.numbers import infer_decimal_separator
-from tondo.features.reading.piece import FileReader, Piece
+from tondo.features.reading.piece import FileBatch, FileReader
 from tondo.features.values.dtypes import DType
 
 _SEPARATORS = ",;\t|"
@@ -27,12 +27,12 @@ _BLANK_LINE = re.compile(r"^ +\r?$", re.MULTILINE)
 _MAX_HEADER_ROWS = 50
 """The number of rows that are searched for the header."""
 _SAMPLE_ROWS = 5_000
-Row = tuple[int, list[str]]
+NumberedRow = tuple[int, list[str]]
 """A parsed row: (ending line number, fields)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class TextLayout:
     """The detected dialect and header position of a delimited text file.
 
     Attributes:
@@ -56,22 +56,22 @@ class Layout:
 class TextTableReader(FileReader):
     """The base class of readers for files in which all values are text."""
 
-    layout: Layout = field(kw_only=True)
+    layout: TextLayout = field(kw_only=True)
 
-    def piece(
+    def build_batch(
         self,
         names: Sequence[str],
         columns: Sequence[pa.Array],
         first_row: int = 1,
         skipped_rows: Sequence[ExtraRow] = (),
-    ) -> Piece:
+    ) -> FileBatch:
         """Builds a batch of the named columns, dropping empty rows and non-data rows.
 
         ``skipped_rows`` lists the lines that the parser already skipped, which are included in the
         batch's warnings.
         """
         values = {name: columns[self.names.index(name)] for name in names}
-        non_data_rows = extra_rows(self.names, columns, first_row, self.layout.decimal)
+        non_data_rows = find_extra_rows(self.names, columns, first_row, self.layout.decimal)
         remarks = tuple(
             describe_extra_rows(self.file.name, [*non_data_rows.values(), *skipped_rows])
         )
@@ -87,7 +87,7 @@ class TextTableReader(FileReader):
         if not keep_mask.all():
             values = {name: column.filter(pa.array(keep_mask)) for name, column in values.items()}
             row_numbers = (np.flatnonzero(keep_mask) + first_row).tolist()
-        return Piece(
+        return FileBatch(
             values, int(keep_mask.sum()), first_row, self.layout.decimal, row_numbers, remarks
         )
 
@@ -112,7 +112,9 @@ class TextTableReader(FileReader):
         )
 
 
-def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:
+def detect_layout(
+    text: str, columns: Mapping[str, DType], decimal: str | None = None
+) -> TextLayout:
     """Detects the layout from a sample of the file's first lines.
 
     The header is the row that matches the most declared columns, falling back to the first
@@ -140,7 +142,7 @@ def detect_layout(text: str, columns: Mapping[str, DType], decimal: str | None =
         cell.startswith(" ") for row in (names, *cells) for cell in row[1:] if cell
     )
     decimal_mark = decimal or detect_decimal(names, cells, columns, separator)
-    return Layout(
+    return TextLayout(
         separator,
         tuple(name.strip() for name in names),
         header_lines,
@@ -167,18 +169,18 @@ def detect_decimal(
     numbers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k in relevant_types]
     integers = [c for row in rows for c, k in zip(row, dtypes, strict=False) if k == "int"]
     return infer_decimal_separator([*numbers, *integers], integers) or (
-        None if separator == "," else UNCLEAR
+        None if separator == "," else AMBIGUOUS_MARKER
     )
 
 
-def _parse_rows(text: str, separator: str, has_sep_line: bool) -> Iterator[Row]:
+def _parse_rows(text: str, separator: str, has_sep_line: bool) -> Iterator[NumberedRow]:
     reader = csv.reader(io.StringIO(text, newline=""), delimiter=separator)
     with suppress(csv.Error):  # very long fields
         for cells in itertools.islice(reader, int(has_sep_line), _SAMPLE_ROWS):
             yield reader.line_num, cells
 
 
-def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
+def _pad_header(rows: Sequence[NumberedRow]) -> Sequence[NumberedRow]:
     """Pads the header with an empty field if the data rows have a trailing separator."""
     widths = Counter(len(cells) for _, cells in rows)
     width = max(widths, key=widths.__getitem__, default=0)
@@ -187,7 +189,7 @@ def _pad_header(rows: Sequence[Row]) -> Sequence[Row]:
     return [(n, [*cells, ""] if len(cells) == width - 1 else cells) for n, cells in rows]
 
 
-def _score_header(rows: Sequence[Row], index: int, columns: Set[str]) -> tuple[int, ...]:
+def _score_header(rows: Sequence[NumberedRow], index: int, columns: Set[str]) -> tuple[int, ...]:
     """Scores a header candidate by declared columns, rows of equal width, and non-empty names."""
     cells = rows[index][1]
     match_count = len(columns & {normalize_name(cell) for cell in cells})

@@ -12,13 +12,13 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import BadInput
 
-_INDEX = re.compile(r"__index_level_\d+__")
-_ID = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
+_PANDAS_INDEX_PATTERN = re.compile(r"__index_level_\d+__")
+_ID_NAME_PATTERN = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
 
 
 def is_named_like_an_id(name: str) -> bool:
     """Whether the name of a column or feature suggests an identifier."""
-    return bool(_ID.search(name))
+    return bool(_ID_NAME_PATTERN.search(name))
 
 
 def match_columns(
@@ -56,9 +56,9 @@ def duplicate_names(names: Iterable[str]) -> frozenset[str]:
     return frozenset(name for name, count in Counter(names).items() if count > 1)
 
 
-def is_index(name: str) -> bool:
+def is_pandas_index(name: str) -> bool:
     """Checks whether a column name denotes an unnamed pandas index."""
-    return _INDEX.fullmatch(name) is not None
+    return _PANDAS_INDEX_PATTERN.fullmatch(name) is not None
 
 
 def normalize_name(name: str) -> str:
@@ -66,7 +66,7 @@ def normalize_name(name: str) -> str:
     return re.sub(r"[\W_]+", "_", name).strip("_").casefold()
 
 
-def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
+def header_warnings(headers: Mapping[str, str]) -> Iterator[str]:
     """Yields a warning if a column's header differs between files by a symbol such as $ or %."""
     examples: dict[str, str] = {}
     for file, header in headers.items():
@@ -81,20 +81,20 @@ def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
 
 def flatten_schema(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:
     """Returns the top-level names, the flattened names, and a schema that covers both."""
-    leaf_fields = [leaf for field in schema for leaf in _leaves(field, field.name)]
+    leaf_fields = [leaf for field in schema for leaf in _leaf_fields(field, field.name)]
     nested_fields = [field for field in leaf_fields if field.name not in schema.names]
     return schema.names, [field.name for field in leaf_fields], pa.schema([*schema, *nested_fields])
 
 
-def _leaves(field: pa.Field, name: str) -> Iterator[pa.Field]:
+def _leaf_fields(field: pa.Field, name: str) -> Iterator[pa.Field]:
     if not pa.types.is_struct(field.type):
         yield pa.field(name, field.type)
         return
     for child in field.type:
-        yield from _leaves(child, f"{name}.{child.name}")
+        yield from _leaf_fields(child, f"{name}.{child.name}")
 
 
-def top_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
+def top_level_columns(schema: pa.Schema, names: Sequence[str]) -> list[str]:
     """Returns the top-level columns that contain the given, possibly nested, columns."""
     return [f.name for f in schema if any(n == f.name or n.startswith(f"{f.name}.") for n in names)]
 

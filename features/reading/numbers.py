@@ -12,9 +12,9 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.column import UNCLEAR, Column
+from tondo.features.reading.column import AMBIGUOUS_MARKER, ColumnContext
 
-MISSING = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
+NULL_MARKERS = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
 """Strings that are read as null in numeric, boolean and timestamp columns only."""
 PLACEHOLDERS = frozenset(
     {"-", "--", "---", "\u2013", "\u2014", "?", "??", ".", "..", "...", "n/a", "n.a.", "n/d"}
@@ -29,50 +29,51 @@ CURRENCIES = (
 UNIT_NAMES = r"[mk]?g|lbs?|oz|[mck]?m|mi|ft|m[²³]|km/h|mph|m?[lL]|ms|sec|min|h|kWh?|[kKMGT]B|°[CF]?"
 _CREDIT_OR_DEBIT = r"(?i:cr|dr)\b"
 """Credit and debit markers. Which one is negative depends on the account type."""
-WITH_UNIT = re.compile(
+NUMBER_WITH_UNIT = re.compile(
     rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*[-\u2212]?"
     r"(?P<number>\d(?:[\d.,'\s]*\d)?)(?:-(?!\w))?"
     rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]+)?\)?\s*"
 )
 """A number, which may have a currency before it or a unit after it."""
-_AMOUNT = r"\d[\d.,' ]*[.,]\d+"
-_NEGATIVE = rf"^(?:\(({_AMOUNT})\)|({_AMOUNT})-)$"
+_AMOUNT_PATTERN = r"\d[\d.,' ]*[.,]\d+"
+_NEGATIVE_AMOUNT_PATTERN = rf"^(?:\(({_AMOUNT_PATTERN})\)|({_AMOUNT_PATTERN})-)$"
 """Negative amounts in accounts. Without a separator, (1) may be a footnote and 65- a range."""
 _PROBE_ROWS = 100
 _MIN_THOUSANDS_MATCHES = 10
-_NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
-_SPECIAL = r"[+-]?(?:inf|infinity|nan)"
+_NAN_STRINGS = pa.array(["NaN", "nan", "NAN"])
+_NON_FINITE_PATTERN = r"[+-]?(?:inf|infinity|nan)"
 _GROUP_SEPARATOR = "[ '\u2019\u00a0\u202f]"
 """Thousands separators that cannot be a decimal separator."""
 _SEPARATOR_PATTERNS = {".": (r"\.", ","), ",": (",", r"\.")}
 """Maps each decimal separator to regexes for itself and its thousands separator."""
-_PLAIN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
-_FLOATS = {
+_PLAIN_NUMBER_PATTERN = r"(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?"
+_FLOAT_PATTERNS = {
     sign: rf"(?:\d+{point}?\d*|{point}\d+)(?:e[+-]?\d+)?"
     rf"|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}\d*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
-    "": rf"{_PLAIN}|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+(?:\.\d*)?|\d{{1,3}}(?:,\d{{3}})+\.\d*"
+    "": rf"{_PLAIN_NUMBER_PATTERN}|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+(?:\.\d*)?"
+    r"|\d{1,3}(?:,\d{3})+\.\d*"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
-_INTS = {
+_INT_PATTERNS = {
     sign: rf"\d+(?:{point}0*)?|\d{{1,3}}(?:(?:{group}|{_GROUP_SEPARATOR})\d{{3}})+(?:{point}0*)?"
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 } | {
     "": rf"\d+(?:\.(?:0{{0,2}}|0{{4,}}))?|\d{{1,3}}(?:{_GROUP_SEPARATOR}\d{{3}})+"
     r"|\d{1,3}(?:,\d{3}){2,}",
 }
-_AMBIGUOUS = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
-_TRUE = pa.array(["true", "t", "yes", "y", "on", "1", "1.0"])
-_BOOLS = pa.array([*_TRUE.to_pylist(), "false", "f", "no", "n", "off", "0", "0.0"])
-_UNAMBIGUOUS = {
+_AMBIGUOUS_NUMBER_PATTERN = r"^[+-]?[1-9]\d{0,2}[.,]\d{3}$"
+_TRUE_STRINGS = pa.array(["true", "t", "yes", "y", "on", "1", "1.0"])
+_BOOL_STRINGS = pa.array([*_TRUE_STRINGS.to_pylist(), "false", "f", "no", "n", "off", "0", "0.0"])
+_UNAMBIGUOUS_PATTERNS = {
     sign: re.compile(
         rf"[+-]?(?:\d*{point}(?:\d{{1,2}}|\d{{4,}})|0{point}\d+|\d{{4,}}{point}\d+"
         rf"|\d{{1,3}}(?:{group}\d{{3}})+{point}\d*|\d{{1,3}}(?:{group}\d{{3}}){{2,}})"
     )
     for sign, (point, group) in _SEPARATOR_PATTERNS.items()
 }
-_GROUPED_INTEGER = {
+_GROUPED_INTEGER_PATTERNS = {
     sign: re.compile(rf"[+-]?\d{{1,3}}(?:{group}\d{{3}})*{group}(?!000)\d{{3}}")
     for sign, (_, group) in _SEPARATOR_PATTERNS.items()
 }
@@ -107,37 +108,49 @@ def infer_decimal_separator(numbers: Iterable[str], integers: Iterable[str] = ()
 def _strip_sign(text: str) -> str:
     """Strips accounting notation for negative amounts, such as parentheses."""
     text = text.strip().removeprefix("\u2212")
-    return text.strip("()-") if text.endswith((")", "-")) and re.match(_NEGATIVE, text) else text
+    return (
+        text.strip("()-")
+        if text.endswith((")", "-")) and re.match(_NEGATIVE_AMOUNT_PATTERN, text)
+        else text
+    )
 
 
 def _implied_separators(numbers: Iterable[str], integers: Iterable[str]) -> set[str]:
     separators = {
-        mark for n in numbers for mark, pattern in _UNAMBIGUOUS.items() if pattern.fullmatch(n)
+        mark
+        for n in numbers
+        for mark, pattern in _UNAMBIGUOUS_PATTERNS.items()
+        if pattern.fullmatch(n)
     }
     return separators | {
-        mark for n in integers for mark, pattern in _GROUPED_INTEGER.items() if pattern.fullmatch(n)
+        mark
+        for n in integers
+        for mark, pattern in _GROUPED_INTEGER_PATTERNS.items()
+        if pattern.fullmatch(n)
     }
 
 
 def _strip_units(strings: Iterable[str]) -> list[str]:
     """Returns the numeric part of each value that has a unit."""
-    matches = (WITH_UNIT.fullmatch(text) for text in strings if "." in text or "," in text)
+    matches = (NUMBER_WITH_UNIT.fullmatch(text) for text in strings if "." in text or "," in text)
     return [match["number"] for match in matches if match and (match["before"] or match["after"])]
 
 
-def unit_of(text: str) -> str:
+def extract_unit(text: str) -> str:
     """Returns a number's currency or unit symbol, or "" if it has none."""
-    match = WITH_UNIT.fullmatch(text)
+    match = NUMBER_WITH_UNIT.fullmatch(text)
     return (match and (match["before"] or match["after"])) or ""
 
 
-def parse_floats(column: Column, strings: pa.Array) -> pa.Array:
+def parse_floats(column: ColumnContext, strings: pa.Array) -> pa.Array:
     """Parses floats. Raises BadColumn for the first value that is invalid or ambiguous."""
     numbers = None if column.decimal == "," else strict_cast(strings, pa.float64())
     if numbers is None:
         numbers = _parse_numbers(column, strings, "float", pa.float64())
-    elif column.decimal == UNCLEAR:
-        _check_values(column, strings, pc.invert(_matches(strings, _AMBIGUOUS)), "float")
+    elif column.decimal == AMBIGUOUS_MARKER:
+        _check_values(
+            column, strings, pc.invert(_match_mask(strings, _AMBIGUOUS_NUMBER_PATTERN)), "float"
+        )
     if column.decimal != "," and not column.format.decimal:
         column.remarks.add(
             f"column {column.name!r} may use a period as its thousands separator (if so, pass "
@@ -146,10 +159,10 @@ def parse_floats(column: Column, strings: pa.Array) -> pa.Array:
         )
     is_infinite = pc.fill_null(pc.is_inf(numbers), False)
     if pc.any(is_infinite).as_py():  # such as the id 4758E59000
-        bad_row = pc.index(pc.and_(is_infinite, _matches(strings, r"\d")), True).as_py()
+        bad_row = pc.index(pc.and_(is_infinite, _match_mask(strings, r"\d")), True).as_py()
         if bad_row >= 0:
             hint = "Declare the column as str if these are ids."
-            raise column.bad_value(
+            raise column.value_error(
                 bad_row, strings[bad_row].as_py(), "is too large for a float", hint
             )
     return numbers
@@ -162,33 +175,33 @@ def _count_possible_thousands(strings: pa.Array) -> int:
     """
     for sample in (strings[:_PROBE_ROWS], strings):  # the first rows usually rule it out
         dotted_numbers = pc.utf8_trim_whitespace(sample.filter(pc.match_substring(sample, ".")))
-        if _matches(dotted_numbers, _AMBIGUOUS).false_count:
+        if _match_mask(dotted_numbers, _AMBIGUOUS_NUMBER_PATTERN).false_count:
             return 0
     return len(dotted_numbers) if len(dotted_numbers) >= _MIN_THOUSANDS_MATCHES else 0
 
 
-def parse_ints(column: Column, strings: pa.Array) -> pa.Array:
+def parse_ints(column: ColumnContext, strings: pa.Array) -> pa.Array:
     """Parses integers, including integral values such as 2.0."""
     if (numbers := strict_cast(strings, pa.int64())) is not None:
         # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
         has_overflowed = pc.and_(pc.less(numbers, 0), pc.starts_with(strings, "0"))
         _check_values(column, strings, pc.invert(pc.fill_null(has_overflowed, False)), "int")
         return numbers
-    return _parse_numbers(column, replace_with_null(strings, _NOT_A_NUMBER), "int", pa.int64())
+    return _parse_numbers(column, replace_with_null(strings, _NAN_STRINGS), "int", pa.int64())
 
 
-def parse_bools(column: Column, strings: pa.Array) -> pa.Array:
+def parse_bools(column: ColumnContext, strings: pa.Array) -> pa.Array:
     """Parses booleans, such as true, t, yes and 1."""
     if (values := strict_cast(strings, pa.bool_())) is not None:
         return values
     words = pc.utf8_lower(clean_strings(strings))
-    _check_values(column, strings, pc.or_(pc.is_in(words, _BOOLS), words.is_null()), "bool")
-    return pc.if_else(words.is_null(), pa.scalar(None, pa.bool_()), pc.is_in(words, _TRUE))
+    _check_values(column, strings, pc.or_(pc.is_in(words, _BOOL_STRINGS), words.is_null()), "bool")
+    return pc.if_else(words.is_null(), pa.scalar(None, pa.bool_()), pc.is_in(words, _TRUE_STRINGS))
 
 
 def clean_strings(strings: pa.Array) -> pa.Array:
     """Trims whitespace and replaces missing-value markers with null."""
-    return replace_with_null(pc.utf8_trim_whitespace(strings), MISSING)
+    return replace_with_null(pc.utf8_trim_whitespace(strings), NULL_MARKERS)
 
 
 def replace_with_null(strings: pa.Array, null_markers: pa.Array) -> pa.Array:
@@ -197,15 +210,15 @@ def replace_with_null(strings: pa.Array, null_markers: pa.Array) -> pa.Array:
 
 
 def _parse_numbers(
-    column: Column, strings: pa.Array, dtype: str, arrow_type: pa.DataType
+    column: ColumnContext, strings: pa.Array, dtype: str, arrow_type: pa.DataType
 ) -> pa.Array:
-    separator = "" if column.decimal in (None, UNCLEAR) else column.decimal
-    pattern = (_FLOATS if dtype == "float" else _INTS)[separator]
+    separator = "" if column.decimal in (None, AMBIGUOUS_MARKER) else column.decimal
+    pattern = (_FLOAT_PATTERNS if dtype == "float" else _INT_PATTERNS)[separator]
     numbers = pc.replace_substring(clean_strings(strings), "\u2212", "-")
-    numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
-    is_valid = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{pattern}))$")
-    if column.decimal == UNCLEAR:
-        is_valid = pc.and_(is_valid, pc.invert(_matches(numbers, _AMBIGUOUS)))
+    numbers = pc.replace_substring_regex(numbers, _NEGATIVE_AMOUNT_PATTERN, r"-\1\2")
+    is_valid = _match_mask(numbers, rf"^(?i:{_NON_FINITE_PATTERN}|[+-]?(?:{pattern}))$")
+    if column.decimal == AMBIGUOUS_MARKER:
+        is_valid = pc.and_(is_valid, pc.invert(_match_mask(numbers, _AMBIGUOUS_NUMBER_PATTERN)))
     _check_values(column, strings, pc.or_(is_valid, numbers.is_null()), dtype)
     grouping_pattern = f"{_GROUP_SEPARATOR}|\\." if separator == "," else f"{_GROUP_SEPARATOR}|,"
     numbers = pc.replace_substring_regex(numbers, grouping_pattern, "")
@@ -217,20 +230,22 @@ def _parse_numbers(
         return pc.cast(numbers, arrow_type)
     except pa.ArrowInvalid:
         bad_row = column.find_first_invalid(numbers, lambda subset: pc.cast(subset, arrow_type))
-    raise column.bad_value(bad_row, strings[bad_row].as_py(), f"is not {dtype}", HINTS[dtype])
+    raise column.value_error(
+        bad_row, strings[bad_row].as_py(), f"is not {dtype}", HINTS_BY_DTYPE[dtype]
+    )
 
 
-def _matches(strings: pa.Array, pattern: str) -> pa.Array:
+def _match_mask(strings: pa.Array, pattern: str) -> pa.Array:
     return pc.fill_null(pc.match_substring_regex(strings, pattern), False)
 
 
-def _check_values(column: Column, strings: pa.Array, is_valid: pa.Array, dtype: str) -> None:
+def _check_values(column: ColumnContext, strings: pa.Array, is_valid: pa.Array, dtype: str) -> None:
     """Raises BadColumn for the first invalid value, suggesting a format option if possible."""
     bad_row = pc.index(is_valid, False).as_py()
     if bad_row < 0:
         return
     text = strings[bad_row].as_py()
-    patterns = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
+    patterns = {"float": _FLOAT_PATTERNS, "int": _INT_PATTERNS}.get(dtype, {})
     number = _strip_sign(text).lstrip("+-")
     candidates = [
         mark for mark in (".", ",") if mark in patterns and re.fullmatch(patterns[mark], number)
@@ -241,25 +256,25 @@ def _check_values(column: Column, strings: pa.Array, is_valid: pa.Array, dtype: 
     if candidates:
         reason = (
             f", as the decimal separator is {column.decimal!r}"
-            if column.decimal in _GROUPED_INTEGER
+            if column.decimal in _GROUPED_INTEGER_PATTERNS
             else ""
         )
-        raise column.bad_value(
+        raise column.value_error(
             bad_row, text, f"is not {dtype}{reason}", f"Use --decimal {candidates[0]}"
         )
     if patterns and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
         hint = "Use a leading minus sign for negative numbers and no sign for positive numbers."
-        raise column.bad_value(
+        raise column.value_error(
             bad_row, text, f"is not {dtype}, because its sign is ambiguous", hint
         )
-    if patterns and (unit := unit_of(text)):
+    if patterns and (unit := extract_unit(text)):
         option = json.dumps({column.name: unit}, ensure_ascii=False)
         hint = f"Remove {unit}, or add units={option} to the source if all values use this unit."
-        raise column.bad_value(bad_row, text, f"is not {dtype}", hint)
-    raise column.bad_value(bad_row, text, f"is not {dtype}", HINTS[dtype])
+        raise column.value_error(bad_row, text, f"is not {dtype}", hint)
+    raise column.value_error(bad_row, text, f"is not {dtype}", HINTS_BY_DTYPE[dtype])
 
 
-HINTS = {
+HINTS_BY_DTYPE = {
     "bool": "Use true or false, or leave the field empty for null.",
     "float": "Use a number such as 1.5 or NaN, or leave the field empty for null.",
     "int": "Write a whole number below 2^63; leave the field empty for null.",

@@ -7,18 +7,18 @@ import json
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_EXTENSION = "pandas.period"
+_PERIOD_EXTENSION_NAME = "pandas.period"
 
 
-def with_period_texts(schema: pa.Schema) -> pa.Schema:
+def with_periods_as_strings(schema: pa.Schema) -> pa.Schema:
     """Returns the schema with pandas period fields changed to strings."""
-    return pa.schema([pa.field(f.name, pa.string()) if _frequency(f) else f for f in schema])
+    return pa.schema([pa.field(f.name, pa.string()) if _period_frequency(f) else f for f in schema])
 
 
 def periods_as_text(batch: pa.RecordBatch) -> pa.RecordBatch:
     """Converts a batch's pandas period columns to strings."""
     for index, field in enumerate(batch.schema):
-        if frequency := _frequency(field):
+        if frequency := _period_frequency(field):
             import pandas as pd
 
             column = batch.column(index)
@@ -29,11 +29,11 @@ def periods_as_text(batch: pa.RecordBatch) -> pa.RecordBatch:
     return batch
 
 
-def _frequency(field: pa.Field) -> str | None:
-    if getattr(field.type, "extension_name", "") == _EXTENSION:
+def _period_frequency(field: pa.Field) -> str | None:
+    if getattr(field.type, "extension_name", "") == _PERIOD_EXTENSION_NAME:
         return str(field.type.freq)
     # Until pandas has registered its types in this process, only the metadata shows them.
     metadata = field.metadata or {}
-    if metadata.get(b"ARROW:extension:name") == _EXTENSION.encode():
+    if metadata.get(b"ARROW:extension:name") == _PERIOD_EXTENSION_NAME.encode():
         return str(json.loads(metadata[b"ARROW:extension:metadata"])["freq"])
     return None

@@ -11,7 +11,7 @@ import pyarrow as pa
 
 from tondo.features.reading.files import DataFile
 
-PIECE_ROWS = 500_000
+BATCH_ROWS = 500_000
 
 
 def row_ranges(row_counts: Sequence[int], max_rows: int) -> Iterator[range]:
@@ -30,7 +30,7 @@ def row_ranges(row_counts: Sequence[int], max_rows: int) -> Iterator[range]:
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class FileBatch:
     """A batch of rows from a file, in the file's native types.
 
     Columns are Arrow arrays or lists of JSON values.
@@ -70,5 +70,7 @@ class FileReader(ABC):
     rows: int = 0
 
     @abstractmethod
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the named columns in batches. ``groups`` selects Parquet row groups."""

@@ -13,23 +13,23 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import BadColumn, Column
+from tondo.features.reading.column import BadColumn, ColumnContext
 from tondo.features.reading.delimited import DelimitedRows
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import duplicate_names, match_columns, normalize_name
-from tondo.features.reading.natural import suggested_type
 from tondo.features.reading.piece import FileReader
-from tondo.features.reading.table import open_file, read_pieces
+from tondo.features.reading.table import open_file, read_file_batches
+from tondo.features.reading.type_inference import suggested_type
 from tondo.features.reading.workbook import SheetRows
-from tondo.features.values.dtypes import DType, element_of
+from tondo.features.values.dtypes import DType, element_dtype
 
 _MIN_RULE_VALUES, _MAX_CATEGORIES = 200, 8
 """The minimum sample size for suggesting a rule, and the maximum size of an ``is_in`` list."""
 SAMPLE_ROWS = 10_000
 """The number of rows from which types are inferred."""
-_NAME = re.compile(r"[a-z]\w*(\.\w+)*")
-_SEPARATORS = {"\t": "tabs", ",": "commas", ";": "semicolons", "|": "bars"}
+_VALID_NAME_PATTERN = re.compile(r"[a-z]\w*(\.\w+)*")
+_SEPARATOR_NAMES = {"\t": "tabs", ",": "commas", ";": "semicolons", "|": "bars"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class PreviewColumn:
 
 
 @dataclass(frozen=True, slots=True)
-class Preview:
+class DataFilePreview:
     """A file's detected format and column previews."""
 
     form: str
@@ -59,7 +59,7 @@ class Preview:
 
 def preview(
     file: DataFile, format: Format, schema: Mapping[str, DType] | None = None, rows: int = 3
-) -> Preview:
+) -> DataFilePreview:
     """Previews a file's first rows. Types are inferred unless ``schema`` is passed."""
     reader, declared_types = open_file(file, format, schema or {}), schema or {}
     duplicates = duplicate_names(reader.names)
@@ -67,14 +67,14 @@ def preview(
     declared_names = {
         header: n for n, header in match_columns(file.name, declared_types, names).items()
     }
-    batch = next(read_pieces(reader, names), None) if names else None
+    batch = next(read_file_batches(reader, names), None) if names else None
     columns = []
     for header in names:
         values = [] if batch is None else batch.columns[header][:SAMPLE_ROWS]
         name = declared_names.get(header, header)
         decimal = None if batch is None else batch.decimal or format.decimal
         row_numbers = None if batch is None else batch.row_numbers
-        column = Column(file.name, name, 1, format, decimal, row_numbers=row_numbers)
+        column = ColumnContext(file.name, name, 1, format, decimal, row_numbers=row_numbers)
         if schema is None or name in schema:
             columns.append(_preview_column(column, values, declared_types.get(name), rows))
         else:
@@ -90,11 +90,11 @@ def preview(
         PreviewColumn(name, None, [], reason) for name in declared_types if name in missing_columns
     ]
     remarks = [text.removeprefix(f"{file.name}: ") for text in batch.remarks] if batch else []
-    return Preview(", ".join([*_describe_format(file, reader), *remarks]), columns)
+    return DataFilePreview(", ".join([*_describe_format(file, reader), *remarks]), columns)
 
 
 def _preview_column(
-    column: Column, values: Any, declared_dtype: DType | None, row_count: int
+    column: ColumnContext, values: Any, declared_dtype: DType | None, row_count: int
 ) -> PreviewColumn:
     try:
         dtype, reason = (declared_dtype, "") if declared_dtype else suggested_type(column, values)
@@ -135,7 +135,9 @@ def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
     yield file.path.suffix.lstrip(".").lower() if file.compression is None else file.kind
     if isinstance(reader, DelimitedRows):
         yield reader.encoding.upper()
-        yield f"separated by {_SEPARATORS.get(reader.layout.separator, reader.layout.separator)}"
+        yield (
+            f"separated by {_SEPARATOR_NAMES.get(reader.layout.separator, reader.layout.separator)}"
+        )
         yield f"header in line {reader.layout.lines}"
         if reader.layout.decimal in (".", ","):
             yield f"decimal separator {reader.layout.decimal}"
@@ -149,7 +151,7 @@ def _describe_format(file: DataFile, reader: FileReader) -> Iterator[str]:
 def suggested_schema(columns: Sequence[PreviewColumn]) -> str:
     """Generates a ``schema=`` snippet. Columns of unknown type are commented out."""
     lines = [
-        f'    "{_schema_name(column)}": {python_type(column.type)},'
+        f'    "{_schema_name(column)}": {format_python_type(column.type)},'
         if column.type
         else f'    # "{_schema_name(column)}": …  {column.why}'
         for column in columns
@@ -164,13 +166,15 @@ def suggested_rules(columns: Sequence[PreviewColumn]) -> str:
     return "\n".join(["expect={", *lines, "}"]) if lines else ""
 
 
-def python_type(dtype: DType) -> str:
+def format_python_type(dtype: DType) -> str:
     """Formats a logical type as Python source."""
     if dtype.startswith("list<"):
-        return f"list[{python_type(element_of(dtype))}]"
+        return f"list[{format_python_type(element_dtype(dtype))}]"
     return repr(dtype) if "<" in dtype else {"time": "datetime"}.get(dtype, dtype)
 
 
 def _schema_name(column: PreviewColumn) -> str:
     """Returns the column name to use in a schema, such as order_id for ``Order ID``."""
-    return column.name if _NAME.fullmatch(column.name) else normalize_name(column.name)
+    return (
+        column.name if _VALID_NAME_PATTERN.fullmatch(column.name) else normalize_name(column.name)
+    )

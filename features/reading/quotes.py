@@ -10,16 +10,18 @@ from dataclasses import dataclass
 from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import open_text
 from tondo.features.reading.files import DataFile
-from tondo.features.reading.layout import Layout
+from tondo.features.reading.layout import TextLayout
 
 _BLOCK_BYTES = 1 << 18
 _RAW_ENCODING = "latin-1"
 """Maps each byte to one character, so that columns that are not read need no valid encoding."""
-_BREAKS = re.compile(r"[\r\n]+")
-_HINT = 'If the quote is part of the value, double it and quote the whole value: """big"" box".'
+_LINE_BREAKS = re.compile(r"[\r\n]+")
+_QUOTING_HINT = (
+    'If the quote is part of the value, double it and quote the whole value: """big"" box".'
+)
 
 
-def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ...]:
+def check_quotes(file: DataFile, encoding: str, layout: TextLayout) -> tuple[str, ...]:
     """Returns warnings about suspicious quotes. Raises BadInput if a quote swallows rows."""
     scanner = _QuoteScanner(file.name, layout)
     with open_text(file, encoding) as stream:
@@ -42,7 +44,7 @@ class _QuotedValue:
 class _QuoteScanner:
     """Tracks quoting state across blocks of complete lines."""
 
-    def __init__(self, name: str, layout: Layout) -> None:
+    def __init__(self, name: str, layout: TextLayout) -> None:
         self._name, self._layout = name, layout
         delimiters = re.escape(layout.separator) + r"\r\n"
         has_escapes = layout.escaped and not layout.spaced
@@ -53,15 +55,15 @@ class _QuoteScanner:
         )
         literal_quote = rf'(?<=[^{delimiters} ])"' + (r'|\\."*' if has_escapes else "")
         # Ordinary text is skipped in one match, because a step in Python for each value is slow.
-        self._ordinary = re.compile(
+        self._ordinary_text_pattern = re.compile(
             rf"[^{metachars}]*(?:(?:{simple_value}|{literal_quote})[^{metachars}]*)*", re.S
         )
-        self._inside = re.compile(
+        self._quoted_text_pattern = re.compile(
             rf"[^{metachars}]*(?:(?:{escape_sequence})[^{metachars}]*)*", re.S
         )
-        self._field_end = re.compile(rf" *(?![^{delimiters}])")
+        self._field_end_pattern = re.compile(rf" *(?![^{delimiters}])")
         self._value: _QuotedValue | None = None
-        self._line, self._counted = 1, 0
+        self._line_number, self._counted_offset = 1, 0
         self._warnings: dict[str, tuple[int, int]] = {}
 
     def scan(self, block: str) -> None:
@@ -69,27 +71,30 @@ class _QuoteScanner:
         pos = 0 if self._value or '"' in block else len(block)
         while pos < len(block):
             pos = (
-                self._read_value(block, pos, self._value) if self._value else self._skip(block, pos)
+                self._read_value(block, pos, self._value)
+                if self._value
+                else self._skip_to_quote(block, pos)
             )
         self._line_at(block, len(block))
-        self._counted = 0
+        self._counted_offset = 0
 
     def finish(self) -> tuple[str, ...]:
         """Returns the collected warnings. Raises BadInput if the text ends inside quotes."""
         if self._value:
             raise BadInput(
                 f"{self._name}, line {self._value.line}: unterminated quoted value",
-                f"Add the closing quote, or check that the file was written completely. {_HINT}",
+                "Add the closing quote, or check that the file was written completely. "
+                f"{_QUOTING_HINT}",
             )
         return tuple(
             f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: "
-            f"{message}. {_HINT}"
+            f"{message}. {_QUOTING_HINT}"
             for message, (line, count) in self._warnings.items()
         )
 
-    def _skip(self, block: str, pos: int) -> int:
+    def _skip_to_quote(self, block: str, pos: int) -> int:
         """Skips ordinary text and returns the offset after the next possible opening quote."""
-        pos = start = _match_end(self._ordinary, block, pos)
+        pos = start = _match_end(self._ordinary_text_pattern, block, pos)
         while self._layout.spaced and start and block[start - 1] == " ":
             start -= 1
         if block.startswith('"', pos) and block[start - 1 : start] in self._field_starts:
@@ -102,14 +107,14 @@ class _QuoteScanner:
 
     def _read_value(self, block: str, pos: int, value: _QuotedValue) -> int:
         """Moves past the closing quote, or to the end of the block."""
-        end = _match_end(self._inside, block, pos)
-        value.breaks += len(_BREAKS.findall(block, pos, end))
+        end = _match_end(self._quoted_text_pattern, block, pos)
+        value.breaks += len(_LINE_BREAKS.findall(block, pos, end))
         value.breaks -= pos == 0 and block[0] in "\r\n"  # blank lines continue the previous break
         value.separators += block.count(self._layout.separator, pos, end)
         if not block.startswith('"', end):
             return len(block)
         self._value, line = None, self._line_at(block, end)
-        if self._field_end.match(block, end + 1):
+        if self._field_end_pattern.match(block, end + 1):
             if 0 < value.separators == value.breaks * (len(self._layout.names) - 1):
                 self._warn(
                     value, "a quoted value spans multiple lines that look like separate rows"
@@ -118,7 +123,7 @@ class _QuoteScanner:
             raise BadInput(
                 f"{self._name}, line {value.line}: missing closing quote before the next quote "
                 f"on line {line}",
-                f"Add the closing quote. {_HINT}",
+                f"Add the closing quote. {_QUOTING_HINT}",
             )
         elif line > self._layout.lines:
             self._warn(value, "text follows a closing quote, so the quotes are dropped")
@@ -130,11 +135,11 @@ class _QuoteScanner:
 
     def _line_at(self, block: str, pos: int) -> int:
         """Returns the line number at an offset. Offsets must not decrease between calls."""
-        text, self._counted = block[self._counted : pos], pos
-        self._line += text.count("\n")
+        text, self._counted_offset = block[self._counted_offset : pos], pos
+        self._line_number += text.count("\n")
         if "\r" in text:
-            self._line += text.count("\r") - text.count("\r\n")
-        return self._line
+            self._line_number += text.count("\r") - text.count("\r\n")
+        return self._line_number
 
 
 def _match_end(pattern: re.Pattern[str], text: str, pos: int) -> int:

@@ -10,18 +10,30 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_WORDS = ("all", "(all)", "overall", "total", "totals", "grand total", "subtotal", "sum", "gesamt")
-LABELS = [
+_TOTAL_WORDS = (
+    "all",
+    "(all)",
+    "overall",
+    "total",
+    "totals",
+    "grand total",
+    "subtotal",
+    "sum",
+    "gesamt",
+)
+TOTAL_LABELS = [
     *dict.fromkeys(
-        spell(word) for word in _WORDS for spell in (str, str.capitalize, str.title, str.upper)
+        spell(word)
+        for word in _TOTAL_WORDS
+        for spell in (str, str.capitalize, str.title, str.upper)
     )
 ]
-_MIN_ROWS, _MANY_ROWS = 2, 200
-_MIN_TERMS = 1.5
+_MIN_ROWS, _LOOSE_TOLERANCE_MIN_ROWS = 2, 200
+_MIN_TERMS_PER_TOTAL = 1.5
 """The minimum average number of rows per subtotal."""
 
 
-def subtotal_rows(
+def find_subtotal_rows(
     string_columns: Iterable[pa.Array],
     get_number_columns: Callable[[], Iterable[npt.NDArray[np.float64]]],
 ) -> dict[int, str]:
@@ -32,24 +44,24 @@ def subtotal_rows(
     """
     labels: dict[int, str] = {}
     for column in string_columns:
-        matches = pc.index_in(column, pa.array(LABELS).cast(column.type))
+        matches = pc.index_in(column, pa.array(TOTAL_LABELS).cast(column.type))
         count = len(column) - matches.null_count
-        if not _MIN_ROWS <= count <= matches.null_count / _MIN_TERMS:
+        if not _MIN_ROWS <= count <= matches.null_count / _MIN_TERMS_PER_TOTAL:
             continue
         is_total = matches.is_valid().to_numpy(zero_copy_only=False)
         if any(
             _have_same_sum(values[is_total], values[~is_total]) for values in get_number_columns()
         ):
-            words = (LABELS[index] for index in matches.drop_null().to_pylist())
+            words = (TOTAL_LABELS[index] for index in matches.drop_null().to_pylist())
             labels.update(zip(np.flatnonzero(is_total).tolist(), words, strict=True))
     return dict(sorted(labels.items()))
 
 
 def _have_same_sum(totals: npt.NDArray[np.float64], terms: npt.NDArray[np.float64]) -> bool:
     totals, terms = (values[np.isfinite(values) & (values != 0)] for values in (totals, terms))
-    if not _MIN_ROWS <= len(totals) <= len(terms) / _MIN_TERMS:
+    if not _MIN_ROWS <= len(totals) <= len(terms) / _MIN_TERMS_PER_TOTAL:
         return False
     # A piece of a large file has only some of the rows of each group.
-    tolerance = 0.05 if len(totals) >= _MANY_ROWS else 1e-4
+    tolerance = 0.05 if len(totals) >= _LOOSE_TOLERANCE_MIN_ROWS else 1e-4
     with np.errstate(over="ignore", invalid="ignore"):
         return math.isclose(totals.sum(), terms.sum(), rel_tol=tolerance)

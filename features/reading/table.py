@@ -12,20 +12,24 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 from tondo.features.reading.arrow_files import ArrowRows, ParquetRows
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column, Remarks
+from tondo.features.reading.column import ColumnContext, ConversionWarnings
 from tondo.features.reading.delimited import DelimitedRows
 from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
 from tondo.features.reading.layout import TextTableReader
-from tondo.features.reading.names import duplicate_names, is_index, match_columns
-from tondo.features.reading.natural import INFERRED_TYPES, TypeInference, infer_cast
-from tondo.features.reading.piece import FileReader, Piece
-from tondo.features.reading.typed_totals import totals_remarks
+from tondo.features.reading.names import duplicate_names, is_pandas_index, match_columns
+from tondo.features.reading.piece import FileBatch, FileReader
+from tondo.features.reading.type_inference import (
+    INFERRED_TYPES,
+    TypeInference,
+    cast_to_inferred_type,
+)
+from tondo.features.reading.typed_totals import total_row_warnings
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, from_arrow, to_arrow
 
-_READERS: Mapping[str, Any] = {
+_READERS_BY_KIND: Mapping[str, Any] = {
     "arrow": ArrowRows,
     "csv": DelimitedRows,
     "json": JsonRows,
@@ -40,20 +44,20 @@ def open_file(file: DataFile, format: Format, columns: Mapping[str, DType]) -> F
     Raises BadInput if the content does not match the suffix.
     """
     with wrap_read_errors(file):
-        reader: FileReader = _READERS[file.kind].open(file, format, columns)
+        reader: FileReader = _READERS_BY_KIND[file.kind].open(file, format, columns)
         return reader
 
 
-def read_pieces(
+def read_file_batches(
     reader: FileReader, names: Sequence[str], groups: Sequence[int] | None = None
-) -> Iterator[Piece]:
+) -> Iterator[FileBatch]:
     """Yields the named columns of an open file in batches. Raises BadInput if it is corrupt."""
     with wrap_read_errors(reader.file):
-        for batch in reader.pieces(names, groups):
+        for batch in reader.read_batches(names, groups):
             remarks = (
                 ()
                 if isinstance(reader, TextTableReader)
-                else totals_remarks(reader.file.name, batch)
+                else total_row_warnings(reader.file.name, batch)
             )
             yield replace(batch, remarks=(*batch.remarks, *remarks))
 
@@ -71,10 +75,10 @@ class TypedRows:
     schema: Mapping[str, DType]
     format: Format
     names: Mapping[str, str]
-    remarks: Remarks = field(default_factory=Remarks)
+    remarks: ConversionWarnings = field(default_factory=ConversionWarnings)
 
     @classmethod
-    def of(cls, file: DataFile, schema: Mapping[str, DType], format: Format) -> TypedRows:
+    def from_file(cls, file: DataFile, schema: Mapping[str, DType], format: Format) -> TypedRows:
         """Opens a file and matches its columns to the schema."""
         reader = open_file(file, format, schema)
         names = [name for name in schema if not name.startswith("__")]  # skip internal columns
@@ -87,10 +91,12 @@ class TypedRows:
         return {*self.names, *(name for name in implicit_columns if name in self.schema)}
 
     @property
-    def others(self) -> Sequence[str]:
+    def undeclared_columns(self) -> Sequence[str]:
         """The file columns that are not declared in the schema."""
         used_names = {"", *self.names.values()}
-        return [name for name in self.reader.names if not (name in used_names or is_index(name))]
+        return [
+            name for name in self.reader.names if not (name in used_names or is_pandas_index(name))
+        ]
 
     def tables(self, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
         """Yields the rows in batches. Raises BadColumn for a value that cannot be converted."""
@@ -100,17 +106,17 @@ class TypedRows:
                 n for n in self.schema if n not in names and n not in self.file.folders
             )
             names |= {name: name for name in absent_columns if not name.startswith("__")}
-        for batch in read_pieces(self.reader, list(names.values()), groups):
-            yield cast_piece(self.file, batch, self.schema, self.format, names, self.remarks)
+        for batch in read_file_batches(self.reader, list(names.values()), groups):
+            yield cast_batch(self.file, batch, self.schema, self.format, names, self.remarks)
 
 
-def cast_piece(
+def cast_batch(
     file: DataFile | str,
-    batch: Piece,
+    batch: FileBatch,
     schema: Mapping[str, DType],
     format: Format,
     names: Mapping[str, str],
-    remarks: Remarks,
+    remarks: ConversionWarnings,
 ) -> pa.Table:
     """Casts a batch of rows to a schema's types. Missing columns are null."""
     file_name, partition_values = (file, {}) if isinstance(file, str) else (file.name, file.folders)
@@ -118,7 +124,7 @@ def cast_piece(
     arrays = {}
     for name, dtype in schema.items():
         decimal = batch.decimal or format.decimal
-        column = Column(
+        column = ColumnContext(
             file_name, name, batch.first_row, format, decimal, remarks, batch.row_numbers
         )
         if name in names:
@@ -132,14 +138,16 @@ def cast_piece(
 
 
 def _check_partition_value(
-    column: Column, values: pa.Array, text: str | None, dtype: DType
+    column: ColumnContext, values: pa.Array, text: str | None, dtype: DType
 ) -> None:
     """Records a warning for rows that differ from the file's partition value."""
     # A folder may well name only the day of the times in it.
     if text is None or dtype not in ("str", "int", "bool"):
         return
     try:
-        expected_value = cast_column(Column(column.file, column.name), pa.array([text]), dtype)[0]
+        expected_value = cast_column(
+            ColumnContext(column.file, column.name), pa.array([text]), dtype
+        )[0]
     except BadInput:
         match_count = 0
     else:
@@ -150,13 +158,15 @@ def _check_partition_value(
     column.remarks.add(message, len(values) - match_count)
 
 
-def _constant_column(column: Column, text: str | None, dtype: DType, row_count: int) -> pa.Array:
+def _constant_column(
+    column: ColumnContext, text: str | None, dtype: DType, row_count: int
+) -> pa.Array:
     value = cast_column(column, pa.array([text], pa.string()), dtype)
     return pa.repeat(value[0], row_count)
 
 
 @dataclass(frozen=True, slots=True)
-class WholeFiles:
+class MultiFileTable:
     """Reads multiple files as one table that includes all of their columns.
 
     ``schema`` is the unified schema. ``needed`` maps required columns to their declared types; the
@@ -168,16 +178,16 @@ class WholeFiles:
     needed: Mapping[str, DType]
     format: Format
     schema: pa.Schema
-    remarks: Remarks
+    remarks: ConversionWarnings
 
     @classmethod
-    def of(
+    def from_files(
         cls,
         files: Sequence[DataFile],
         needed: Mapping[str, DType],
         format: Format,
-        remarks: Remarks | None = None,
-    ) -> WholeFiles:
+        remarks: ConversionWarnings | None = None,
+    ) -> MultiFileTable:
         """Opens the files, and infers the types of text columns."""
         readers = [open_file(file, format, needed) for file in files]
         schemas = [_resolve_schema(reader, needed, format) for reader in readers]
@@ -187,7 +197,7 @@ class WholeFiles:
             if name not in names:
                 inference = TypeInference()
                 partition_values = pa.array([file.folders.get(name) for file in files], pa.string())
-                inference.see(Column("folders", name), partition_values)
+                inference.update(ColumnContext("folders", name), partition_values)
                 partition_fields.append(
                     (name, to_arrow(needed[name]) if name in needed else inference.type)
                 )
@@ -199,22 +209,26 @@ class WholeFiles:
             raise BadInput(
                 f"the files have incompatible schemas: {error}", "Load each file separately."
             ) from None
-        return cls(readers, needed, format, schema, Remarks() if remarks is None else remarks)
+        return cls(
+            readers, needed, format, schema, ConversionWarnings() if remarks is None else remarks
+        )
 
     def tables(self) -> Iterator[pa.Table]:
         """Yields the rows of all files in order, in batches."""
         for reader in self.files:
             names = _map_column_names(reader, self.needed)
-            for batch in read_pieces(reader, list(names.values())):
+            for batch in read_file_batches(reader, list(names.values())):
                 self.remarks.sentences += batch.remarks
-                columns = [self._column(reader.file, batch, names, field) for field in self.schema]
+                columns = [
+                    self._build_column(reader.file, batch, names, field) for field in self.schema
+                ]
                 yield pa.Table.from_arrays(columns, schema=self.schema)
 
-    def _column(
-        self, file: DataFile, batch: Piece, names: Mapping[str, str], field: pa.Field
+    def _build_column(
+        self, file: DataFile, batch: FileBatch, names: Mapping[str, str], field: pa.Field
     ) -> pa.Array:
         decimal = batch.decimal or self.format.decimal
-        column = Column(
+        column = ColumnContext(
             file.name,
             field.name,
             batch.first_row,
@@ -224,7 +238,7 @@ class WholeFiles:
             batch.row_numbers,
         )
         if field.name in names:
-            values = _cast(column, batch.columns[names[field.name]], field, self.needed)
+            values = _cast_to_field(column, batch.columns[names[field.name]], field, self.needed)
             if field.name in self.needed and values.type == to_arrow(self.needed[field.name]):
                 text = file.folders.get(field.name)
                 _check_partition_value(column, values, text, self.needed[field.name])
@@ -232,7 +246,9 @@ class WholeFiles:
         if file.folders.get(field.name) is None:
             return pa.nulls(batch.rows, field.type)
         partition_values = pa.array([file.folders[field.name]], pa.string())
-        return pa.repeat(_cast(column, partition_values, field, self.needed)[0], batch.rows)
+        return pa.repeat(
+            _cast_to_field(column, partition_values, field, self.needed)[0], batch.rows
+        )
 
 
 def _map_column_names(reader: FileReader, required_types: Mapping[str, DType]) -> dict[str, str]:
@@ -292,17 +308,17 @@ def _infer_text_types(
     reader: FileReader, names: Mapping[str, str], format: Format
 ) -> dict[str, pa.DataType]:
     inferences = {name: TypeInference() for name in names}
-    for batch in read_pieces(reader, list(names.values())) if names else ():
+    for batch in read_file_batches(reader, list(names.values())) if names else ():
         for name, header in names.items():
             decimal = batch.decimal or format.decimal
-            column = Column(reader.file.name, name, batch.first_row, format, decimal)
-            inferences[name].see(column, batch.columns[header])
+            column = ColumnContext(reader.file.name, name, batch.first_row, format, decimal)
+            inferences[name].update(column, batch.columns[header])
     return {name: inference.type for name, inference in inferences.items()}
 
 
 def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str, pa.DataType]:
     types = {name: pa.null() for name in names}
-    for batch in read_pieces(reader, list(names.values())):
+    for batch in read_file_batches(reader, list(names.values())):
         for name, header in names.items():
             try:
                 arrow_type = pa.array(batch.columns[header]).type
@@ -321,8 +337,8 @@ def _infer_json_types(reader: FileReader, names: Mapping[str, str]) -> dict[str,
     return types
 
 
-def _cast(
-    column: Column, values: Any, field: pa.Field, required_types: Mapping[str, DType]
+def _cast_to_field(
+    column: ColumnContext, values: Any, field: pa.Field, required_types: Mapping[str, DType]
 ) -> pa.Array:
     dtype = required_types.get(field.name)
     if dtype is not None and field.type == to_arrow(dtype):
@@ -330,5 +346,5 @@ def _cast(
     if isinstance(values, list):
         return pa.array(values, field.type)
     if pa.types.is_string(values.type) and field.type in INFERRED_TYPES:
-        return infer_cast(column, values, field.type)
+        return cast_to_inferred_type(column, values, field.type)
     return values.cast(field.type)

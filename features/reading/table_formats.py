@@ -17,8 +17,8 @@ from tondo.features.errors import BadInput
 
 METADATA_FOLDERS = ("_delta_log", "metadata", ".hoodie")
 """The subfolders in which Delta, Iceberg and Hudi keep their metadata."""
-_DELTA_COMMIT = re.compile(r"\d{20}\.json")
-_ICEBERG_VERSION = re.compile(r"v?(\d+).*\.metadata\.json(?:\.gz)?")
+_DELTA_COMMIT_PATTERN = re.compile(r"\d{20}\.json")
+_ICEBERG_METADATA_PATTERN = re.compile(r"v?(\d+).*\.metadata\.json(?:\.gz)?")
 
 
 def check_files_are_current(
@@ -81,7 +81,7 @@ def _has_old_delta_files(
     A file whose commit has expired from the log cannot be confirmed, and counts as old.
     """
     is_current: dict[PurePosixPath, bool] = {}
-    commits = list(filter(_DELTA_COMMIT.fullmatch, log_files))
+    commits = list(filter(_DELTA_COMMIT_PATTERN.fullmatch, log_files))
     try:
         for commit in commits:
             with storage.open_input_stream(str(root / "_delta_log" / commit)) as stream:
@@ -102,7 +102,7 @@ def _has_old_delta_files(
 
 
 def _newest_iceberg_metadata(names: Iterable[str]) -> str | None:
-    matches = filter(None, map(_ICEBERG_VERSION.fullmatch, names))
+    matches = filter(None, map(_ICEBERG_METADATA_PATTERN.fullmatch, names))
     names_by_version = {int(match[1]): match[0] for match in matches}
     return names_by_version[max(names_by_version)] if names_by_version else None
 

@@ -16,17 +16,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.cells import replace_values
-from tondo.features.reading.column import Column
-from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
-from tondo.features.reading.numbers import HINTS, clean_strings, strict_cast
-from tondo.features.reading.spelled_dates import CENTURY_PIVOT, date_of_digits, normalize_date
-from tondo.features.reading.stamps import parse_compact_times
+from tondo.features.reading.column import ColumnContext
+from tondo.features.reading.compact_times import parse_compact_times
+from tondo.features.reading.format import DATE_ORDERS, MONTH_DATES, SERIAL_DATES, TICKS_PER_SECOND
+from tondo.features.reading.numbers import HINTS_BY_DTYPE, clean_strings, strict_cast
+from tondo.features.reading.spelled_dates import CENTURY_PIVOT, format_compact_date, normalize_date
 from tondo.features.reading.utc_offsets import check_utc_offsets
-from tondo.features.values.dtypes import SCALARS, as_dtype
+from tondo.features.values.dtypes import SCALAR_TYPES, as_dtype
 
-Parts = dict[str, pa.Array]
-UTC = SCALARS["time"]
-LOCAL = pa.timestamp("us")
+TimestampParts = dict[str, pa.Array]
+UTC = SCALAR_TYPES["time"]
+NAIVE_TIMESTAMP = pa.timestamp("us")
 _ZONE_HINT = (
     "Set the time zone with --times UTC or --times Europe/Berlin, or with times= in the source."
 )
@@ -37,33 +37,37 @@ _UNIT_HINT = (
     "Set the unit with --times s, ms, us or ns. For spreadsheet serial dates, use --dates serial."
 )
 
-_CLOCK = r"(?P<hour>\d{1,2}):(?P<minute>\d{2})(?::(?P<second>\d{2})(?:[.,](?P<part>\d+))?)?"
-_ZONE = r"(?P<zone>[zZ]|UTC|GMT|[+-]\d{2}(?::?\d{2})?)"
-_REST = rf"(?:[T ,]+{_CLOCK}(?: ?(?P<half>[aApP])[mM])?)?(?: ?{_ZONE})?$"
-_FORMS = {
-    None: rf"^(?P<year>\d{{4}})[-/.](?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}}){_REST}",
-    "day-first": rf"^(?P<day>\d{{1,2}})[-/.](?P<month>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
-    "month-first": rf"^(?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
+_TIME_OF_DAY_PATTERN = (
+    r"(?P<hour>\d{1,2}):(?P<minute>\d{2})(?::(?P<second>\d{2})(?:[.,](?P<part>\d+))?)?"
+)
+_ZONE_PATTERN = r"(?P<zone>[zZ]|UTC|GMT|[+-]\d{2}(?::?\d{2})?)"
+_TIME_PART = rf"(?:[T ,]+{_TIME_OF_DAY_PATTERN}(?: ?(?P<half>[aApP])[mM])?)?(?: ?{_ZONE_PATTERN})?$"
+_PATTERNS_BY_DATE_ORDER = {
+    None: rf"^(?P<year>\d{{4}})[-/.](?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}}){_TIME_PART}",
+    "day-first": rf"^(?P<day>\d{{1,2}})[-/.](?P<month>\d{{1,2}})[-/.](?P<year>\d{{4}})"
+    rf"{_TIME_PART}",
+    "month-first": rf"^(?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}})[-/.](?P<year>\d{{4}})"
+    rf"{_TIME_PART}",
 }
-_YEAR_LAST = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
-_SERIAL_OF_1970, _FIRST_SERIAL, _LAST_SERIAL = 25_569, 61, 2_958_466
+_YEAR_LAST_DATE = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
+_EPOCH_SERIAL, _MIN_SERIAL, _MAX_SERIAL = 25_569, 61, 2_958_466
 """Day numbers of spreadsheets. Excel and others disagree about those before March 1900."""
-_FAR_FUTURE = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local time
+_FAR_FUTURE = pa.scalar(datetime(2038, 1, 1), NAIVE_TIMESTAMP)  # noqa: DTZ001  a local time
 _MIN_TIMESTAMP_US, _MAX_TIMESTAMP_US = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
 _MAX_MICROS = (1 << 63) - 1
-_ISO_BASIC = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
+_ISO_BASIC_REWRITE = r"^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)", r"\1-\2-\3T\4:\5:\6"
 """A pattern and replacement that convert ISO 8601 basic format to extended format."""
 _COMPACT_PATTERNS = (
     (r"^(\d{4})(\d\d)(\d\d)$", r"\1-\2-\3"),
     (r"^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d)$", r"\1-\2-\3T\4:\5:\6"),
 )
 """Patterns for YYYYMMDD and YYYYMMDDhhmmss, which cannot be mistaken for Unix timestamps."""
-_EARLIEST, _LATEST = 100_000_000, 4_200_000_000
+_MIN_UNIX_SECONDS, _MAX_UNIX_SECONDS = 100_000_000, 4_200_000_000
 """The range, in Unix seconds, within which a timestamp's unit can be inferred."""
 
 
-def times_from_text(column: Column, strings: pa.Array) -> pa.Array:
+def times_from_text(column: ColumnContext, strings: pa.Array) -> pa.Array:
     """Parses timestamps from ISO 8601, localized date or numeric strings."""
     check_utc_offsets(column, strings)
     if (instants := strict_cast(strings, UTC)) is not None:
@@ -79,19 +83,19 @@ def times_from_text(column: Column, strings: pa.Array) -> pa.Array:
     if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
         return times_from_numbers(column, pc.cast(numbers, pa.float64()))
     return _parse_by_parts(
-        column, strings, pc.replace_substring_regex(normalized_strings, *_ISO_BASIC)
+        column, strings, pc.replace_substring_regex(normalized_strings, *_ISO_BASIC_REWRITE)
     )
 
 
-def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
+def times_from_numbers(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     """Converts Unix timestamps. The unit comes from the format or is inferred from magnitude."""
     valid_numbers = numbers.drop_null().to_numpy(zero_copy_only=False)
     if (
-        column.format.dates == SERIAL
+        column.format.dates == SERIAL_DATES
         and len(valid_numbers)
-        and np.median(valid_numbers) < _LAST_SERIAL
+        and np.median(valid_numbers) < _MAX_SERIAL
     ):
-        return _from_serials(column, numbers)
+        return _parse_serial_dates(column, numbers)
     if not column.format.unit and (local_times := parse_compact_times(column, numbers)) is not None:
         return times_from_local(column, local_times)
     unit = column.format.unit or _infer_unit(valid_numbers)
@@ -104,10 +108,10 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         return times_from_local(column, compact_times)
     if (
         unit is None
-        and column.format.dates in (*ORDERS, MONTHS)
+        and column.format.dates in (*DATE_ORDERS, MONTH_DATES)
         and _are_small_integers(valid_numbers)
     ):
-        return _from_digits(column, numbers, column.format.dates)
+        return _parse_numeric_dates(column, numbers, column.format.dates)
     if unit is None:
         first_unit = _infer_unit(valid_numbers[:1])
         outlier = next(
@@ -120,12 +124,12 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         raise column.ambiguity_error(
             bad_row, f"{number} is not a valid timestamp, or its unit is ambiguous", _UNIT_HINT
         )
-    factor = 10**6 // UNITS[unit]
+    factor = 10**6 // TICKS_PER_SECOND[unit]
     limit = float(_MAX_MICROS // (factor or 1))
     is_too_large = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
     if (bad_row := pc.index(is_too_large, True).as_py()) >= 0:
         hint = "Set a different unit with --times."
-        raise column.bad_value(
+        raise column.value_error(
             bad_row, numbers[bad_row].as_py(), f"is not a valid timestamp in unit {unit}", hint
         )
     filled_numbers = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
@@ -134,7 +138,7 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     else:
         micros = filled_numbers * factor if factor else np.floor_divide(filled_numbers, 1_000)
     # Any time until 2103 falls into these weeks if its unit is a thousand times too small.
-    is_early = (filled_numbers > 0) & (micros < _LATEST * 1_000)
+    is_early = (filled_numbers > 0) & (micros < _MAX_UNIX_SECONDS * 1_000)
     message = f"column {column.name!r} may not use the unit {unit}: timestamps fall in early 1970"
     column.remarks.add(message, int(is_early.sum()))
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
@@ -142,19 +146,23 @@ def times_from_numbers(column: Column, numbers: pa.Array) -> pa.Array:
 
 def _are_small_integers(numbers: npt.NDArray[Any]) -> bool:
     """Checks whether all numbers are integers too small to be Unix timestamps."""
-    return bool(((numbers >= 0) & (numbers < _EARLIEST) & (numbers % 1 == 0)).all())
+    return bool(((numbers >= 0) & (numbers < _MIN_UNIX_SECONDS) & (numbers % 1 == 0)).all())
 
 
-def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
+def _parse_numeric_dates(column: ColumnContext, numbers: pa.Array, order: str) -> pa.Array:
     """Converts compact numeric dates, such as 950324, to timestamps."""
     encoded_numbers = numbers.cast(pa.int64()).dictionary_encode()
-    dates = [date_of_digits(number, order) for number in encoded_numbers.dictionary.to_pylist()]
+    dates = [
+        format_compact_date(number, order) for number in encoded_numbers.dictionary.to_pylist()
+    ]
     strings = pa.array(dates, pa.string()).take(encoded_numbers.indices)
-    if (local_times := strict_cast(strings, LOCAL)) is None:
-        bad_row = column.find_first_invalid(strings, lambda subset: pc.cast(subset, LOCAL))
+    if (local_times := strict_cast(strings, NAIVE_TIMESTAMP)) is None:
+        bad_row = column.find_first_invalid(
+            strings, lambda subset: pc.cast(subset, NAIVE_TIMESTAMP)
+        )
         hint = f"Check --dates {order}, or format dates as 2025-01-31."
-        raise column.bad_value(bad_row, numbers[bad_row].as_py(), "is not a date", hint)
-    if order != MONTHS:
+        raise column.value_error(bad_row, numbers[bad_row].as_py(), "is not a date", hint)
+    if order != MONTH_DATES:
         message = (
             f"two-digit years, which were read as {1900 + CENTURY_PIVOT} to {1999 + CENTURY_PIVOT},"
         )
@@ -164,20 +172,20 @@ def _from_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
     return times_from_local(column, local_times)
 
 
-def _from_serials(column: Column, numbers: pa.Array) -> pa.Array:
+def _parse_serial_dates(column: ColumnContext, numbers: pa.Array) -> pa.Array:
     """Converts spreadsheet serial dates to timestamps, rounded to the nearest second."""
-    in_range = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
+    in_range = pc.and_(pc.greater_equal(numbers, _MIN_SERIAL), pc.less(numbers, _MAX_SERIAL))
     if (bad_row := pc.index(in_range, False).as_py()) >= 0:
         reason = "is not a valid spreadsheet serial date"
-        raise column.bad_value(
+        raise column.value_error(
             bad_row, numbers[bad_row].as_py(), reason, "Leave unknown dates empty."
         )
-    days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
+    days = pc.subtract(numbers.cast(pa.float64()), _EPOCH_SERIAL)
     seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
     return times_from_local(column, seconds.cast(pa.timestamp("s")))
 
 
-def clamp_to_calendar(column: Column, times: pa.Array) -> pa.Array:
+def clamp_to_calendar(column: ColumnContext, times: pa.Array) -> pa.Array:
     """Clamps timestamps to the years 1 to 9999.
 
     The bounds are common sentinels for "never" and "forever", and time zone conversion can push
@@ -209,13 +217,13 @@ def is_outside_calendar(times: pa.Array) -> bool:
     )
 
 
-def times_from_dates(column: Column, dates: pa.Array) -> pa.Array:
+def times_from_dates(column: ColumnContext, dates: pa.Array) -> pa.Array:
     """Converts dates to midnight in the format's time zone."""
     return times_from_local(column, dates.cast(pa.timestamp("s")), "dates without a time zone")
 
 
 def times_from_local(
-    column: Column, local_times: pa.Array, description: str = "times without a time zone"
+    column: ColumnContext, local_times: pa.Array, description: str = "times without a time zone"
 ) -> pa.Array:
     """Converts naive timestamps to UTC. Raises Unclear if no time zone is configured."""
     zone = column.format.zone
@@ -223,7 +231,7 @@ def times_from_local(
         raise column.ambiguity_error(None, description, _ZONE_HINT)
     naive_times = as_dtype(
         local_times.cast(pa.timestamp(local_times.type.unit, "UTC")), "time"
-    ).cast(LOCAL)
+    ).cast(NAIVE_TIMESTAMP)
     if zone == "UTC":
         return naive_times.cast(UTC)
     times = pc.assume_timezone(naive_times, zone, ambiguous="earliest", nonexistent="latest")
@@ -263,7 +271,9 @@ def _parse_compact(numbers: pa.Array) -> pa.Array | None:
     strings = pc.cast(integers, pa.string())
     for pattern, replacement in _COMPACT_PATTERNS:
         if pc.all(pc.match_substring_regex(strings, pattern)).as_py():
-            return strict_cast(pc.replace_substring_regex(strings, pattern, replacement), LOCAL)
+            return strict_cast(
+                pc.replace_substring_regex(strings, pattern, replacement), NAIVE_TIMESTAMP
+            )
     return None
 
 
@@ -272,13 +282,15 @@ def _infer_unit(numbers: npt.NDArray[Any]) -> str | None:
     if not len(numbers):
         return "s"
     low, high = numbers.min(), numbers.max()
-    for unit, factor in UNITS.items():
-        if _EARLIEST * factor <= low and high < _LATEST * factor:
+    for unit, factor in TICKS_PER_SECOND.items():
+        if _MIN_UNIX_SECONDS * factor <= low and high < _MAX_UNIX_SECONDS * factor:
             return unit
     return None
 
 
-def _parse_by_parts(column: Column, strings: pa.Array, normalized_strings: pa.Array) -> pa.Array:
+def _parse_by_parts(
+    column: ColumnContext, strings: pa.Array, normalized_strings: pa.Array
+) -> pa.Array:
     """Parses ``normalized_strings`` timestamp strings. Errors quote the original ``strings``."""
     parts = _extract_parts(normalized_strings, column.format.dates)
     if parts["year"].null_count > normalized_strings.null_count:
@@ -291,7 +303,7 @@ def _parse_by_parts(column: Column, strings: pa.Array, normalized_strings: pa.Ar
     aware_times = _subtract_offsets(local_times, pc.if_else(pc.equal(zones, ""), None, zones)).cast(
         UTC
     )
-    naive_times = pc.if_else(pc.equal(zones, ""), local_times, pa.scalar(None, LOCAL))
+    naive_times = pc.if_else(pc.equal(zones, ""), local_times, pa.scalar(None, NAIVE_TIMESTAMP))
     if naive_times.null_count == len(naive_times):
         return aware_times
     if column.format.zone is None:
@@ -302,7 +314,7 @@ def _parse_by_parts(column: Column, strings: pa.Array, normalized_strings: pa.Ar
     return pc.coalesce(times_from_local(column, naive_times), aware_times)
 
 
-def _normalize_dates(column: Column, strings: pa.Array, is_unparsed: pa.Array) -> pa.Array:
+def _normalize_dates(column: ColumnContext, strings: pa.Array, is_unparsed: pa.Array) -> pa.Array:
     """Normalizes the dates that failed to parse, such as 1 Jun 2026."""
     replacements: dict[str, str | None] = {}
     short_year_count = 0
@@ -319,13 +331,13 @@ def _normalize_dates(column: Column, strings: pa.Array, is_unparsed: pa.Array) -
     return replace_values(strings, replacements)
 
 
-def _extract_parts(strings: pa.Array, date_order: str | None) -> Parts:
+def _extract_parts(strings: pa.Array, date_order: str | None) -> TimestampParts:
     """Extracts the year, month, day and other fields. Non-matching strings yield nulls."""
-    parts = pc.extract_regex(strings, _FORMS[None])
+    parts = pc.extract_regex(strings, _PATTERNS_BY_DATE_ORDER[None])
     parts_by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
-    if date_order is None or date_order not in _FORMS:
+    if date_order is None or date_order not in _PATTERNS_BY_DATE_ORDER:
         return parts_by_name
-    year_last_parts = pc.extract_regex(strings, _FORMS[date_order])
+    year_last_parts = pc.extract_regex(strings, _PATTERNS_BY_DATE_ORDER[date_order])
     return {
         n: pc.coalesce(part, pc.struct_field(year_last_parts, n))
         for n, part in parts_by_name.items()
@@ -333,7 +345,7 @@ def _extract_parts(strings: pa.Array, date_order: str | None) -> Parts:
 
 
 def _build_local_times(
-    column: Column, strings: pa.Array, normalized_strings: pa.Array, parts: Parts
+    column: ColumnContext, strings: pa.Array, normalized_strings: pa.Array, parts: TimestampParts
 ) -> pa.Array:
     """Builds naive timestamps from extracted date and time fields."""
 
@@ -347,22 +359,24 @@ def _build_local_times(
     bad_row = pc.index(pc.and_(iso_strings.is_null(), normalized_strings.is_valid()), True).as_py()
     if bad_row < 0:
         try:
-            return pc.cast(iso_strings, LOCAL)
+            return pc.cast(iso_strings, NAIVE_TIMESTAMP)
         except pa.ArrowInvalid:
-            bad_row = column.find_first_invalid(iso_strings, lambda subset: pc.cast(subset, LOCAL))
+            bad_row = column.find_first_invalid(
+                iso_strings, lambda subset: pc.cast(subset, NAIVE_TIMESTAMP)
+            )
     text = strings[bad_row].as_py()
     if column.format.dates is None and (
-        match := _YEAR_LAST.fullmatch(normalized_strings[bad_row].as_py())
+        match := _YEAR_LAST_DATE.fullmatch(normalized_strings[bad_row].as_py())
     ):
         if len(match["year"]) == 2:
             raise column.ambiguity_error(
                 bad_row, f"{text!r} is an ambiguous date", _SHORT_YEAR_HINT
             )
         raise column.ambiguity_error(bad_row, f"{text!r} is an ambiguous date", _ORDER_HINT)
-    raise column.bad_value(bad_row, text, "is not a valid timestamp", HINTS["time"])
+    raise column.value_error(bad_row, text, "is not a valid timestamp", HINTS_BY_DTYPE["time"])
 
 
-def _to_24_hour(parts: Parts) -> pa.Array:
+def _to_24_hour(parts: TimestampParts) -> pa.Array:
     """Converts the hour field to 24-hour format."""
     am_pm = pc.utf8_lower(parts["half"])
     if not pc.any(pc.not_equal(am_pm, "")).as_py():

@@ -14,37 +14,39 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.casts import kind_of
-from tondo.features.reading.extra_rows import TOTALS, ExtraRow, Mask, describe_extra_rows
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.subtotals import LABELS, subtotal_rows
+from tondo.features.reading.casts import arrow_type_kind
+from tondo.features.reading.extra_rows import TOTALS_ROW, ExtraRow, Mask, describe_extra_rows
+from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.subtotals import TOTAL_LABELS, find_subtotal_rows
 
-_NUMBERS = ("int", "float", "decimal")
+_NUMERIC_KINDS = ("int", "float", "decimal")
 _MAX_CANDIDATES = 8
 """If more rows than this tie for the most missing values, gaps are considered normal."""
 _MIN_TERMS = 3
 """The minimum number of terms in a total. Fewer could match by chance."""
 
 
-def totals_remarks(file: str, batch: Piece) -> tuple[str, ...]:
+def total_row_warnings(file: str, batch: FileBatch) -> tuple[str, ...]:
     """Returns a warning if some rows in a batch look like totals."""
     if batch.rows <= _MIN_TERMS or len(batch.columns) < 2:
         return ()
     columns = [_to_array(values) for values in batch.columns.values()]
-    number_columns = [column for column in columns if kind_of(column.type) in _NUMBERS]
+    number_columns = [
+        column for column in columns if arrow_type_kind(column.type) in _NUMERIC_KINDS
+    ]
     if not number_columns:
         return ()
     rows = (
         _find_total_rows(columns, number_columns)
-        or _subtotals(columns, number_columns)
+        or _find_subtotals(columns, number_columns)
         or _find_margin_row(columns)
     )
     if not rows:
         return ()
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
-    label = next((cell for cell in cells if cell in LABELS), "")
+    label = next((cell for cell in cells if cell in TOTAL_LABELS), "")
     total_rows = [
-        ExtraRow(f"row {batch.first_row + row}", TOTALS, label, is_kept=True) for row in rows
+        ExtraRow(f"row {batch.first_row + row}", TOTALS_ROW, label, is_kept=True) for row in rows
     ]
     return tuple(describe_extra_rows(file, total_rows))
 
@@ -59,7 +61,7 @@ def _to_array(values: Any) -> pa.Array:
             return pa.array(strings, pa.string())
     if pa.types.is_dictionary(values.type):
         values = values.dictionary_decode()
-    fits_string_type = kind_of(values.type) == "text" and values.nbytes < 1 << 31
+    fits_string_type = arrow_type_kind(values.type) == "text" and values.nbytes < 1 << 31
     return values.cast(pa.string()) if fits_string_type else values
 
 
@@ -83,9 +85,9 @@ def _find_total_rows(columns: Sequence[pa.Array], number_columns: Sequence[pa.Ar
     return []
 
 
-def _subtotals(columns: Sequence[pa.Array], number_columns: Sequence[pa.Array]) -> list[int]:
+def _find_subtotals(columns: Sequence[pa.Array], number_columns: Sequence[pa.Array]) -> list[int]:
     string_columns = [column for column in columns if column.type == pa.string()]
-    return [*subtotal_rows(string_columns, lambda: map(_to_floats, number_columns))]
+    return [*find_subtotal_rows(string_columns, lambda: map(_to_floats, number_columns))]
 
 
 def _to_floats(column: pa.Array) -> npt.NDArray[np.float64]:
@@ -96,7 +98,7 @@ def _missing_key_mask(column: pa.Array) -> Mask:
     """Returns a mask of the values that are missing or are a label such as Total."""
     is_missing = column.is_null(nan_is_null=True)
     if column.type == pa.string():
-        is_missing = pc.or_(is_missing, pc.is_in(column, pa.array(["", *LABELS])))
+        is_missing = pc.or_(is_missing, pc.is_in(column, pa.array(["", *TOTAL_LABELS])))
     return np.asarray(is_missing.to_numpy(zero_copy_only=False))
 
 
@@ -119,7 +121,7 @@ def _find_margin_row(columns: Sequence[pa.Array]) -> list[int]:
         column for column in columns if column.type == pa.string() and column[-1].as_py()
     ]
     is_margin = bool(string_columns) and all(
-        column[-1].as_py() in LABELS and pc.equal(column, column[-1]).true_count == 1
+        column[-1].as_py() in TOTAL_LABELS and pc.equal(column, column[-1]).true_count == 1
         for column in string_columns
     )
     return [len(columns[0]) - 1] if is_margin else []

@@ -21,7 +21,7 @@ class ValueChange(NamedTuple):
     text: str
 
 
-def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueChange | None:
+def detect_abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueChange | None:
     """Detects a distribution shift between two samples.
 
     Returns None unless the shift is much larger than the drift within each sample.
@@ -33,7 +33,7 @@ def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> ValueCha
     if is_number and not is_id:
         measures = [_null_rate_change, _distribution_change]
     elif is_number or before.type in (pa.string(), pa.bool_()):
-        measures = [_null_rate_change, _new_values, _frequency_change]
+        measures = [_null_rate_change, _new_value_change, _frequency_change]
     else:
         return None
     if len(before.unique()) == len(after.unique()) == 1:
@@ -87,7 +87,7 @@ def _distribution_change(before: pa.Array, after: pa.Array) -> ValueChange:
     )
 
 
-def _new_values(before: pa.Array, after: pa.Array) -> ValueChange:
+def _new_value_change(before: pa.Array, after: pa.Array) -> ValueChange:
     new_values = after.filter(pc.invert(pc.is_in(after, before)))
     examples = ", ".join(map(repr, new_values.unique()[:3].to_pylist()))
     return ValueChange(len(new_values) / len(after), f"has new values such as {examples}")

@@ -19,9 +19,14 @@ from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader, detect_layout
 from tondo.features.reading.names import normalize_name
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.workbook_dates import swapped_date_remarks
-from tondo.features.reading.workbook_xml import Masks, apply_mask, lost_cells, read_masks
+from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.workbook_dates import swapped_date_warnings
+from tondo.features.reading.workbook_xml import (
+    FormatMasks,
+    apply_format_mask,
+    find_unreadable_cells,
+    read_format_masks,
+)
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 
@@ -33,7 +38,7 @@ class SheetRows(TextTableReader):
     """A workbook sheet. ``masks`` holds the number formats of cells in string columns."""
 
     sheet: str = field(kw_only=True)
-    masks: Masks = field(kw_only=True)
+    masks: FormatMasks = field(kw_only=True)
 
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> SheetRows:
@@ -52,11 +57,13 @@ class SheetRows(TextTableReader):
         }
         masks = {
             row: {column: mask for column, mask in cells.items() if column in string_columns}
-            for row, cells in read_masks(file.path, sheet).items()
+            for row, cells in read_format_masks(file.path, sheet).items()
         }
         return cls(file, layout.names, layout.names, layout=layout, sheet=sheet, masks=masks)
 
-    def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
+    def read_batches(
+        self, names: Sequence[str], groups: Sequence[int] | None = None
+    ) -> Iterator[FileBatch]:
         """Yields the whole sheet as one batch, since sheets have at most about a million rows."""
         all_rows = _read_rows(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(all_rows, self.layout.lines, None))
@@ -65,16 +72,19 @@ class SheetRows(TextTableReader):
             pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
             for p in indices
         ]
-        batch = self.piece(names, columns)
+        batch = self.build_batch(names, columns)
         read_indices = {self.names.index(name) for name in names}
-        remarks = [*self._check_lost_cells(read_indices), *self._merged_cell_remarks(read_indices)]
+        remarks = [
+            *self._check_unreadable_cells(read_indices),
+            *self._merged_cell_warnings(read_indices),
+        ]
         for index in sorted(read_indices):
-            remarks += swapped_date_remarks(self.file.name, self.names[index], columns[index])
+            remarks += swapped_date_warnings(self.file.name, self.names[index], columns[index])
         yield replace(batch, remarks=(*batch.remarks, *remarks))
 
-    def _check_lost_cells(self, columns: Set[int]) -> list[str]:
+    def _check_unreadable_cells(self, columns: Set[int]) -> list[str]:
         """Returns a warning about error cells. Raises BadInput for an uncalculated formula."""
-        cells = lost_cells(self.file.path, self.sheet) if columns else []
+        cells = find_unreadable_cells(self.file.path, self.sheet) if columns else []
         cells = [cell for cell in cells if cell.row >= self.layout.lines and cell.column in columns]
         for cell in cells:
             if cell.error is None:
@@ -88,7 +98,7 @@ class SheetRows(TextTableReader):
         count = "1 cell has an error" if len(cells) == 1 else f"{len(cells):,} cells have errors"
         return [f"{self.file.name}: {count}, read as null: {cells[0].error} in {cells[0].name}"]
 
-    def _merged_cell_remarks(self, columns: Set[int]) -> Iterator[str]:
+    def _merged_cell_warnings(self, columns: Set[int]) -> Iterator[str]:
         """Yields a warning for each given column with a merged cell that spans several rows."""
         with _open_workbook(self.file) as book:
             ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
@@ -123,7 +133,7 @@ def _select_sheet(file: DataFile, sheet_name: str | None) -> str:
     return non_empty_sheets[0]
 
 
-def _read_rows(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterator[list[str]]:
+def _read_rows(file: DataFile, sheet: str, decimal: str, masks: FormatMasks) -> Iterator[list[str]]:
     """Yields a sheet's rows as equal-length lists of strings."""
     with _open_workbook(file) as book:
         rows = book.get_sheet_by_name(sheet).to_python(skip_empty_area=False)
@@ -131,7 +141,7 @@ def _read_rows(file: DataFile, sheet: str, decimal: str, masks: Masks) -> Iterat
             cells = [_format_cell(value, decimal) for value in row]
             for column, mask in masks.get(row_index, {}).items():
                 if cells[column].isdigit():
-                    cells[column] = apply_mask(cells[column], mask)
+                    cells[column] = apply_format_mask(cells[column], mask)
             yield cells
 
 

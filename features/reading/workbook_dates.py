@@ -7,27 +7,27 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_DATE_CELL = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
-_TEXT = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
-_MONTHS = 12
+_DATE_CELL_PATTERN = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
+_TEXT_DATE_PATTERN = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
+_MAX_MONTH = 12
 _MIN_FRACTION = 0.9
 """The fraction of cells that must fit the pattern, since some may be edited by hand."""
 
 
-def swapped_date_remarks(file: str, name: str, strings: pa.Array) -> Iterator[str]:
+def swapped_date_warnings(file: str, name: str, strings: pa.Array) -> Iterator[str]:
     """Yields a warning if a spreadsheet appears to have swapped days and months.
 
     The symptom is that ambiguous dates are stored as date cells while the rest remain text.
     """
-    is_text = pc.match_substring_regex(strings, _TEXT)
+    is_text = pc.match_substring_regex(strings, _TEXT_DATE_PATTERN)
     if not is_text.true_count:
         return
     text_dates, date_cells = (
-        _extract_day_and_month(strings, _TEXT),
-        _extract_day_and_month(strings, _DATE_CELL),
+        _extract_day_and_month(strings, _TEXT_DATE_PATTERN),
+        _extract_day_and_month(strings, _DATE_CELL_PATTERN),
     )
-    unambiguous_count = sum(max(parts) > _MONTHS for parts in text_dates)
-    ambiguous_dates = [parts for parts in date_cells if max(parts) <= _MONTHS]
+    unambiguous_count = sum(max(parts) > _MAX_MONTH for parts in text_dates)
+    ambiguous_dates = [parts for parts in date_cells if max(parts) <= _MAX_MONTH]
     if (
         unambiguous_count >= _MIN_FRACTION * len(text_dates)
         and len(ambiguous_dates) >= _MIN_FRACTION * len(date_cells)

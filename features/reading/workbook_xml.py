@@ -14,30 +14,30 @@ from xml.etree import ElementTree
 from zipfile import BadZipFile, ZipFile
 
 _MAIN_NS = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
-_LINK = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
+_RELATIONSHIP_ID_ATTR = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
 _XML_SUFFIXES = (".xlsx", ".xlsm")
 _CORRUPTION_ERRORS = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
 """Errors from parts that Excel itself would repair, and that calamine may not need."""
 _FORMULA_OR_ERROR = re.compile(rb"""[<:]f[ >/]|t=["']e["']""")
-_TOKEN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
+_FORMAT_TOKEN_PATTERN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
 """A number format token: quoted text, an escape, a color, padding, a digit or a literal."""
 
-Mask = tuple[str, int]
+FormatMask = tuple[str, int]
 """A format template with one placeholder per digit, and the number of placeholders."""
-Masks = Mapping[int, Mapping[int, Mask]]
+FormatMasks = Mapping[int, Mapping[int, FormatMask]]
 
 
-def read_masks(path: Path, sheet: str) -> Masks:
+def read_format_masks(path: Path, sheet: str) -> FormatMasks:
     """Finds cells formatted as codes (42 as 00042 or C-0042), by zero-based row and column.
 
     Calamine does not expose number formats. Only .xlsx and .xlsm files are checked.
     """
-    masks_by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
+    masks_by_cell: dict[int, dict[int, FormatMask]] = defaultdict(dict)
     if path.suffix.lower() in _XML_SUFFIXES:
         try:
             with ZipFile(path) as book:
                 masks = _masks_by_style(book)
-                for row, column, style in _styled_numbers(book, sheet) if masks else ():
+                for row, column, style in _styled_numeric_cells(book, sheet) if masks else ():
                     if style in masks:
                         masks_by_cell[row][column] = masks[style]
         except _CORRUPTION_ERRORS:
@@ -45,7 +45,7 @@ def read_masks(path: Path, sheet: str) -> Masks:
     return masks_by_cell
 
 
-def apply_mask(digits: str, mask: Mask) -> str:
+def apply_format_mask(digits: str, mask: FormatMask) -> str:
     """Formats an integer as Excel displays it."""
     template, width = mask
     digits = digits.zfill(width)
@@ -53,24 +53,24 @@ def apply_mask(digits: str, mask: Mask) -> str:
     return template.format(digits[:leading_length], *digits[leading_length:])
 
 
-def _parse_mask(code: str) -> Mask | None:
+def _parse_mask(code: str) -> FormatMask | None:
     """Parses a code format such as 00000 or "C-"0000. Returns None for other number formats."""
     positive_section = code.partition(";")[0]
-    tokens = _TOKEN.findall(positive_section)
+    tokens = _FORMAT_TOKEN_PATTERN.findall(positive_section)
     width = tokens.count("0")
     if "".join(tokens) != positive_section or width < 2:
         return None
-    return "".join("{}" if token == "0" else _literal(token) for token in tokens), width
+    return "".join("{}" if token == "0" else _literal_text(token) for token in tokens), width
 
 
-def _literal(token: str) -> str:
+def _literal_text(token: str) -> str:
     if token[0] in "[_*":
         return ""
     text = token[1:-1] if token[0] == '"' else token[-1]
     return text.replace("{", "{{").replace("}", "}}")
 
 
-def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
+def _masks_by_style(book: ZipFile) -> Mapping[int, FormatMask]:
     styles = ElementTree.fromstring(book.read("xl/styles.xml"))
     codes = {
         element.get("numFmtId"): _parse_mask(element.get("formatCode", ""))
@@ -81,11 +81,11 @@ def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
     return {style_index: mask for style_index, mask in masks if mask}
 
 
-def _styled_numbers(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
+def _styled_numeric_cells(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
     """Yields (row, column, style index) for each styled numeric cell."""
     for cell in _iter_cells(book, sheet):
         if cell.get("t", "n") == "n" and cell.get("s"):
-            yield *_position(cell), int(cell.get("s", ""))
+            yield *_cell_position(cell), int(cell.get("s", ""))
 
 
 def _iter_cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
@@ -97,7 +97,7 @@ def _iter_cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
                 element.clear()
 
 
-def _position(cell: ElementTree.Element) -> tuple[int, int]:
+def _cell_position(cell: ElementTree.Element) -> tuple[int, int]:
     """Returns a cell's zero-based row and column."""
     name = cell.get("r", "")
     letters = name.rstrip("0123456789")
@@ -111,7 +111,8 @@ def _sheet_path(book: ZipFile, sheet: str) -> str:
     """Returns the path of a sheet's XML file within the archive."""
     sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN_NS}sheet")
     relationship_id = next(
-        (element.get(_LINK) for element in sheets if element.get("name") == sheet), None
+        (element.get(_RELATIONSHIP_ID_ATTR) for element in sheets if element.get("name") == sheet),
+        None,
     )
     relationships = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
     target = next(
@@ -126,7 +127,7 @@ def _sheet_path(book: ZipFile, sheet: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class LostCell:
+class UnreadableCell:
     """An error cell or uncalculated formula, which calamine reads as empty or 0.
 
     ``row`` and ``column`` are zero-based. ``error`` is a code such as #DIV/0!, or None for an
@@ -139,18 +140,22 @@ class LostCell:
     error: str | None
 
 
-def lost_cells(path: Path, sheet: str) -> list[LostCell]:
+def find_unreadable_cells(path: Path, sheet: str) -> list[UnreadableCell]:
     """Finds a sheet's error cells and uncalculated formulas. Older formats are not checked."""
     if path.suffix.lower() not in _XML_SUFFIXES:
         return []
     try:
         with ZipFile(path) as book:
-            return _lost_cells(book, sheet) if _may_have_lost_cells(book, sheet) else []
+            return (
+                _scan_unreadable_cells(book, sheet)
+                if _may_have_unreadable_cells(book, sheet)
+                else []
+            )
     except _CORRUPTION_ERRORS:
         return []
 
 
-def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
+def _may_have_unreadable_cells(book: ZipFile, sheet: str) -> bool:
     """Scans for formulas or errors, so that most sheets don't need XML parsing."""
     with book.open(_sheet_path(book, sheet)) as sheet_file:
         tail = b""
@@ -161,19 +166,19 @@ def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
     return False
 
 
-def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
-    unreadable_cells: list[LostCell] = []
-    zero_formulas: list[LostCell] = []
+def _scan_unreadable_cells(book: ZipFile, sheet: str) -> list[UnreadableCell]:
+    unreadable_cells: list[UnreadableCell] = []
+    zero_formulas: list[UnreadableCell] = []
     has_results = False
     for cell in _iter_cells(book, sheet):
         value, is_formula = cell.findtext(f"{_MAIN_NS}v"), cell.find(f"{_MAIN_NS}f") is not None
         kind = cell.get("t", "n")
         if kind == "e":
             unreadable_cells.append(
-                LostCell(cell.get("r", ""), *_position(cell), value or "an error")
+                UnreadableCell(cell.get("r", ""), *_cell_position(cell), value or "an error")
             )
         elif is_formula and kind == "n" and value in (None, "", "0"):
-            formula = LostCell(cell.get("r", ""), *_position(cell), None)
+            formula = UnreadableCell(cell.get("r", ""), *_cell_position(cell), None)
             (zero_formulas if value else unreadable_cells).append(formula)
         elif is_formula:
             has_results = True

@@ -15,13 +15,13 @@ from typing import BinaryIO
 
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.stream import segment
-from tondo.features.stream.log import NEVER
+from tondo.features.stream.log import MIN_TIMESTAMP
 from tondo.features.stream.rows import PackedRow
 from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition
 from tondo.features.system.files import storage, sync_folder, write_file
 
 
-class Appender:
+class PartitionAppender:
     """Writes to a partition, holding its lock until closed or until the process dies.
 
     The constructor raises Conflict if another appender holds the lock.
@@ -35,11 +35,11 @@ class Appender:
             try:
                 self._path = _repair_last_segment(folder)
                 self._file = self._path.open("r+b", buffering=0)
-                self._end = segment.read_mark(self._file.fileno(), self._path)
+                self._end = segment.read_durable_end(self._file.fileno(), self._path)
             except BaseException:
                 self._lock.close()
                 raise
-        self._dirty = False
+        self._has_partial_append = False
 
     def append(self, rows: Sequence[PackedRow], now: int) -> int:
         """Durably appends rows and returns the next offset.
@@ -51,14 +51,14 @@ class Appender:
             if self._end.position >= self._segment_bytes and self._end.position > HEADER_BYTES:
                 self._roll_segment()
             data, end = segment.encode_records(rows, self._end, max(now, self._end.before))
-            self._dirty = True
+            self._has_partial_append = True
             try:
                 self._write(data, end)
             except OSError:
                 with suppress(OSError):  # the next append retries the cleanup
                     self._discard_partial_append()
                 raise
-            self._dirty = False
+            self._has_partial_append = False
             self._end = end
         return end.offset
 
@@ -71,15 +71,15 @@ class Appender:
         fd = self._file.fileno()
         _write_all(fd, data, self._end.position)
         os.fsync(fd)
-        _write_all(fd, segment.encode_mark(end, segment.first_offset(self._path)), 0)
+        _write_all(fd, segment.encode_header(end, segment.first_offset(self._path)), 0)
 
     def _discard_partial_append(self) -> None:
         """Truncates any partial data left by a failed append."""
-        if self._dirty:
+        if self._has_partial_append:
             fd = self._file.fileno()
-            _write_all(fd, segment.encode_mark(self._end, segment.first_offset(self._path)), 0)
+            _write_all(fd, segment.encode_header(self._end, segment.first_offset(self._path)), 0)
             os.ftruncate(fd, self._end.position)
-            self._dirty = False
+            self._has_partial_append = False
 
     def _roll_segment(self) -> None:
         os.fsync(self._file.fileno())  # the final mark must be on disk before the next segment
@@ -143,14 +143,14 @@ def _repair_last_segment(folder: Path) -> Path:
     """Truncates the last segment after its last complete append, and returns its path."""
     paths = segment.segment_paths(folder)
     if not paths:
-        return _create_segment(folder, 0, NEVER)
+        return _create_segment(folder, 0, MIN_TIMESTAMP)
     with paths[-1].open("r+b", buffering=0) as file:
-        _repair(file.fileno(), paths[-1])
+        _repair_segment(file.fileno(), paths[-1])
     return paths[-1]
 
 
-def _repair(fd: int, path: Path) -> None:
-    durable_end, size = segment.read_mark(fd, path), os.fstat(fd).st_size
+def _repair_segment(fd: int, path: Path) -> None:
+    durable_end, size = segment.read_durable_end(fd, path), os.fstat(fd).st_size
     if size < durable_end.position:
         raise DamagedData(
             f"{path} is truncated at byte {size}: event {durable_end.offset - 1} is incomplete",
@@ -161,7 +161,7 @@ def _repair(fd: int, path: Path) -> None:
     end = _end_of_complete_appends(fd, path, durable_end, size)
     os.ftruncate(fd, end.position)
     os.fsync(fd)
-    _write_all(fd, segment.encode_mark(end, segment.first_offset(path)), 0)
+    _write_all(fd, segment.encode_header(end, segment.first_offset(path)), 0)
 
 
 def _end_of_complete_appends(
@@ -178,7 +178,7 @@ def _end_of_complete_appends(
 
 def _create_segment(folder: Path, first_offset: int, last_appended_at: int) -> Path:
     path = segment.segment_path(folder, first_offset)
-    header = segment.encode_mark(
+    header = segment.encode_header(
         SegmentPosition(first_offset, HEADER_BYTES, last_appended_at), first_offset
     )
     write_file(path, header.ljust(HEADER_BYTES, b"\0"))
@@ -200,21 +200,21 @@ def erase_events(folder: Path, offsets: Collection[int]) -> int:
     with lock_partition(folder) as segments:
         for partial_file in folder.glob("*.part"):
             partial_file.unlink()
-        erased_count = sum(_erase_from(path, offsets) for path in segments)
+        erased_count = sum(_erase_from_segment(path, offsets) for path in segments)
         sync_folder(folder)
         return erased_count
 
 
-def _erase_from(path: Path, offsets: Collection[int]) -> int:
+def _erase_from_segment(path: Path, offsets: Collection[int]) -> int:
     with path.open("rb") as file:
-        base_offset, end = segment.first_offset(path), segment.read_mark(file.fileno(), path)
+        base_offset, end = segment.first_offset(path), segment.read_durable_end(file.fileno(), path)
         if not any(base_offset <= offset < end.offset for offset in offsets):
             return 0
-        start = SegmentPosition(base_offset, HEADER_BYTES, NEVER)
+        start = SegmentPosition(base_offset, HEADER_BYTES, MIN_TIMESTAMP)
         tombstones = [
-            segment.erased_record(record)
+            segment.build_tombstone(record)
             for record in segment.iter_records(file.fileno(), path, start, end.position)
-            if record.offset in offsets and not record.erased
+            if record.offset in offsets and not record.is_erased
         ]
         if tombstones:
             data = bytearray(file.read())

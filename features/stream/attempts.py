@@ -51,7 +51,7 @@ class AttemptFile:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._before = self._now = Attempt()
+        self._previous_attempt = self._current_attempt = Attempt()
 
     def last(self, offset: int) -> Attempt:
         """Returns the last recorded attempt, or an empty attempt if the file is unreadable.
@@ -60,21 +60,21 @@ class AttemptFile:
         processed the suspected event, the event is no longer a suspect.
         """
         try:
-            self._now = Attempt(**orjson.loads(self._path.read_bytes()))
+            self._current_attempt = Attempt(**orjson.loads(self._path.read_bytes()))
         except (OSError, ValueError, TypeError):
-            self._now = Attempt()
-        if not self._now.view and self._now.offset < offset:
-            self._now = replace(self._now, is_open=False)
-        self._before = self._now
-        return self._now
+            self._current_attempt = Attempt()
+        if not self._current_attempt.view and self._current_attempt.offset < offset:
+            self._current_attempt = replace(self._current_attempt, is_open=False)
+        self._previous_attempt = self._current_attempt
+        return self._current_attempt
 
-    def suspect_until(self, view: str = "") -> int:
+    def suspect_end_offset(self, view: str = "") -> int:
         """Returns the end offset of the events in progress when the previous process died."""
-        return self._before.until if self._before.view == view else 0
+        return self._previous_attempt.until if self._previous_attempt.view == view else 0
 
     def begin(self, end_offset: int, view: str = "") -> None:
         """Records the start of processing for events up to ``end_offset`` (exclusive)."""
-        attempt = self._now if self._now.view == view else Attempt()
+        attempt = self._current_attempt if self._current_attempt.view == view else Attempt()
         self._write(replace(attempt, until=end_offset, view=view))
 
     @contextmanager
@@ -83,11 +83,13 @@ class AttemptFile:
 
         The event is blamed if the process dies or runs out of memory, but not for other exceptions.
         """
-        last_attempt = self._before
+        last_attempt = self._previous_attempt
         attempt_count = (
             last_attempt.tries + 1 if last_attempt.is_open and last_attempt.offset == offset else 1
         )
-        self._write(replace(self._now, offset=offset, tries=attempt_count, is_open=True))
+        self._write(
+            replace(self._current_attempt, offset=offset, tries=attempt_count, is_open=True)
+        )
         try:
             yield
         except MemoryError:
@@ -99,20 +101,20 @@ class AttemptFile:
 
     def clear_suspect(self) -> None:
         """Records that the last event processed in isolation did not cause a crash."""
-        self._write(replace(self._now, is_open=False))
+        self._write(replace(self._current_attempt, is_open=False))
 
     def clear(self, view: str = "") -> None:
         """Stops treating the previous process's unfinished events as crash suspects."""
-        if self._before.view == view:
-            self._before = Attempt()
+        if self._previous_attempt.view == view:
+            self._previous_attempt = Attempt()
 
     def end(self) -> None:
         """Resets the file to show that no events are in progress or suspected."""
-        self.clear(self._before.view)
+        self.clear(self._previous_attempt.view)
         self._write(Attempt())
 
     def _write(self, attempt: Attempt) -> None:
-        if attempt != self._now:
+        if attempt != self._current_attempt:
             with storage(self._path):
                 self._path.write_bytes(orjson.dumps(asdict(attempt)))
-            self._now = attempt
+            self._current_attempt = attempt

@@ -22,17 +22,17 @@ from tondo.features.errors import BadInput, Conflict, DamagedData, Unavailable
 from tondo.features.system.files import sync_folder
 
 # This only reserves address space. The file is sparse, so unused pages take no disk space.
-_MAP_BYTES = 1 << 38
+_MAP_SIZE_BYTES = 1 << 38
 _OFFSET_KEY = b"offset"
-_NEXT_SPACE = b"next space"
-_META = b"meta:"
+_NEXT_SPACE_KEY = b"next space"
+_META_PREFIX = b"meta:"
 _INLINE_KEY_TAG, _HASHED_KEY_TAG = b"\0", b"\1"
 # LMDB's keys have at most 511 bytes: 4 for the space, 1 for the kind.
 _MAX_INLINE_KEY_BYTES = 506
 
 DATA_FILE = "data.mdb"
 """The file name of the checkpoint's LMDB database."""
-_LOCK, _COPY, _DAMAGED = "lock.mdb", "copy", "damaged"
+_LOCK_FILE, _COPY_DIR, _DAMAGED_MARKER = "lock.mdb", "copy", "damaged"
 
 _Change = tuple[bytes, bytes | None]
 CellPredicate = Callable[[str, bytes, bytes], bool]
@@ -48,15 +48,15 @@ class Checkpoint:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        with self._storage():
+        with self._translate_errors():
             path.mkdir(parents=True, exist_ok=True)
-            if (path / _DAMAGED).exists():
+            if (path / _DAMAGED_MARKER).exists():
                 raise lmdb.CorruptedError("an earlier read detected corruption")
-            self._env = lmdb.open(str(path), map_size=_MAP_BYTES, max_dbs=3, max_spare_txns=4)
+            self._env = lmdb.open(str(path), map_size=_MAP_SIZE_BYTES, max_dbs=3, max_spare_txns=4)
             self._env.reader_check()
-            self._metadata = self._env.open_db(b"own")
-            self._spaces = self._env.open_db(b"spaces")
-            self._cells = self._env.open_db(b"cells")
+            self._metadata_db = self._env.open_db(b"own")
+            self._spaces_db = self._env.open_db(b"spaces")
+            self._cells_db = self._env.open_db(b"cells")
         self._last_offset = self.offset()
 
     @property
@@ -67,23 +67,23 @@ class Checkpoint:
     def offset(self) -> int:
         """Returns the offset of the saved state, or 0 if nothing was saved."""
         with self._transaction() as txn:
-            return _decode_int(txn.get(_OFFSET_KEY, db=self._metadata))
+            return _decode_int(txn.get(_OFFSET_KEY, db=self._metadata_db))
 
-    def meta(self, name: str) -> bytes | None:
+    def get_metadata(self, name: str) -> bytes | None:
         """Returns the metadata last saved under this name."""
         with self._transaction() as txn:
-            value: bytes | None = txn.get(_META + name.encode(), db=self._metadata)
+            value: bytes | None = txn.get(_META_PREFIX + name.encode(), db=self._metadata_db)
             return value
 
     def spaces(self) -> tuple[str, ...]:
         """Returns the names of all key spaces, in sorted order."""
-        with self._transaction() as txn, txn.cursor(db=self._spaces) as cursor:
+        with self._transaction() as txn, txn.cursor(db=self._spaces_db) as cursor:
             return tuple(name.decode() for name in cursor.iternext(values=False))
 
     def get(self, space: str, keys: Sequence[bytes]) -> list[bytes | None]:
         """Returns each key's value, or None for a missing key."""
         with self._transaction() as txn:
-            prefix = txn.get(space.encode(), db=self._spaces)
+            prefix = txn.get(space.encode(), db=self._spaces_db)
             if prefix is None:
                 return [None] * len(keys)
             return [self._read_value(txn, prefix, key) for key in keys]
@@ -91,7 +91,7 @@ class Checkpoint:
     def scan(self, space: str) -> Iterator[tuple[bytes, bytes]]:
         """Yields a consistent snapshot of a space's keys and values, in arbitrary order."""
         with self._transaction() as txn:
-            prefix = txn.get(space.encode(), db=self._spaces)
+            prefix = txn.get(space.encode(), db=self._spaces_db)
             if prefix is not None:
                 yield from self._iter_cells(txn, prefix)
 
@@ -112,8 +112,8 @@ class Checkpoint:
             for space, cells in changes.items():
                 self._apply_changes(txn, self._ensure_prefix(txn, space), cells)
             for name, value in (meta or {}).items():
-                txn.put(_META + name.encode(), value, db=self._metadata)
-            txn.put(_OFFSET_KEY, _encode_int(offset), db=self._metadata)
+                txn.put(_META_PREFIX + name.encode(), value, db=self._metadata_db)
+            txn.put(_OFFSET_KEY, _encode_int(offset), db=self._metadata_db)
         self._last_offset = offset
 
     def drop(self, space: str) -> None:
@@ -123,10 +123,10 @@ class Checkpoint:
         """
         with self._transaction(write=True) as txn:
             self._check_single_writer(txn)
-            prefix = txn.get(space.encode(), db=self._spaces)
+            prefix = txn.get(space.encode(), db=self._spaces_db)
             if prefix is not None:
-                txn.delete(space.encode(), db=self._spaces)
-                self._clear(txn, prefix)
+                txn.delete(space.encode(), db=self._spaces_db)
+                self._delete_prefix(txn, prefix)
 
     def copy_to(self, path: Path, should_erase: CellPredicate) -> int:
         """Copies the checkpoint without the matching cells. Returns the number omitted."""
@@ -138,27 +138,27 @@ class Checkpoint:
             copy._transaction(write=True) as copy_txn,
         ):
             for table, copy_table in (
-                (self._metadata, copy._metadata),
-                (self._spaces, copy._spaces),
+                (self._metadata_db, copy._metadata_db),
+                (self._spaces_db, copy._spaces_db),
             ):
                 for name, value in txn.cursor(db=table):
                     copy_txn.put(name, value, db=copy_table)
-            space_names = {number: name.decode() for name, number in txn.cursor(db=self._spaces)}
-            for stored_key, stored_value in txn.cursor(db=self._cells):
+            space_names = {number: name.decode() for name, number in txn.cursor(db=self._spaces_db)}
+            for stored_key, stored_value in txn.cursor(db=self._cells_db):
                 space = space_names.get(stored_key[:4])
                 if space is not None and should_erase(
                     space, *_decode_cell(stored_key[4:], stored_value)
                 ):
                     omitted_count += 1
                 else:
-                    copy_txn.put(stored_key, stored_value, db=copy._cells, append=True)
+                    copy_txn.put(stored_key, stored_value, db=copy._cells_db, append=True)
         return omitted_count
 
     @contextmanager
     def copied(self) -> Iterator[Path]:
         """Yields a temporary folder with a consistent checkpoint copy. Saves are not blocked."""
-        folder = self._path / _COPY
-        with self._storage():
+        folder = self._path / _COPY_DIR
+        with self._translate_errors():
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
             self._env.copy(str(folder), compact=True)
@@ -178,7 +178,7 @@ class Checkpoint:
         self.close()
 
     def _check_single_writer(self, txn: Any) -> None:
-        offset = _decode_int(txn.get(_OFFSET_KEY, db=self._metadata))
+        offset = _decode_int(txn.get(_OFFSET_KEY, db=self._metadata_db))
         if offset != self._last_offset:
             raise Conflict(
                 f"another process moved checkpoint {self._path} from offset "
@@ -189,48 +189,48 @@ class Checkpoint:
     def _ensure_prefix(self, txn: Any, space: str) -> bytes:
         """Returns a space's number, assigning one if needed. Numbers are never reused."""
         name = space.encode()
-        existing_prefix: bytes | None = txn.get(name, db=self._spaces)
+        existing_prefix: bytes | None = txn.get(name, db=self._spaces_db)
         if existing_prefix is not None:
             return existing_prefix
-        space_id = _decode_int(txn.get(_NEXT_SPACE, db=self._metadata))
+        space_id = _decode_int(txn.get(_NEXT_SPACE_KEY, db=self._metadata_db))
         prefix = space_id.to_bytes(4, "big")
-        txn.put(_NEXT_SPACE, _encode_int(space_id + 1), db=self._metadata)
-        txn.put(name, prefix, db=self._spaces)
+        txn.put(_NEXT_SPACE_KEY, _encode_int(space_id + 1), db=self._metadata_db)
+        txn.put(name, prefix, db=self._spaces_db)
         return prefix
 
     def _apply_changes(self, txn: Any, prefix: bytes, cells: Iterable[_Change]) -> None:
         for key, value in cells:
             stored_key = prefix + _encode_key(key)
             if value is None:
-                txn.delete(stored_key, db=self._cells)
+                txn.delete(stored_key, db=self._cells_db)
             else:
-                txn.put(stored_key, _encode_value(key, value), db=self._cells)
+                txn.put(stored_key, _encode_value(key, value), db=self._cells_db)
 
     def _read_value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
         stored_key = _encode_key(key)
-        stored_value = txn.get(prefix + stored_key, db=self._cells)
+        stored_value = txn.get(prefix + stored_key, db=self._cells_db)
         return None if stored_value is None else _decode_cell(stored_key, stored_value)[1]
 
     def _iter_cells(self, txn: Any, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        with txn.cursor(db=self._cells) as cursor:
+        with txn.cursor(db=self._cells_db) as cursor:
             has_more = cursor.set_range(prefix)
             while has_more and cursor.key().startswith(prefix):
                 yield _decode_cell(cursor.key()[4:], cursor.value())
                 has_more = cursor.next()
 
-    def _clear(self, txn: Any, prefix: bytes) -> None:
-        with txn.cursor(db=self._cells) as cursor:
+    def _delete_prefix(self, txn: Any, prefix: bytes) -> None:
+        with txn.cursor(db=self._cells_db) as cursor:
             has_more = cursor.set_range(prefix)
             while has_more and cursor.key().startswith(prefix):
                 has_more = cursor.delete() and bool(cursor.key())
 
     @contextmanager
     def _transaction(self, write: bool = False) -> Iterator[Any]:
-        with self._storage(), self._env.begin(write=write) as txn:
+        with self._translate_errors(), self._env.begin(write=write) as txn:
             yield txn
 
     @contextmanager
-    def _storage(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         """Translates LMDB errors into Tondo errors."""
         try:
             yield
@@ -238,7 +238,7 @@ class Checkpoint:
             raise BadInput(f"a key in checkpoint {self._path} is too long: {error}") from error
         except (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError) as error:
             with suppress(OSError):
-                (self._path / _DAMAGED).touch()  # makes the next process fail on open
+                (self._path / _DAMAGED_MARKER).touch()  # makes the next process fail on open
             raise DamagedData(
                 f"checkpoint {self._path} is damaged: {error}",
                 "Remove the checkpoint to recompute the state from the event log.",
@@ -263,12 +263,12 @@ def replace_checkpoint(path: Path, file: Path) -> None:
 
     The checkpoint must be closed in all processes. Raises OSError on a storage failure.
     """
-    copy_dir = path / _COPY
+    copy_dir = path / _COPY_DIR
     shutil.rmtree(copy_dir, ignore_errors=True)
     copy_dir.mkdir(parents=True)
     shutil.copyfile(file, copy_dir / DATA_FILE)
     _install_copy(path)
-    (path / _DAMAGED).unlink(missing_ok=True)
+    (path / _DAMAGED_MARKER).unlink(missing_ok=True)
 
 
 def erase_cells(
@@ -283,20 +283,20 @@ def erase_cells(
     if not (path / DATA_FILE).exists():
         return 0
     with Checkpoint(path) as checkpoint:
-        erased_count = checkpoint.copy_to(path / _COPY, should_erase)
+        erased_count = checkpoint.copy_to(path / _COPY_DIR, should_erase)
     if erased_count or _contains_any(path / DATA_FILE, byte_patterns):
         _install_copy(path)
-    shutil.rmtree(path / _COPY, ignore_errors=True)
+    shutil.rmtree(path / _COPY_DIR, ignore_errors=True)
     return erased_count
 
 
 def _install_copy(path: Path) -> None:
     """Moves the prepared copy over the checkpoint file and removes the stale lock file."""
-    with (path / _COPY / DATA_FILE).open("rb") as file:
+    with (path / _COPY_DIR / DATA_FILE).open("rb") as file:
         os.fsync(file.fileno())
-    (path / _LOCK).unlink(missing_ok=True)
-    os.replace(path / _COPY / DATA_FILE, path / DATA_FILE)
-    shutil.rmtree(path / _COPY)
+    (path / _LOCK_FILE).unlink(missing_ok=True)
+    os.replace(path / _COPY_DIR / DATA_FILE, path / DATA_FILE)
+    shutil.rmtree(path / _COPY_DIR)
     sync_folder(path)
 
 

@@ -12,14 +12,14 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import DefinitionError
 from tondo.features.stream.attempts import Attempt
 from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.classifier import OUTCOMES, EventBlock
 from tondo.features.stream.generation import GenerationProgress
 from tondo.features.stream.landing import LandingProgress
-from tondo.features.stream.screen import OUTCOMES, Block
 from tondo.features.values.dtypes import DType
 
-QUARANTINE, SKIPPED_SPACE = "quarantine", "left out"
-_COUNTS, _GENERATIONS, _LANDED = "counts", "generations", "landed"
-_COLUMNS, _FORMAT = "columns", "format"
+QUARANTINE_SPACE, SKIPPED_SPACE = "quarantine", "left out"
+_COUNTS_KEY, _GENERATIONS_KEY, _LANDED_KEY = "counts", "generations", "landed"
+_COLUMNS_KEY, _FORMAT_KEY = "columns", "format"
 _OFFSET_BYTES = 8
 
 
@@ -32,11 +32,11 @@ class OutcomeCounts:
     newest: int | None = None
     rejected_after_copy: int = 0
 
-    def add(self, block: Block) -> None:
+    def add(self, block: EventBlock) -> None:
         """Adds a block's outcomes to the counts and advances the offset."""
         for outcome, count in block.counts().items():
             self.outcomes[outcome] += count
-        self.rejected_after_copy += block.rejected_after_copy
+        self.rejected_after_copy += block.rejected_feed_row_count
         self.offset, self.newest = block.end, block.newest
 
     @property
@@ -47,7 +47,7 @@ class OutcomeCounts:
 
 def load_outcome_counts(checkpoint: Checkpoint, start_offset: int) -> OutcomeCounts:
     """Loads outcome counts from a checkpoint, defaulting to zero at ``start_offset``."""
-    raw_json = checkpoint.meta(_COUNTS)
+    raw_json = checkpoint.get_metadata(_COUNTS_KEY)
     if raw_json is None:
         return OutcomeCounts(start_offset)
     counts = orjson.loads(raw_json)
@@ -62,10 +62,13 @@ def load_progress(checkpoint: Checkpoint) -> list[GenerationProgress]:
 
     Returns an empty list if the state format has changed, which triggers a rebuild from the log.
     """
-    raw_json, state_format = checkpoint.meta(_GENERATIONS), checkpoint.meta(_FORMAT)
+    raw_json, state_format = (
+        checkpoint.get_metadata(_GENERATIONS_KEY),
+        checkpoint.get_metadata(_FORMAT_KEY),
+    )
     if raw_json is None or state_format not in (None, str(FORMAT).encode()):
         return []
-    return [GenerationProgress.of(data) for data in orjson.loads(raw_json)]
+    return [GenerationProgress.from_data(data) for data in orjson.loads(raw_json)]
 
 
 def check_columns(checkpoint: Checkpoint, source: Source) -> None:
@@ -73,7 +76,7 @@ def check_columns(checkpoint: Checkpoint, source: Source) -> None:
 
     The log encodes timestamps as integers, so earlier events would be misread.
     """
-    for name, dtype in _saved_columns(checkpoint).items():
+    for name, dtype in _load_column_types(checkpoint).items():
         if source.columns.get(name, dtype) != dtype:
             raise DefinitionError(
                 f"stream {source.stream!r} stores column {name!r} as {dtype}, "
@@ -84,32 +87,32 @@ def check_columns(checkpoint: Checkpoint, source: Source) -> None:
             )
 
 
-def _saved_columns(checkpoint: Checkpoint) -> dict[str, DType]:
-    columns: dict[str, DType] = orjson.loads(checkpoint.meta(_COLUMNS) or b"{}")
+def _load_column_types(checkpoint: Checkpoint) -> dict[str, DType]:
+    columns: dict[str, DType] = orjson.loads(checkpoint.get_metadata(_COLUMNS_KEY) or b"{}")
     return columns
 
 
-def columns_meta(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
+def encode_column_metadata(checkpoint: Checkpoint, source: Source) -> dict[str, bytes]:
     """Encodes the state format and all past and present column types as checkpoint metadata."""
-    columns = {**_saved_columns(checkpoint), **source.columns}
-    return {_COLUMNS: orjson.dumps(columns), _FORMAT: str(FORMAT).encode()}
+    columns = {**_load_column_types(checkpoint), **source.columns}
+    return {_COLUMNS_KEY: orjson.dumps(columns), _FORMAT_KEY: str(FORMAT).encode()}
 
 
 def load_landing_progress(checkpoint: Checkpoint, start_offset: int) -> LandingProgress:
     """Loads the lake write progress. A new checkpoint starts at ``start_offset``."""
-    raw_json = checkpoint.meta(_LANDED)
+    raw_json = checkpoint.get_metadata(_LANDED_KEY)
     if raw_json is not None:
         return LandingProgress(**orjson.loads(raw_json))
     return (
         LandingProgress(start_offset, start_offset)
-        if checkpoint.meta(_COUNTS) is None
+        if checkpoint.get_metadata(_COUNTS_KEY) is None
         else LandingProgress()
     )
 
 
 def load_quarantine(checkpoint: Checkpoint) -> dict[int, str]:
     """Loads the reason for each quarantined event, by offset."""
-    reasons = checkpoint.scan(QUARANTINE)
+    reasons = checkpoint.scan(QUARANTINE_SPACE)
     return {int.from_bytes(offset, "big"): reason.decode() for offset, reason in reasons}
 
 
@@ -130,10 +133,10 @@ def poison_event_changes(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]
     """Builds checkpoint updates that quarantine a poison event, or skip it for a single view."""
     if attempt.view:
         return {SKIPPED_SPACE: [(f"{attempt.view}/{attempt.offset}".encode(), b"")]}
-    return {QUARANTINE: quarantine_changes({attempt.offset: attempt.skip_reason})}
+    return {QUARANTINE_SPACE: quarantine_changes({attempt.offset: attempt.skip_reason})}
 
 
-def flush_meta(
+def encode_flush_metadata(
     outcome_counts: OutcomeCounts, progress: Iterable[GenerationProgress]
 ) -> dict[str, bytes]:
     """Encodes the outcome counts and generation progress as checkpoint metadata."""
@@ -141,9 +144,9 @@ def flush_meta(
     if outcome_counts.rejected_after_copy:
         counts["rejected_after_copy"] = outcome_counts.rejected_after_copy
     generations = [generation.to_data() for generation in progress]
-    return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
+    return {_COUNTS_KEY: orjson.dumps(counts), _GENERATIONS_KEY: orjson.dumps(generations)}
 
 
-def landed_meta(progress: LandingProgress) -> dict[str, bytes]:
+def encode_landing_metadata(progress: LandingProgress) -> dict[str, bytes]:
     """Encodes the lake write progress as checkpoint metadata."""
-    return {_LANDED: orjson.dumps(asdict(progress))}
+    return {_LANDED_KEY: orjson.dumps(asdict(progress))}

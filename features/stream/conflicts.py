@@ -18,13 +18,19 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.ingest import conflict_reason
 from tondo.features.offline.known_rows import Words, row_digests
-from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake, source_table
+from tondo.features.offline.lake import (
+    OFFSET_COLUMN,
+    PARTITION_COLUMN,
+    Condition,
+    Lake,
+    source_table_spec,
+)
+from tondo.features.stream.classifier import ACCEPTED, EventBlock, EventClassifier
 from tondo.features.stream.log import EventLog, first_retained_offset
-from tondo.features.stream.screen import ACCEPTED, Block, EventClassifier
 
 _READ_EVENTS = 1_000
 """The maximum number of events in one log read."""
-_MOST_READS = 20
+_MAX_LOG_READS = 20
 """The number of log reads per block above which the lake is scanned first."""
 
 
@@ -39,7 +45,7 @@ class ConflictFinder:
         # The log sets available_at, so it differs even in an exact repeat.
         self._columns = [name for name in source.given_columns if name != source.available_at]
 
-    def reasons(self, block: Block) -> dict[int, str]:
+    def find_conflicts(self, block: EventBlock) -> dict[int, str]:
         """Maps the row index of each conflicting duplicate to a rejection reason.
 
         If the original is no longer in the log or the lake, the duplicate is assumed to be
@@ -51,19 +57,21 @@ class ConflictFinder:
         duplicate_digests = self._digests(block.events.take(pa.array(rows)))
         is_conflict = np.zeros(len(rows), dtype=bool)
         for originals in self._load_originals(block, np.unique(offsets).tolist()):
-            indices = pc.index_in(pa.array(offsets), originals.column(OFFSET).combine_chunks())
+            indices = pc.index_in(
+                pa.array(offsets), originals.column(OFFSET_COLUMN).combine_chunks()
+            )
             has_original = indices.is_valid().to_numpy(zero_copy_only=False)
             digests = self._digests(originals.take(indices.drop_null()))
             is_conflict[has_original] = (digests != duplicate_digests[:, has_original]).any(axis=0)
         return dict.fromkeys(rows[is_conflict].tolist(), conflict_reason(self._source))
 
-    def _load_originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
+    def _load_originals(self, block: EventBlock, offsets: Sequence[int]) -> Iterator[pa.Table]:
         """Yields tables containing the events at these sorted offsets, if they still exist."""
         yield block.events
-        start = block.events.column(OFFSET)[0].as_py()
+        start = block.events.column(OFFSET_COLUMN)[0].as_py()
         missing_offsets = [offset for offset in offsets if offset < start]
         readers = [self._read_from_log, self._read_from_lake]
-        if len(_batch_offsets(missing_offsets)) > _MOST_READS:
+        if len(_batch_offsets(missing_offsets)) > _MAX_LOG_READS:
             readers.reverse()
         for read in readers:
             tables = list(read(missing_offsets)) if missing_offsets else []
@@ -71,7 +79,7 @@ class ConflictFinder:
                 events = pa.concat_tables(tables)
                 yield events
                 missing_offsets = np.setdiff1d(
-                    missing_offsets, events.column(OFFSET).to_numpy()
+                    missing_offsets, events.column(OFFSET_COLUMN).to_numpy()
                 ).tolist()
 
     def _read_from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
@@ -89,15 +97,15 @@ class ConflictFinder:
     def _read_from_lake(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
         if self._source.table not in self._lake.tables():
             return
-        table = source_table(self._source)
+        table = source_table_spec(self._source)
         stored_columns = self._lake.describe(table.name).schema.names
         conditions = [
-            Condition(PARTITION, "==", self._partition),
-            Condition(OFFSET, ">=", offsets[0]),
-            Condition(OFFSET, "<=", offsets[-1]),
-            Condition(OFFSET, "in", offsets),
+            Condition(PARTITION_COLUMN, "==", self._partition),
+            Condition(OFFSET_COLUMN, ">=", offsets[0]),
+            Condition(OFFSET_COLUMN, "<=", offsets[-1]),
+            Condition(OFFSET_COLUMN, "in", offsets),
         ]
-        columns = [name for name in (*self._columns, OFFSET) if name in stored_columns]
+        columns = [name for name in (*self._columns, OFFSET_COLUMN) if name in stored_columns]
         yield table.conform(self._lake.scan(table.name, columns=columns, where=conditions))
 
     def _digests(self, events: pa.Table) -> Words:

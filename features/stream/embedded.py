@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features.errors import DamagedData
-from tondo.features.stream.appender import Appender, erase_events, prepare_partition
+from tondo.features.stream.appender import PartitionAppender, erase_events, prepare_partition
 from tondo.features.stream.log import (
     Event,
     EventLog,
@@ -59,14 +59,14 @@ class EmbeddedLog(EventLog):
         packed_rows = pack_rows(rows)
         if not packed_rows:
             return self.end(partition)
-        return self._partition(partition).append(packed_rows, self._clock)
+        return self._get_partition(partition).append(packed_rows, self._clock)
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
-        return self._partition(partition).read(offset, limit)
+        return self._get_partition(partition).read(offset, limit)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
         partition_offsets = [
-            (self._partition(index), event_offsets) for index, event_offsets in offsets.items()
+            (self._get_partition(index), event_offsets) for index, event_offsets in offsets.items()
         ]
         return sum(partition.erase(event_offsets) for partition, event_offsets in partition_offsets)
 
@@ -75,10 +75,10 @@ class EmbeddedLog(EventLog):
         return ()
 
     def end(self, partition: int) -> int:
-        return self._partition(partition).end()
+        return self._get_partition(partition).end()
 
     def offset_at(self, partition: int, appended_at: int) -> int:
-        return self._partition(partition).offset_at(appended_at)
+        return self._get_partition(partition).offset_at(appended_at)
 
     def close(self) -> None:
         """Releases the write locks. The log stays readable, and a later append locks again."""
@@ -91,7 +91,7 @@ class EmbeddedLog(EventLog):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def _partition(self, index: int) -> _Partition:
+    def _get_partition(self, index: int) -> _Partition:
         check_partition(index, len(self._partitions))
         return self._partitions[index]
 
@@ -104,13 +104,13 @@ class _Partition:
         self._segment_bytes = segment_bytes
         self._segments: list[Segment] = []
         self._read_lock = threading.Lock()
-        self._appender: Appender | None = None
+        self._appender: PartitionAppender | None = None
         self._append_lock = threading.RLock()
 
     def append(self, rows: Sequence[PackedRow], clock: Clock) -> int:
         with self._append_lock:
             if self._appender is None:
-                self._appender = Appender(self._folder, self._segment_bytes)
+                self._appender = PartitionAppender(self._folder, self._segment_bytes)
             return self._appender.append(rows, clock.now())
 
     def erase(self, offsets: Collection[int]) -> int:
@@ -128,7 +128,7 @@ class _Partition:
             while len(events) < limit:
                 batch, end = segments[index].read(offset + len(events), limit - len(events))
                 events += batch
-                if len(events) >= limit or not self._open_next(index, end):
+                if len(events) >= limit or not self._open_next_segment(index, end):
                     break
                 index += 1
             return events
@@ -159,12 +159,12 @@ class _Partition:
     def _end_position(self) -> SegmentPosition:
         index = len(self._load_segments()) - 1
         end = self._segments[index].end()
-        while self._open_next(index, end):
+        while self._open_next_segment(index, end):
             index += 1
             end = self._segments[index].end()
         return end
 
-    def _open_next(self, index: int, end: SegmentPosition) -> bool:
+    def _open_next_segment(self, index: int, end: SegmentPosition) -> bool:
         """Opens the segment after ``index``. Returns False if no such segment exists."""
         segment = self._segments[index]
         if index + 1 == len(self._segments):

@@ -14,16 +14,16 @@ from uuid import uuid4
 from zlib import crc32
 
 from tondo.features.errors import DamagedData
-from tondo.features.stream.log import NO_ROW, Event
+from tondo.features.stream.log import ERASED_ROW, Event
 from tondo.features.stream.rows import PackedRow, unpack_row
 
-_CHECKSUM = struct.Struct("<I")
-_BODY = struct.Struct("<qqB")
+_CHECKSUM_STRUCT = struct.Struct("<I")
+_BODY_STRUCT = struct.Struct("<qqB")
 _APPEND_ID_BYTES = 16
-_ESCAPED, _FIRST, _LAST, _ERASED = 1, 2, 4, 8
+_FLAG_ESCAPED, _FLAG_FIRST, _FLAG_LAST, _FLAG_ERASED = 1, 2, 4, 8
 
 
-class Frame(NamedTuple):
+class EventFrame(NamedTuple):
     """An event's metadata. ``last`` marks the end of an append; ``appended_at`` is UTC µs."""
 
     offset: int
@@ -44,7 +44,7 @@ def encode_frames(
     """Encodes the rows of one append as (frame, row) pairs, starting at ``offset``."""
     return reencode_frames(
         [
-            (Frame(offset + index, appended_at, is_escaped, False), payload)
+            (EventFrame(offset + index, appended_at, is_escaped, False), payload)
             for index, (payload, is_escaped) in enumerate(rows)
         ],
         append_id,
@@ -52,40 +52,48 @@ def encode_frames(
 
 
 def reencode_frames(
-    events: Sequence[tuple[Frame, bytes]], append_id: bytes
+    events: Sequence[tuple[EventFrame, bytes]], append_id: bytes
 ) -> list[tuple[bytes, bytes]]:
     """Re-encodes existing events as the (frame, row) pairs of a new append."""
     last_index = len(events) - 1
     frames = []
     for index, (frame, payload) in enumerate(events):
-        flags = _ESCAPED * frame.escaped | _FIRST * (index == 0) | _LAST * (index == last_index)
-        flags |= _ERASED * frame.erased
-        body = _BODY.pack(frame.offset, frame.appended_at, flags)
+        flags = (
+            _FLAG_ESCAPED * frame.escaped
+            | _FLAG_FIRST * (index == 0)
+            | _FLAG_LAST * (index == last_index)
+        )
+        flags |= _FLAG_ERASED * frame.erased
+        body = _BODY_STRUCT.pack(frame.offset, frame.appended_at, flags)
         body += append_id if index == 0 else b""
-        frames.append((_CHECKSUM.pack(crc32(payload, crc32(body))) + body, payload))
+        frames.append((_CHECKSUM_STRUCT.pack(crc32(payload, crc32(body))) + body, payload))
     return frames
 
 
-def erased_frame(frame: Frame) -> tuple[Frame, bytes]:
+def tombstone_frame(frame: EventFrame) -> tuple[EventFrame, bytes]:
     """Returns the tombstone (frame, row) pair that replaces an erased event."""
     return frame._replace(escaped=False, erased=True), b""
 
 
-def read_frame(frame: bytes, payload: bytes, location: str) -> Frame:
+def read_frame(frame: bytes, payload: bytes, location: str) -> EventFrame:
     """Decodes a frame. Raises DamagedData if the frame or row at ``location`` is corrupted."""
-    if len(frame) < _CHECKSUM.size + _BODY.size:
+    if len(frame) < _CHECKSUM_STRUCT.size + _BODY_STRUCT.size:
         raise _corruption_error(location)
-    offset, appended_at, flags = _BODY.unpack_from(frame, _CHECKSUM.size)
-    body = frame[_CHECKSUM.size :]
-    size = _BODY.size + (_APPEND_ID_BYTES if flags & _FIRST else 0)
-    if len(body) != size or _CHECKSUM.unpack_from(frame)[0] != crc32(payload, crc32(body)):
+    offset, appended_at, flags = _BODY_STRUCT.unpack_from(frame, _CHECKSUM_STRUCT.size)
+    body = frame[_CHECKSUM_STRUCT.size :]
+    size = _BODY_STRUCT.size + (_APPEND_ID_BYTES if flags & _FLAG_FIRST else 0)
+    if len(body) != size or _CHECKSUM_STRUCT.unpack_from(frame)[0] != crc32(payload, crc32(body)):
         raise _corruption_error(location)
-    return Frame(offset, appended_at, *(flags & flag != 0 for flag in (_ESCAPED, _LAST, _ERASED)))
+    return EventFrame(
+        offset,
+        appended_at,
+        *(flags & flag != 0 for flag in (_FLAG_ESCAPED, _FLAG_LAST, _FLAG_ERASED)),
+    )
 
 
-def decode_event(frame: Frame, payload: bytes) -> Event:
+def decode_event(frame: EventFrame, payload: bytes) -> Event:
     """Builds an event from a frame and its row."""
-    row = NO_ROW if frame.erased else unpack_row(payload, frame.escaped)
+    row = ERASED_ROW if frame.erased else unpack_row(payload, frame.escaped)
     return Event(frame.offset, frame.appended_at, row)
 
 

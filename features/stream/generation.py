@@ -10,15 +10,15 @@ from typing import Any, Protocol, TypeAlias
 import pyarrow as pa
 
 from tondo.features.algebra.state import EntityState
-from tondo.features.algebra.view import EventRow, ViewAlgebra, micros
-from tondo.features.batch.shares import TileUpdates
+from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
+from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell, Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.ids import DigestSet
-from tondo.features.stream.screen import Block
-from tondo.features.stream.states import Changes, StateCache
+from tondo.features.stream.states import CheckpointChanges, StateCache
 
-SERVED_VERSIONS = 2
+MAX_SERVED_VERSIONS = 2
 """The number of published versions that are served: the current and the previous one."""
 
 
@@ -62,7 +62,7 @@ class GenerationProgress:
         )
 
     @classmethod
-    def of(cls, data: dict[str, Any]) -> GenerationProgress:
+    def from_data(cls, data: dict[str, Any]) -> GenerationProgress:
         """Deserializes progress from the dict returned by ``to_data``."""
         join_positions = {
             role: JoinPosition(**position) for role, position in data.get("joined", {}).items()
@@ -81,11 +81,11 @@ class HeadJoiner(Protocol):
         """Returns the read positions in the joined logs."""
         ...
 
-    def changes(self) -> Changes:
+    def changes(self) -> CheckpointChanges:
         """Returns the state changes that have not been checkpointed yet."""
         ...
 
-    def saved(self) -> None:
+    def mark_saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""
         ...
 
@@ -112,7 +112,7 @@ class Generation:
         self.algebra = algebra
         self.excluded = excluded_ids
         self._joiner = joiner
-        self._states = StateCache(algebra.slots, checkpoint, space_of(progress.version))
+        self._states = StateCache(algebra.slots, checkpoint, checkpoint_space(progress.version))
 
     @property
     def version(self) -> Version:
@@ -131,12 +131,15 @@ class Generation:
         """The checkpoint spaces that the generation uses."""
         return {self._states.space, *(() if self._joiner is None else self._joiner.spaces())}
 
-    def select(self, block: Block, accepted_events: pa.Table) -> pa.Table:
+    def select(self, block: EventBlock, accepted_events: pa.Table) -> pa.Table:
         """Filters a block's accepted events for this head and adds the joined columns."""
-        mask = micros(accepted_events.column(self.algebra.source.available_at)) >= self.version.cut
+        mask = (
+            to_micros_array(accepted_events.column(self.algebra.source.available_at))
+            >= self.version.cut
+        )
         ids = block.accepted_ids
         if self.excluded and ids is not None:
-            mask &= ~self.excluded.has(ids)
+            mask &= ~self.excluded.contains(ids)
         events = accepted_events if mask.all() else accepted_events.filter(pa.array(mask))
         return events if self._joiner is None else self._joiner(events)
 
@@ -145,16 +148,16 @@ class Generation:
 
         After an exception, the states may be inconsistent and the generation must be discarded.
         """
-        partials.add_to(self._states.of(partials.touched))
-        self._states.touched |= partials.touched
-        self._update_newest(events)
+        partials.apply_to(self._states.load(partials.affected_keys))
+        self._states.touched |= partials.affected_keys
+        self._update_latest_time(events)
 
-    def try_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:
+    def dry_run_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:
         """Applies rows to copies of the entity states as a dry run, and returns the copies.
 
         Raises the same errors as ``add``.
         """
-        current_states = self._states.of({row.key for row in rows})
+        current_states = self._states.load({row.key for row in rows})
         states: dict[bytes, EntityState] = {}
         for row in rows:
             state = states.get(row.key) or current_states[row.key]
@@ -167,9 +170,9 @@ class Generation:
 
     def put(self, states: dict[bytes, EntityState], events: pa.Table) -> None:
         """Commits the entity states that ``try_rows`` computed for these events."""
-        self._states.of(()).update(states)
+        self._states.load(()).update(states)
         self._states.touched |= states.keys()
-        self._update_newest(events)
+        self._update_latest_time(events)
 
     def advance_watermark(self, watermark: int) -> None:
         """Records that the head includes all events available before ``watermark``."""
@@ -185,27 +188,29 @@ class Generation:
         """Returns the head's position after processing all events before ``offset``."""
         return Head(offset, self._progress.newest, self._progress.through)
 
-    def settled(self) -> tuple[list[Cell], Changes]:
+    def settled(self) -> tuple[list[Cell], CheckpointChanges]:
         """Returns the pending online store writes and checkpoint changes for the next flush."""
         cells, states = self._states.settled()
         join_changes = {} if self._joiner is None else self._joiner.changes()
         return cells, {self._states.space: states, **join_changes}
 
-    def saved(self) -> None:
+    def mark_saved(self) -> None:
         """Marks the flushed states as saved to the checkpoint."""
-        self._states.saved()
+        self._states.mark_saved()
         if self._joiner is not None:
-            self._joiner.saved()
+            self._joiner.mark_saved()
 
-    def _update_newest(self, events: pa.Table) -> None:
+    def _update_latest_time(self, events: pa.Table) -> None:
         if events.num_rows:
-            latest_time = int(micros(events.column(self.algebra.source.available_at)).max())
+            latest_time = int(
+                to_micros_array(events.column(self.algebra.source.available_at)).max()
+            )
             previous_time = self._progress.newest
             latest_time = latest_time if previous_time is None else max(previous_time, latest_time)
             self._progress = dataclasses.replace(self._progress, newest=latest_time)
 
 
-def space_of(version: Version) -> str:
+def checkpoint_space(version: Version) -> str:
     """Returns the checkpoint space for a generation's states, unique per build attempt."""
     return f"{version.view}/{version.number}.{version.cut}.{version.snapshot}"
 
@@ -218,7 +223,7 @@ def is_retired(progress: GenerationProgress, published_versions: Sequence[Versio
     """
     version = progress.version
     if version in published_versions:
-        return version not in published_versions[:SERVED_VERSIONS]
+        return version not in published_versions[:MAX_SERVED_VERSIONS]
     return progress.published or any(version.number <= other.number for other in published_versions)
 
 
@@ -226,5 +231,5 @@ def versions_without_head(
     published_versions: Sequence[Version], built_versions: Collection[Version], partition: int
 ) -> list[Version]:
     """Returns the served versions whose head has not been built for this partition."""
-    served_versions = published_versions[:SERVED_VERSIONS]
+    served_versions = published_versions[:MAX_SERVED_VERSIONS]
     return [v for v in served_versions if partition < v.partitions and v not in built_versions]

@@ -20,16 +20,16 @@ import pyarrow as pa
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
-from tondo.features.offline.buckets import bucket_of
-from tondo.features.offline.ingest import digest_of
-from tondo.features.reading.column import Remarks
+from tondo.features.offline.buckets import assign_buckets
+from tondo.features.offline.ingest import compute_load_digest
+from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.table import TypedRows
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.rows import as_rows
+from tondo.features.stream.rows import to_log_rows
 from tondo.features.system.files import storage, write_file
 from tondo.features.system.progress import ProgressCallback
 
-ORIGIN = "__origin"
+ORIGIN_FIELD = "__origin"
 """The log column that records each row's source file and row number."""
 _ROWS = 10_000
 _PARTITION_KEY_TYPES = ("str", "int", "bool", "time")
@@ -83,7 +83,9 @@ def append_files(
     with storage(folder):
         folder.mkdir(parents=True, exist_ok=True)
     with _lock_folder(folder):
-        attempts = [(rows, _last_attempt(folder, digest_of(rows, source))) for rows in files]
+        attempts = [
+            (rows, _load_last_attempt(folder, compute_load_digest(rows, source))) for rows in files
+        ]
         pending_files = {
             last_attempt.digest: (rows, last_attempt)
             for rows, last_attempt in attempts
@@ -92,14 +94,16 @@ def append_files(
         total_rows = sum(
             table.num_rows for rows, _ in pending_files.values() for table in rows.tables()
         )
-        warnings = sum((rows.remarks for rows, _ in pending_files.values()), Remarks()).texts()
+        warnings = sum(
+            (rows.remarks for rows, _ in pending_files.values()), ConversionWarnings()
+        ).messages()
         admit(
             [rows for rows, last_attempt in pending_files.values() if last_attempt.state != "begun"]
         )
         appended_count = 0
         for rows, last_attempt in pending_files.values():
             attempt = _start_attempt(folder, log, last_attempt)
-            for count in _append(log, source, rows, attempt):
+            for count in _append_missing_rows(log, source, rows, attempt):
                 appended_count += count
                 if progress is not None:
                     progress(
@@ -111,17 +115,17 @@ def append_files(
     return AppendResult(appended_count, skipped_paths, warnings)
 
 
-def check_finished(folder: Path) -> None:
+def check_no_partial_appends(folder: Path) -> None:
     """Raises Conflict if a file was only partially appended to the log."""
     for path in sorted(folder.glob("*.json")):
-        if _last_attempt(folder, path.stem).state == "begun":
+        if _load_last_attempt(folder, path.stem).state == "begun":
             raise Conflict(
                 f"a file was only partially appended to log {folder.parent.name}",
                 "Run `tondo features ingest SOURCE FILE --stream` with the same file to finish it.",
             )
 
 
-def partitions_of(source: Source, rows: pa.Table, partition_count: int) -> list[int]:
+def assign_partitions(source: Source, rows: pa.Table, partition_count: int) -> list[int]:
     """Assigns rows to partitions by ``event_id``, so that duplicates share a partition.
 
     Rows without an id use the source's bucket column, or its first column that can be hashed.
@@ -132,10 +136,10 @@ def partitions_of(source: Source, rows: pa.Table, partition_count: int) -> list[
         name for name, dtype in source.columns.items() if dtype in _PARTITION_KEY_TYPES
     ]
     name = source.bucket_by if source.bucket_by in hashable_columns else hashable_columns[0]
-    buckets = bucket_of(rows.select([name]), partition_count)
+    buckets = assign_buckets(rows.select([name]), partition_count)
     if source.id_columns and set(source.id_columns) <= set(hashable_columns):
         ids = event_ids(rows, source)
-        id_buckets = bucket_of(pa.table([ids], ["id"]), partition_count)
+        id_buckets = assign_buckets(pa.table([ids], ["id"]), partition_count)
         buckets = np.where(ids.is_null(), buckets, id_buckets)
     partition_ids: list[int] = buckets.tolist()
     return partition_ids
@@ -145,14 +149,16 @@ def partition_log_rows(
     source: Source, rows: pa.Table, partition_count: int
 ) -> dict[int, list[dict[str, Any]]]:
     """Converts typed rows to log rows and groups them by partition, preserving order."""
-    buckets = np.array(partitions_of(source, rows, partition_count))
+    buckets = np.array(assign_partitions(source, rows, partition_count))
     return {
-        partition: as_rows(rows.filter(pa.array(buckets == partition)))
+        partition: to_log_rows(rows.filter(pa.array(buckets == partition)))
         for partition in np.unique(buckets).tolist()
     }
 
 
-def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt) -> Iterator[int]:
+def _append_missing_rows(
+    log: EventLog, source: Source, file: TypedRows, attempt: _FileAttempt
+) -> Iterator[int]:
     """Appends the rows that are not yet in the log, and yields the size of each input batch."""
     for partition in range(log.partitions):
         log.append(partition, [])  # settles earlier appends, so that none arrives after the check
@@ -163,7 +169,7 @@ def _append(log: EventLog, source: Source, file: TypedRows, attempt: _FileAttemp
     for rows in _iter_batches(file):
         for partition, partition_rows in partition_log_rows(source, rows, log.partitions).items():
             tagged_rows = [
-                row | {ORIGIN: f"{attempt.origin}{row_number}"}
+                row | {ORIGIN_FIELD: f"{attempt.origin}{row_number}"}
                 for row_number, row in enumerate(partition_rows, row_counts[partition])
                 if row_number >= appended_counts[partition]
             ]
@@ -183,14 +189,14 @@ def _count_appended(log: EventLog, partition: int, attempt: _FileAttempt) -> int
     count, offset = 0, attempt.starts[partition]
     while events := log.read(partition, offset, _ROWS):
         for event in events:
-            origin = event.row.get(ORIGIN)
+            origin = event.row.get(ORIGIN_FIELD)
             if isinstance(origin, str) and origin.startswith(attempt.origin):
                 count = int(origin.removeprefix(attempt.origin)) + 1
         offset = events[-1].offset + 1
     return count
 
 
-def _last_attempt(folder: Path, digest: str) -> _FileAttempt:
+def _load_last_attempt(folder: Path, digest: str) -> _FileAttempt:
     path = _attempt_path(folder, digest)
     with storage(path):
         if not path.exists():

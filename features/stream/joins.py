@@ -17,29 +17,29 @@ import pyarrow as pa
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
-from tondo.features.algebra.view import EventRow, ViewAlgebra, micros, typed_columns
+from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array, typed_columns
 from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import events_of
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.outputs import scratch_in
+from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.cache import CachedEntity
-from tondo.features.online.materialize import cells_before, view_id
+from tondo.features.online.materialize import cells_before_cut, view_id
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.followed import SourceFollower
-from tondo.features.stream.generation import JoinPosition, JoinPositions, space_of
+from tondo.features.stream.generation import JoinPosition, JoinPositions, checkpoint_space
 from tondo.features.stream.log import EventLog
+from tondo.features.stream.source_follower import SourceFollower
 from tondo.features.stream.states import MAX_CACHED_ENTITIES, StateCache
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
-OpenLog = Callable[[Source], EventLog]
+LogOpener = Callable[[Source], EventLog]
 _BATCH_CELLS = 10_000
-_HEADS = (Head(),)
+_PLACEHOLDER_HEADS = (Head(),)
 _IDS_SUFFIX = "/ids"
 
 
@@ -47,7 +47,7 @@ class JoinManager:
     """Manages the joined views for a partition's heads. ``tolerance`` is in µs."""
 
     def __init__(
-        self, checkpoint: Checkpoint, lake: Lake, open_log: OpenLog, tolerance: int
+        self, checkpoint: Checkpoint, lake: Lake, open_log: LogOpener, tolerance: int
     ) -> None:
         self._checkpoint, self._lake, self._tolerance = checkpoint, lake, tolerance
         self._open_log = open_log
@@ -57,7 +57,9 @@ class JoinManager:
         """Writes the joined views' tails for a new head, and returns the initial read positions."""
         return {plan.role: self._write_tail(plan, head) for plan in _joined_view_plans(algebra)}
 
-    def of(self, algebra: ViewAlgebra, head: Version, read: JoinPositions) -> EventJoiner | None:
+    def create_joiner(
+        self, algebra: ViewAlgebra, head: Version, read: JoinPositions
+    ) -> EventJoiner | None:
         """Creates a joiner that resumes at ``read``. Returns None if the view has no joins.
 
         Raises NotFound if the lake no longer has a tail's snapshot.
@@ -70,10 +72,15 @@ class JoinManager:
     def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
         view, source, space = plan.view, plan.view.source, _join_space(plan, head)
         self._checkpoint.drop(_tail_space(space))
-        snapshot, folder = events_of(source, self._lake).latest(), self._checkpoint.folder
-        with pin_snapshots(self._lake, {source.table: snapshot}), scratch_in(folder) as scratch_dir:
+        snapshot, folder = open_event_table(source, self._lake).latest(), self._checkpoint.folder
+        with (
+            pin_snapshots(self._lake, {source.table: snapshot}),
+            nested_scratch_dir(folder) as scratch_dir,
+        ):
             runner = thread_runner()
-            cells = iter(cells_before(view, self._lake, snapshot, head.cut, scratch_dir, runner))
+            cells = iter(
+                cells_before_cut(view, self._lake, snapshot, head.cut, scratch_dir, runner)
+            )
             while batch := list(islice(cells, _BATCH_CELLS)):
                 self._checkpoint.save(self._checkpoint.offset(), {_tail_space(space): batch})
         partitions = range(source.partitions if source.stream else 0)
@@ -112,7 +119,7 @@ class EventJoiner:
 
     def __call__(self, events: pa.Table) -> pa.Table:
         """Adds the joined columns to the events."""
-        times = micros(events.column(self._source.available_at)).tolist()
+        times = to_micros_array(events.column(self._source.available_at)).tolist()
         for view in self._views:
             keys = typed_columns(events, self._source, view.plan.key_columns)
             for name, column in view.columns([*keys.values()], times).items():
@@ -127,10 +134,10 @@ class EventJoiner:
         """Returns the unsaved state changes, grouped by checkpoint space."""
         return {space: cells for view in self._views for space, cells in view.changes().items()}
 
-    def saved(self) -> None:
+    def mark_saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""
         for view in self._views:
-            view.saved()
+            view.mark_saved()
 
     def spaces(self) -> set[str]:
         """Returns the checkpoint spaces that the join uses."""
@@ -151,10 +158,10 @@ class JoinedView:
         self.plan, self.space = plan, space
         self._checkpoint, self._follower, self._position = checkpoint, follower, position
         self._reader = ViewReader(plan)
-        self._indices = {name: self._reader.names.index(name) for name in plan.features}
+        self._feature_indices = {name: self._reader.names.index(name) for name in plan.features}
         self._states = StateCache(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
         self._version = Version(view_id(plan.view), 1, 0, 1)
-        self._entries: dict[bytes, CachedEntity] = {}
+        self._entity_cache: dict[bytes, CachedEntity] = {}
 
     @property
     def reading(self) -> JoinPosition:
@@ -165,17 +172,17 @@ class JoinedView:
         """Returns the joined feature columns for ``keys`` as of ``times`` (UTC µs)."""
         pending_rows = deque[EventRow]()
         if self._follower is not None and times:
-            pending_rows.extend(self._follower.rows_before(times[-1]))
+            pending_rows.extend(self._follower.read_rows_before(times[-1]))
         rows = list[Sequence[ValueAndState]]()
         for key, time in zip(map(key_bytes, _row_tuples(keys)), times, strict=True):
             while pending_rows and pending_rows[0].order[1] < time:
-                self._add(pending_rows.popleft())
+                self._apply_row(pending_rows.popleft())
             rows.append(self._reader.null if key is None else self._look_up_values(key, time))
         return {
             joined_column(self.plan.role, name): pa.array(
                 [row[index][0] for row in rows], to_arrow(self.plan.dtypes[name])
             )
-            for name, index in self._indices.items()
+            for name, index in self._feature_indices.items()
         }
 
     def changes(self) -> dict[str, Sequence[Cell]]:
@@ -184,29 +191,29 @@ class JoinedView:
         id_changes = {} if self._follower is None else self._follower.changes()
         return {self._states.space: states, **id_changes}
 
-    def saved(self) -> None:
+    def mark_saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""
-        self._states.saved()
+        self._states.mark_saved()
         if self._follower is not None:
-            self._follower.saved()
-        if len(self._entries) > MAX_CACHED_ENTITIES:
-            self._entries.clear()
+            self._follower.mark_saved()
+        if len(self._entity_cache) > MAX_CACHED_ENTITIES:
+            self._entity_cache.clear()
 
-    def _add(self, row: EventRow) -> None:
-        self._states.of((row.key,))[row.key].add(row)
+    def _apply_row(self, row: EventRow) -> None:
+        self._states.load((row.key,))[row.key].add(row)
         self._states.touched.add(row.key)
-        self._entries.pop(row.key, None)
+        self._entity_cache.pop(row.key, None)
 
     def _look_up_values(self, key: bytes, time: int) -> Sequence[ValueAndState]:
-        entry = self._entries.get(key)
+        entry = self._entity_cache.get(key)
         if entry is None:
             (tail,) = self._checkpoint.get(_tail_space(self.space), [key])
-            state, head = self._states.of((key,))[key], None
+            state, head = self._states.load((key,))[key], None
             if state.newest != NEVER:
                 state.settle(state.newest + 1)
                 head = state.pack_head()
-            cells = EntityCells(self._version, tail, (head,), _HEADS)
-            entry = self._entries[key] = self._reader.decode(cells, time)
+            cells = EntityCells(self._version, tail, (head,), _PLACEHOLDER_HEADS)
+            entry = self._entity_cache[key] = self._reader.decode(cells, time)
         return self._reader.values(entry, time)
 
 
@@ -217,7 +224,7 @@ def _joined_view_plans(algebra: ViewAlgebra) -> Sequence[ViewPlan]:
 
 def _join_space(plan: ViewPlan, head: Version) -> str:
     """Returns a join's checkpoint space. Erasure expects it to start with the joined view's id."""
-    return f"{view_id(plan.view)}/{plan.role} of {space_of(head)}"
+    return f"{view_id(plan.view)}/{plan.role} of {checkpoint_space(head)}"
 
 
 def _tail_space(space: str) -> str:
@@ -231,7 +238,7 @@ def is_id_space(space: str) -> bool:
 
 def space_belongs_to_head(space: str, head: Version) -> bool:
     """Returns whether a checkpoint space holds a head's states or its joined views."""
-    head_space = space_of(head)
+    head_space = checkpoint_space(head)
     return space == head_space or f" of {head_space}/" in space
 
 

@@ -9,9 +9,9 @@ from typing import Any, Protocol
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
 
-NEVER = -(1 << 63)
+MIN_TIMESTAMP = -(1 << 63)
 """A sentinel timestamp that sorts before every real ``appended_at``."""
-NO_ROW: Mapping[str, Any] = MappingProxyType({})
+ERASED_ROW: Mapping[str, Any] = MappingProxyType({})
 """The placeholder row for an erased event. It cannot be appended."""
 
 
@@ -21,7 +21,7 @@ class Event:
 
     ``appended_at`` is the append timestamp in UTC µs, which never decreases within a partition.
     ``row`` maps the source's columns to values, with timestamps in UTC µs. For an erased event,
-    ``row`` is ``NO_ROW``.
+    ``row`` is ``ERASED_ROW``.
     """
 
     offset: int
@@ -31,7 +31,7 @@ class Event:
     @property
     def erased(self) -> bool:
         """Whether the event was erased."""
-        return self.row is NO_ROW
+        return self.row is ERASED_ROW
 
 
 class EventLog(Protocol):
@@ -67,7 +67,7 @@ class EventLog(Protocol):
         """Permanently erases the given events' rows and returns the number newly erased.
 
         ``offsets`` maps partitions to event offsets. An erased event retains its offset and
-        ``appended_at``, but its row becomes ``NO_ROW``. Other events and the end offsets are
+        ``appended_at``, but its row becomes ``ERASED_ROW``. Other events and the end offsets are
         unchanged. No copies survive, even in files left by a crash, except as reported by
         ``remains``.
 
@@ -95,7 +95,7 @@ class EventLog(Protocol):
 
 def first_retained_offset(log: EventLog, partition: int) -> int:
     """Returns the oldest retained offset, or the end offset if the partition is empty."""
-    return log.offset_at(partition, NEVER)
+    return log.offset_at(partition, MIN_TIMESTAMP)
 
 
 def check_partition_count(partition_count: int) -> None:

@@ -15,7 +15,7 @@ from typing import Any, NoReturn
 import pyarrow as pa
 
 from tondo.features.algebra.view import ViewAlgebra, event_ids
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
@@ -26,8 +26,8 @@ from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream import checkpoint_metadata as metadata
 from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
-from tondo.features.stream.followed import Missed
 from tondo.features.stream.generation import (
     Generation,
     GenerationProgress,
@@ -35,13 +35,13 @@ from tondo.features.stream.generation import (
     versions_without_head,
 )
 from tondo.features.stream.ids import IDS_SPACE as IDS
-from tondo.features.stream.ids import SeenIds, TailIds, id_digests
-from tondo.features.stream.joins import JoinManager, OpenLog, space_belongs_to_head
+from tondo.features.stream.ids import SeenIds, TailIdCache, id_digests
+from tondo.features.stream.joins import JoinManager, LogOpener, space_belongs_to_head
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
 from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
-from tondo.features.stream.screen import Block, EventClassifier
-from tondo.features.stream.snapshots import Snapshots
+from tondo.features.stream.snapshots import CheckpointSnapshots
+from tondo.features.stream.source_follower import Missed
 
 STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
 """Infrastructure errors, which are not caused by a bad event and can be retried."""
@@ -70,8 +70,8 @@ class StreamProcessor:
         store: OnlineStore,
         lake: Lake,
         future_tolerance: int = DAY,
-        snapshots: Snapshots | None = None,
-        open_log: OpenLog | None = None,
+        snapshots: CheckpointSnapshots | None = None,
+        open_log: LogOpener | None = None,
     ) -> None:
         self._source = source
         self._snapshots = snapshots
@@ -82,28 +82,32 @@ class StreamProcessor:
         self._store = store
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
-        self._tail_ids = TailIds(lake, source, checkpoint.folder)
-        self._joins = JoinManager(
+        self._tail_ids = TailIdCache(lake, source, checkpoint.folder)
+        self._join_manager = JoinManager(
             checkpoint, lake, open_log or _raise_log_not_open, future_tolerance
         )
-        self._attempts = AttemptFile(checkpoint.folder / "attempt")
-        self._replay = HeadBuilder(checkpoint, self._attempts, self._read_block, STORAGE_ERRORS)
-        self._quarantined: dict[int, str] = {}
+        self._attempt_file = AttemptFile(checkpoint.folder / "attempt")
+        self._head_builder = HeadBuilder(
+            checkpoint, self._attempt_file, self._read_block, STORAGE_ERRORS
+        )
+        self._quarantine_reasons: dict[int, str] = {}
         self._classifier = EventClassifier(
-            source, partition, tolerance=future_tolerance, quarantined=self._quarantined
+            source, partition, tolerance=future_tolerance, quarantined=self._quarantine_reasons
         )
         conflict_finder = ConflictFinder(source, partition, log, lake, self._classifier)
-        self._lander = PartitionLakeWriter(
+        self._lake_writer = PartitionLakeWriter(
             source, partition, lake, self._read_block, conflict_finder
         )
-        self._unbuildable: set[Version] = set()
-        self._oldest_flushed: int | None = None
-        self._oldest_unflushed: int | None = None
+        self._unbuildable_versions: set[Version] = set()
+        self._oldest_flushed_time: int | None = None
+        self._oldest_unflushed_time: int | None = None
         metadata.check_columns(checkpoint, source)
-        self._columns = metadata.columns_meta(checkpoint, source)
+        self._column_metadata = metadata.encode_column_metadata(checkpoint, source)
         self._load()
-        self._landed = self._lander.marked(metadata.load_landing_progress(checkpoint, self.offset))
-        self._quarantined_in_snapshot = 0
+        self._landing_progress = self._lake_writer.marked(
+            metadata.load_landing_progress(checkpoint, self.offset)
+        )
+        self._snapshot_quarantine_count = 0
         self.flush()
 
     @property
@@ -114,7 +118,7 @@ class StreamProcessor:
     @property
     def offset(self) -> int:
         """The offset of the next event to read."""
-        return self._tally.offset
+        return self._outcome_counts.offset
 
     def step(self, limit: int = BLOCK, before: int = FOREVER) -> int:
         """Processes up to ``limit`` events and returns the number processed.
@@ -127,10 +131,10 @@ class StreamProcessor:
             events = [event for event in events if event.appended_at < before]
         if events:
             end = events[-1].offset + 1
-            if self._oldest_unflushed is None:
-                self._oldest_unflushed = events[0].appended_at
-            self._attempts.begin(end)
-            is_suspect = self.offset < self._attempts.suspect_until()
+            if self._oldest_unflushed_time is None:
+                self._oldest_unflushed_time = events[0].appended_at
+            self._attempt_file.begin(end)
+            is_suspect = self.offset < self._attempt_file.suspect_end_offset()
             if is_suspect or not self._run_or_roll_back(lambda: self._process(events)):
                 self._process_one_by_one(end)
         return len(events)
@@ -165,14 +169,14 @@ class StreamProcessor:
     def land(self) -> int:
         """Writes the processed events to the lake and returns the number of rows added."""
         self.flush()
-        if len(self._quarantined) > self._quarantined_in_snapshot:
+        if len(self._quarantine_reasons) > self._snapshot_quarantine_count:
             # A processor on another node must not count events that are dead letters in the lake.
             self.snapshot()
-            self._quarantined_in_snapshot = len(self._quarantined)
-        progress, row_count = self._lander.land(self._landed, self.offset)
-        if progress != self._landed:
-            self._checkpoint.save(self.offset, {}, metadata.landed_meta(progress))
-            self._landed = progress
+            self._snapshot_quarantine_count = len(self._quarantine_reasons)
+        progress, row_count = self._lake_writer.land(self._landing_progress, self.offset)
+        if progress != self._landing_progress:
+            self._checkpoint.save(self.offset, {}, metadata.encode_landing_metadata(progress))
+            self._landing_progress = progress
         return row_count
 
     def start_head(self, version: Version) -> None:
@@ -211,14 +215,14 @@ class StreamProcessor:
         return {
             "stream": self._source.stream,
             "partition": self._partition,
-            "read": self._tally.read,
-            **self._tally.outcomes,
+            "read": self._outcome_counts.read,
+            **self._outcome_counts.outcomes,
             "offset": self.offset,
-            "landed": self._landed.whole,
-            "newest": self._tally.newest,
-            "oldest": self._oldest_flushed,
-            "rejected_after_copy": self._tally.rejected_after_copy,
-            "quarantined": len(self._quarantined),
+            "landed": self._landing_progress.committed_offset,
+            "newest": self._outcome_counts.newest,
+            "oldest": self._oldest_flushed_time,
+            "rejected_after_copy": self._outcome_counts.rejected_after_copy,
+            "quarantined": len(self._quarantine_reasons),
             "generations": [g.progress.to_data() for g in self._generations.values()],
         }
 
@@ -230,12 +234,12 @@ class StreamProcessor:
         """Restores the state from the checkpoint. Unflushed events will be read again."""
         self._needs_reload = True
         self._skip_poison_event()
-        self._tally = metadata.load_outcome_counts(
+        self._outcome_counts = metadata.load_outcome_counts(
             self._checkpoint, first_retained_offset(self._log, self._partition)
         )
-        self._ids = SeenIds(self._checkpoint)
-        self._quarantined.clear()
-        self._quarantined |= metadata.load_quarantine(self._checkpoint)
+        self._seen_ids = SeenIds(self._checkpoint)
+        self._quarantine_reasons.clear()
+        self._quarantine_reasons |= metadata.load_quarantine(self._checkpoint)
         self._unsaved_quarantine: dict[int, str] = {}
         self._generations = {
             progress.version: generation
@@ -243,19 +247,19 @@ class StreamProcessor:
             if progress.version.view in self._algebras
             and (generation := self._restore(progress)) is not None
         }
-        self._saved: Any = None
-        self._oldest_flushed = self._oldest_unflushed = None
+        self._last_saved_state: Any = None
+        self._oldest_flushed_time = self._oldest_unflushed_time = None
         self._needs_reload = False
 
     def _skip_poison_event(self) -> None:
         """Skips the poison event, if one has repeatedly crashed the processor."""
-        attempt = self._attempts.last(self._checkpoint.offset())
+        attempt = self._attempt_file.last(self._checkpoint.offset())
         if attempt.poison_offset is not None:
             _log.error(
                 "%s: event %s: %s", self._partition_name, attempt.offset, attempt.skip_reason
             )
             self._checkpoint.save(self._checkpoint.offset(), metadata.poison_event_changes(attempt))
-            self._attempts.clear_suspect()
+            self._attempt_file.clear_suspect()
 
     def _recover(self) -> None:
         if self._needs_reload:
@@ -264,7 +268,7 @@ class StreamProcessor:
     def _create_generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
         algebra, excluded_ids = self._algebras[version.view], self._tail_ids(version)
-        joiner = self._joins.of(algebra, version, progress.joined)
+        joiner = self._join_manager.create_joiner(algebra, version, progress.joined)
         return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner)
 
     def _restore(self, progress: GenerationProgress) -> Generation | None:
@@ -296,11 +300,11 @@ class StreamProcessor:
         """
         self._needs_reload = True
         if not isinstance(error, MemoryError):
-            self._attempts.end()
+            self._attempt_file.end()
 
     def _process(self, events: Sequence[Event]) -> None:
         block = self._classify(events)
-        accepted_events = block.accepted
+        accepted_events = block.accepted_events
         for view, algebra in self._algebras.items():
             partials = None if algebra.is_joined else tile_updates(algebra, accepted_events)
             for generation in self._generations_for(view):
@@ -311,10 +315,10 @@ class StreamProcessor:
                     generation.add(tile_updates(algebra, head_events), head_events)
                 else:
                     generation.add(partials, head_events)
-        self._tally.add(block)
+        self._outcome_counts.add(block)
 
     def _select_events(
-        self, generation: Generation, block: Block, accepted_events: pa.Table
+        self, generation: Generation, block: EventBlock, accepted_events: pa.Table
     ) -> pa.Table | None:
         """Selects the events for a generation. Returns None if the generation must be rebuilt."""
         try:
@@ -332,31 +336,31 @@ class StreamProcessor:
             while self.offset < end:
                 limit = min(BLOCK, end - self.offset)
                 for event in self._log.read(self._partition, self.offset, limit):
-                    self._process_one(event)
+                    self._process_event(event)
         except Exception as error:
             self._invalidate(error)
             raise
 
-    def _process_one(self, event: Event) -> None:
+    def _process_event(self, event: Event) -> None:
         block = self._classify([event])
         try:
-            with self._attempts.isolate(event.offset):
-                states = self._try_event(block)
+            with self._attempt_file.isolate(event.offset):
+                states = self._dry_run_event(block)
         except STORAGE_ERRORS:
             raise
         except Exception as error:
-            self._ids.discard_block(block)
-            self._quarantined[event.offset] = self._unsaved_quarantine[event.offset] = (
+            self._seen_ids.discard_block(block)
+            self._quarantine_reasons[event.offset] = self._unsaved_quarantine[event.offset] = (
                 failure_reason(error)
             )
             block, states = self._classify([event]), []
         for generation, new_states, events in states:
             generation.put(new_states, events)
-        self._tally.add(block)
+        self._outcome_counts.add(block)
 
-    def _try_event(self, block: Block) -> list[tuple[Generation, Any, Any]]:
+    def _dry_run_event(self, block: EventBlock) -> list[tuple[Generation, Any, Any]]:
         """Computes each generation's states for a one-event block, without storing them."""
-        accepted_events, states = block.accepted, []
+        accepted_events, states = block.accepted_events, []
         for view, algebra in self._algebras.items():
             if not algebra.is_joined:
                 list(algebra.rows(accepted_events))
@@ -364,33 +368,38 @@ class StreamProcessor:
                 events = self._select_events(generation, block, accepted_events)
                 if events is None:
                     continue
-                new_states = generation.try_rows(list(algebra.rows(events)))
+                new_states = generation.dry_run_rows(list(algebra.rows(events)))
                 states.append((generation, new_states, events))
         return states
 
     def _generations_for(self, view: str) -> list[Generation]:
         return [g for version, g in self._generations.items() if version.view == view]
 
-    def _classify(self, events: Sequence[Event]) -> Block:
+    def _classify(self, events: Sequence[Event]) -> EventBlock:
         """Assigns an outcome to each event and marks duplicates."""
         block = self._classifier(events)
         if not self._source.id_columns:
             return block
-        return self._ids.judge(block, id_digests(event_ids(block.events, self._source)))
+        return self._seen_ids.mark_duplicates(
+            block, id_digests(event_ids(block.events, self._source))
+        )
 
-    def _read_block(self, offset: int, limit: int) -> Block | None:
+    def _read_block(self, offset: int, limit: int) -> EventBlock | None:
         events = self._log.read(self._partition, offset, limit)
         return self._classify(events) if events else None
 
     def _flush(self, watermark: int | None) -> None:
-        self._reconcile()
-        times = [time for time in (watermark, self._tally.newest) if time is not None]
+        self._reconcile_heads()
+        times = [time for time in (watermark, self._outcome_counts.newest) if time is not None]
         for generation in self._generations.values():
             generation.advance_watermark(max([generation.version.cut, *times]))
         generations = list(self._generations.values())
-        meta = metadata.flush_meta(self._tally, [g.progress for g in generations]) | self._columns
-        if self._saved == (self.offset, meta):
-            self._oldest_flushed = None
+        meta = (
+            metadata.encode_flush_metadata(self._outcome_counts, [g.progress for g in generations])
+            | self._column_metadata
+        )
+        if self._last_saved_state == (self.offset, meta):
+            self._oldest_flushed_time = None
             return
         # Serialize all states first, so that a serialization error cannot cause a partial write.
         pending_writes = [(generation, *generation.settled()) for generation in generations]
@@ -399,18 +408,20 @@ class StreamProcessor:
             head = generation.head(self.offset)
             self._store.write_head(generation.version, self._partition, cells, head)
             changes |= states
-        changes[IDS] = self._ids.changes()
-        changes[metadata.QUARANTINE] = metadata.quarantine_changes(self._unsaved_quarantine)
-        self._checkpoint.save(self.offset, changes, meta | metadata.landed_meta(self._landed))
-        self._ids.saved()
+        changes[IDS] = self._seen_ids.changes()
+        changes[metadata.QUARANTINE_SPACE] = metadata.quarantine_changes(self._unsaved_quarantine)
+        self._checkpoint.save(
+            self.offset, changes, meta | metadata.encode_landing_metadata(self._landing_progress)
+        )
+        self._seen_ids.mark_saved()
         self._unsaved_quarantine.clear()
         for generation in generations:
-            generation.saved()
-        self._saved = (self.offset, meta)
-        self._oldest_flushed, self._oldest_unflushed = self._oldest_unflushed, None
+            generation.mark_saved()
+        self._last_saved_state = (self.offset, meta)
+        self._oldest_flushed_time, self._oldest_unflushed_time = self._oldest_unflushed_time, None
         self._drop_unused_spaces()
 
-    def _reconcile(self) -> None:
+    def _reconcile_heads(self) -> None:
         """Builds heads for newly published versions and drops the heads of retired versions."""
         for view in self._algebras:
             published_versions = self._store.versions(view)
@@ -422,16 +433,16 @@ class StreamProcessor:
             for version in versions_without_head(
                 published_versions, self._generations, self._partition
             ):
-                if version not in self._unbuildable:
-                    self._build_if_possible(version)
+                if version not in self._unbuildable_versions:
+                    self._try_build_head(version)
 
-    def _build_if_possible(self, version: Version) -> None:
+    def _try_build_head(self, version: Version) -> None:
         """Builds a head and logs any failure. Permanent failures are not retried."""
         try:
             self._generations[version] = self._build_head(version)
         except TondoError as error:
             if not isinstance(error, Unavailable):
-                self._unbuildable.add(version)
+                self._unbuildable_versions.add(version)
             _log.error(
                 "cannot build the head for view %s, version %s",
                 version.view,
@@ -444,7 +455,7 @@ class StreamProcessor:
         for space in self._checkpoint.spaces():
             if space_belongs_to_head(space, version):
                 self._checkpoint.drop(space)
-        join_positions = self._joins.begin(self._algebras[version.view], version)
+        join_positions = self._join_manager.begin(self._algebras[version.view], version)
         first_offset = first_retained_offset(self._log, self._partition)
         read_expired = partial(
             read_expired_blocks,
@@ -459,7 +470,9 @@ class StreamProcessor:
             self._create_generation,
             GenerationProgress(version, None, version.cut, joined=join_positions),
         )
-        return self._replay.head(version.view, create_generation, start, self.offset, read_expired)
+        return self._head_builder.head(
+            version.view, create_generation, start, self.offset, read_expired
+        )
 
     def _drop_failed_attempts(self, version: Version) -> None:
         """Drops generations left over from failed builds of the same version number."""
@@ -471,7 +484,7 @@ class StreamProcessor:
         """Removes the states of generations that no longer exist."""
         live_spaces = {
             IDS,
-            metadata.QUARANTINE,
+            metadata.QUARANTINE_SPACE,
             metadata.SKIPPED_SPACE,
             *(space for g in self._generations.values() for space in g.spaces),
         }

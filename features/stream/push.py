@@ -16,11 +16,15 @@ import pyarrow.compute as pc
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.json_rows import names_of, values_of
-from tondo.features.reading.json_text import may_repeat_keys, parse_json, repeated_keys
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import cast_piece
+from tondo.features.reading.column import ConversionWarnings
+from tondo.features.reading.json_rows import column_values, field_paths
+from tondo.features.reading.json_text import (
+    find_duplicate_keys,
+    may_have_duplicate_keys,
+    parse_json,
+)
+from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.table import cast_batch
 from tondo.features.stream.log import EventLog
 from tondo.features.values.naming import did_you_mean
 
@@ -34,7 +38,7 @@ Rows = Sequence[Mapping[str, Any]]
 _PendingAppend = tuple[Rows, "Future[int]"]
 
 
-def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
+def parse_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
     """Parses a request body: a JSON object, a list of objects, or NDJSON if ``lines`` is set.
 
     Raises BadInput if the body is malformed, is empty or contains more than MAX_EVENTS events.
@@ -53,11 +57,11 @@ def read_events(body: bytes, *, lines: bool = False) -> list[dict[str, Any]]:
     return events
 
 
-def typed_events(
+def cast_events(
     source: Source,
     events: Sequence[Mapping[str, Any]],
     max_time: int,
-    remarks: Remarks | None = None,
+    remarks: ConversionWarnings | None = None,
 ) -> pa.Table:
     """Converts events to the source's column types. Omitted fields become null.
 
@@ -69,20 +73,22 @@ def typed_events(
     for number, event in enumerate(events, 1):
         if event.keys() <= fields.keys():
             continue
-        for name in set(names_of(event, fields)).difference(fields):
+        for name in set(field_paths(event, fields)).difference(fields):
             raise BadInput(
                 f"{source.name}, row {number}: unknown field {name!r}",
                 did_you_mean(name, fields, "fields"),
             )
-    piece = Piece({name: values_of(events, name) for name in fields}, len(events))
+    piece = FileBatch({name: column_values(events, name) for name in fields}, len(events))
     names = {name: name for name in fields}
-    rows = cast_piece(source.name, piece, schema, source.format, names, remarks or Remarks())
+    rows = cast_batch(
+        source.name, piece, schema, source.format, names, remarks or ConversionWarnings()
+    )
     _check_times(source, rows, max_time)
     return rows
 
 
 def _parse_json_body(body: bytes) -> list[Any]:
-    data = _parse(body, "the body")
+    data = _parse_json(body, "the body")
     if (
         isinstance(data, dict)
         and data.keys() == {EVENTS_KEY}
@@ -95,14 +101,14 @@ def _parse_json_body(body: bytes) -> list[Any]:
 def _parse_ndjson(body: bytes) -> Iterator[Any]:
     for line_number, line in enumerate(body.splitlines(), 1):
         if line.strip():
-            yield _parse(line, f"line {line_number}")
+            yield _parse_json(line, f"line {line_number}")
 
 
-def _parse(text: bytes, location: str) -> Any:
+def _parse_json(text: bytes, location: str) -> Any:
     """Parses JSON. Raises BadInput if it is invalid or has a duplicate key."""
     try:
         value = parse_json(text)
-        duplicate_keys = repeated_keys(text) if may_repeat_keys(text, value) else []
+        duplicate_keys = find_duplicate_keys(text) if may_have_duplicate_keys(text, value) else []
     except (JSONDecodeError, RecursionError) as error:
         raise BadInput(f"{location} is not valid JSON: {error}", _FORMAT_HINT) from None
     if duplicate_keys:
@@ -140,7 +146,7 @@ class SharedAppender:
     def __init__(self, log: EventLog, partition: int, timeout_s: float) -> None:
         self._log, self._partition = log, partition
         self._timeout_s = timeout_s
-        self._waiting: list[_PendingAppend] = []
+        self._pending_appends: list[_PendingAppend] = []
         self._mutex = threading.Lock()
         self._append_lock = threading.Lock()
 
@@ -152,10 +158,10 @@ class SharedAppender:
         """
         future: Future[int] = Future()
         with self._mutex:
-            self._waiting.append((rows, future))
+            self._pending_appends.append((rows, future))
         if self._append_lock.acquire(timeout=self._timeout_s):
             try:
-                self._append_waiting()
+                self._drain_queue()
             finally:
                 self._append_lock.release()
         elif self._cancel(future):
@@ -165,13 +171,15 @@ class SharedAppender:
     def _cancel(self, future: Future[int]) -> bool:
         """Cancels a queued append. Returns False if the append has already started."""
         with self._mutex:
-            queue_length = len(self._waiting)
-            self._waiting = [call for call in self._waiting if call[1] is not future]
-            return len(self._waiting) < queue_length
+            queue_length = len(self._pending_appends)
+            self._pending_appends = [
+                call for call in self._pending_appends if call[1] is not future
+            ]
+            return len(self._pending_appends) < queue_length
 
-    def _append_waiting(self) -> None:
+    def _drain_queue(self) -> None:
         with self._mutex:
-            batch, self._waiting = self._waiting, []
+            batch, self._pending_appends = self._pending_appends, []
         if batch and not self._append_batch(batch):
             for call in batch:  # an invalid row must not affect the rows of other calls
                 self._append_batch([call])

@@ -8,17 +8,17 @@ from itertools import chain
 
 import numpy as np
 
-from tondo.features.algebra.view import event_ids, micros
-from tondo.features.batch.shares import tile_updates
+from tondo.features.algebra.view import event_ids, to_micros_array
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
 from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.checkpoint_metadata import load_skipped_offsets
+from tondo.features.stream.classifier import ACCEPTED, EventBlock, truncate_reason
 from tondo.features.stream.generation import Generation
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.landing import BLOCK, BlockReader
-from tondo.features.stream.screen import ACCEPTED, Block, truncate_reason
 
 _log = logging.getLogger("tondo.stream")
 
@@ -47,7 +47,7 @@ class HeadBuilder:
         create_generation: Callable[[], Generation],
         start: int,
         end: int,
-        read_expired: Callable[[int], Iterator[Block]],
+        read_expired: Callable[[int], Iterator[EventBlock]],
     ) -> Generation:
         """Builds a view's generation from the events with offsets in [start, end).
 
@@ -56,10 +56,10 @@ class HeadBuilder:
         expired from the log.
         """
         skipped_offsets = load_skipped_offsets(self._checkpoint, view)
-        is_suspect = start < self._attempts.suspect_until(view)
+        is_suspect = start < self._attempts.suspect_end_offset(view)
         self._attempts.begin(end, view)
 
-        def iter_blocks(limit: int) -> Iterator[Block]:
+        def iter_blocks(limit: int) -> Iterator[EventBlock]:
             expired_skips = {offset for offset in skipped_offsets if offset < start}
             expired_blocks = (
                 block
@@ -68,18 +68,22 @@ class HeadBuilder:
             )
             return chain(expired_blocks, self._blocks(start, end, limit, skipped_offsets))
 
-        generation = None if is_suspect else self._fill(create_generation(), iter_blocks(BLOCK))
+        generation = (
+            None if is_suspect else self._replay_blocks(create_generation(), iter_blocks(BLOCK))
+        )
         if generation is None:
-            generation = self._fill_one_by_one(create_generation(), iter_blocks(1))
+            generation = self._replay_one_by_one(create_generation(), iter_blocks(1))
         self._attempts.clear(view)
         self._attempts.begin(end)
         return generation
 
-    def _fill(self, generation: Generation, blocks: Iterator[Block]) -> Generation | None:
+    def _replay_blocks(
+        self, generation: Generation, blocks: Iterator[EventBlock]
+    ) -> Generation | None:
         """Adds the blocks' accepted events to a generation. Returns None if any event fails."""
         try:
             for block in blocks:
-                events = generation.select(block, block.accepted)
+                events = generation.select(block, block.accepted_events)
                 generation.add(tile_updates(generation.algebra, events), events)
             generation.settled()
         except self._storage_errors:
@@ -88,13 +92,15 @@ class HeadBuilder:
             return None
         return generation
 
-    def _fill_one_by_one(self, generation: Generation, blocks: Iterator[Block]) -> Generation:
+    def _replay_one_by_one(
+        self, generation: Generation, blocks: Iterator[EventBlock]
+    ) -> Generation:
         """Adds single-event blocks to a generation, skipping events that fail."""
         for block in blocks:
-            events = generation.select(block, block.accepted)
+            events = generation.select(block, block.accepted_events)
             try:
                 with self._attempts.isolate(block.end - 1):
-                    states = generation.try_rows(list(generation.algebra.rows(events)))
+                    states = generation.dry_run_rows(list(generation.algebra.rows(events)))
             except self._storage_errors:
                 raise
             except Exception as error:
@@ -106,7 +112,7 @@ class HeadBuilder:
 
     def _blocks(
         self, start: int, end: int, limit: int, skipped_offsets: frozenset[int]
-    ) -> Iterator[Block]:
+    ) -> Iterator[EventBlock]:
         """Yields blocks of classified events, excluding the skipped offsets."""
         for stop in [*sorted(offset for offset in skipped_offsets if start <= offset < end), end]:
             while start < stop:
@@ -125,7 +131,7 @@ def failure_reason(error: Exception) -> str:
 
 def read_expired_blocks(
     lake: Lake, source: Source, partition: int, start_time: int, first_log_offset: int, limit: int
-) -> Iterator[Block]:
+) -> Iterator[EventBlock]:
     """Yields accepted events from the lake that have expired from the log.
 
     Selects events with offsets below ``first_log_offset`` that became available at or after
@@ -134,17 +140,19 @@ def read_expired_blocks(
     """
     if first_log_offset == 0 or source.table not in lake.tables():
         return
-    columns = [*source.columns, PARTITION, OFFSET]
+    columns = [*source.columns, PARTITION_COLUMN, OFFSET_COLUMN]
     conditions = [
-        Condition(PARTITION, "==", partition),
-        Condition(OFFSET, "<", first_log_offset),
+        Condition(PARTITION_COLUMN, "==", partition),
+        Condition(OFFSET_COLUMN, "<", first_log_offset),
         Condition(source.available_at, ">=", start_time),
     ]
-    expired_events = lake.scan(source.table, columns=columns, where=conditions).sort_by(OFFSET)
+    expired_events = lake.scan(source.table, columns=columns, where=conditions).sort_by(
+        OFFSET_COLUMN
+    )
     for start in range(0, expired_events.num_rows, limit):
         events = expired_events.slice(start, limit)
         outcomes = np.full(events.num_rows, ACCEPTED, dtype=np.int8)
-        end = events.column(OFFSET)[-1].as_py() + 1
-        latest_time = int(micros(events.column(source.available_at))[-1])
+        end = events.column(OFFSET_COLUMN)[-1].as_py() + 1
+        latest_time = int(to_micros_array(events.column(source.available_at))[-1])
         ids = id_digests(event_ids(events, source)) if source.id_columns else None
-        yield Block(events, outcomes, {}, end, latest_time, ids)
+        yield EventBlock(events, outcomes, {}, end, latest_time, ids)

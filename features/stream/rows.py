@@ -22,7 +22,7 @@ PackedRow = tuple[bytes, bool]
 """A JSON-encoded row and a flag that is true if it contains escaped values."""
 
 _PLAIN_TYPES = frozenset({int, str, bool, type(None)})
-_HINT = (
+_SUPPORTED_TYPES_HINT = (
     "Keys must be strings. Values must be None, booleans, 64-bit integers, floats, strings, "
     "lists or dictionaries. Pass timestamps as UTC µs."
 )
@@ -30,10 +30,10 @@ _HINT = (
 
 def pack_rows(rows: Sequence[Mapping[str, Any]]) -> list[PackedRow]:
     """Serializes rows. Raises BadInput with the row number if a row is not serializable."""
-    return [_pack(row_index, row) for row_index, row in enumerate(rows)]
+    return [_pack_row(row_index, row) for row_index, row in enumerate(rows)]
 
 
-def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
+def to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
     """Converts an Arrow table to log rows, with timestamps as UTC µs."""
     columns = [
         as_list(pc.cast(column, pa.int64()) if pa.types.is_timestamp(column.type) else column)
@@ -48,31 +48,33 @@ def unpack_row(payload: bytes, is_escaped: bool) -> dict[str, Any]:
     return {name: _unescape(value) for name, value in row.items()} if is_escaped else row
 
 
-def _pack(row_index: int, row: Mapping[str, Any]) -> PackedRow:
+def _pack_row(row_index: int, row: Mapping[str, Any]) -> PackedRow:
     try:
         return _serialize(row if type(row) is dict else dict(row))
     except (TypeError, ValueError, RecursionError) as error:
-        raise BadInput(f"row {row_index} cannot be written as JSON: {error}", _HINT) from None
+        raise BadInput(
+            f"row {row_index} cannot be written as JSON: {error}", _SUPPORTED_TYPES_HINT
+        ) from None
 
 
 def _serialize(row: dict[str, Any]) -> PackedRow:
     values = row.values()
-    is_json_safe = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_plain, values))
+    is_json_safe = _PLAIN_TYPES.issuperset(map(type, values)) or all(map(_is_json_safe, values))
     text = orjson.dumps(
         row if is_json_safe else {name: _escape(value) for name, value in row.items()}
     )
     return bytes(memoryview(text)), not is_json_safe  # a copy: orjson keeps 4 KiB for every result
 
 
-def _is_plain(value: Any) -> bool:
+def _is_json_safe(value: Any) -> bool:
     """Whether JSON can represent the value without escapes."""
     kind = type(value)
     if kind is float:
         return isfinite(value)
     if kind is list or kind is tuple:
-        return all(map(_is_plain, value))
+        return all(map(_is_json_safe, value))
     if kind is dict:
-        return all(map(_is_plain, value.values())) and value.keys() != {""}
+        return all(map(_is_json_safe, value.values())) and value.keys() != {""}
     return kind in _PLAIN_TYPES
 
 

@@ -25,20 +25,20 @@ from typing import NamedTuple
 from zlib import crc32
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.stream.log import NEVER, NO_ROW, Event
+from tondo.features.stream.log import ERASED_ROW, MIN_TIMESTAMP, Event
 from tondo.features.stream.rows import PackedRow, unpack_row
 from tondo.features.system.files import storage
 
 HEADER_BYTES = 64
 
 _MAGIC = b"TONDOLG1"
-_MARK = struct.Struct("<8sqqq")
-_RECORD = struct.Struct("<IIqB")
-_CHECKSUM = struct.Struct("<I")
-_ESCAPED, _LAST, _ERASED = 1, 2, 4
+_HEADER_STRUCT = struct.Struct("<8sqqq")
+_RECORD_STRUCT = struct.Struct("<IIqB")
+_CHECKSUM_STRUCT = struct.Struct("<I")
+_FLAG_ESCAPED, _FLAG_LAST, _FLAG_ERASED = 1, 2, 4
 _CHUNK_BYTES = (1 << 16, 1 << 20)  # initial and maximum size, so small reads stay cheap
-_STRIDE_BYTES = 1 << 16
-_MAX_MARK_READS = 1_000
+_INDEX_INTERVAL_BYTES = 1 << 16
+_MAX_HEADER_READS = 1_000
 _RESTORE_HINT = "Restore the file from a backup. No event was skipped."
 
 
@@ -62,12 +62,12 @@ class SegmentRecord(NamedTuple):
     @property
     def last(self) -> bool:
         """Whether this record is the last in its append."""
-        return self.flags & _LAST != 0
+        return self.flags & _FLAG_LAST != 0
 
     @property
-    def erased(self) -> bool:
+    def is_erased(self) -> bool:
         """Whether the event was erased."""
-        return self.flags & _ERASED != 0
+        return self.flags & _FLAG_ERASED != 0
 
     @property
     def after(self) -> SegmentPosition:
@@ -90,20 +90,20 @@ def first_offset(path: Path) -> int:
     return int(path.stem)
 
 
-def encode_mark(durable_end: SegmentPosition, base_offset: int) -> bytes:
+def encode_header(durable_end: SegmentPosition, base_offset: int) -> bytes:
     """Encodes the header of a segment that is durable up to the given position."""
-    body = _MARK.pack(_MAGIC, *durable_end)
-    return body + _CHECKSUM.pack(crc32(body, base_offset & 0xFFFFFFFF))
+    body = _HEADER_STRUCT.pack(_MAGIC, *durable_end)
+    return body + _CHECKSUM_STRUCT.pack(crc32(body, base_offset & 0xFFFFFFFF))
 
 
-def read_mark(fd: int, path: Path) -> SegmentPosition:
+def read_durable_end(fd: int, path: Path) -> SegmentPosition:
     """Returns the end of a segment's durable data. Raises DamagedData for an invalid mark."""
     base_offset = first_offset(path)
-    for _ in range(_MAX_MARK_READS):  # a concurrent write can cause a torn read
-        data = os.pread(fd, _MARK.size + _CHECKSUM.size, 0)
-        if len(data) == _MARK.size + _CHECKSUM.size:
-            durable_end = SegmentPosition(*_MARK.unpack_from(data)[1:])
-            if data == encode_mark(durable_end, base_offset):
+    for _ in range(_MAX_HEADER_READS):  # a concurrent write can cause a torn read
+        data = os.pread(fd, _HEADER_STRUCT.size + _CHECKSUM_STRUCT.size, 0)
+        if len(data) == _HEADER_STRUCT.size + _CHECKSUM_STRUCT.size:
+            durable_end = SegmentPosition(*_HEADER_STRUCT.unpack_from(data)[1:])
+            if data == encode_header(durable_end, base_offset):
                 return durable_end
     raise DamagedData(f"the header mark in log segment {path} is damaged", _RESTORE_HINT)
 
@@ -115,22 +115,22 @@ def encode_records(
     parts: list[bytes] = []
     last_index = len(rows) - 1
     for index, (payload, is_escaped) in enumerate(rows):
-        flags = (_ESCAPED if is_escaped else 0) | (_LAST if index == last_index else 0)
-        body = _RECORD.pack(0, len(payload), appended_at, flags)[4:] + payload
-        parts += (_CHECKSUM.pack(crc32(body, (start.offset + index) & 0xFFFFFFFF)), body)
+        flags = (_FLAG_ESCAPED if is_escaped else 0) | (_FLAG_LAST if index == last_index else 0)
+        body = _RECORD_STRUCT.pack(0, len(payload), appended_at, flags)[4:] + payload
+        parts += (_CHECKSUM_STRUCT.pack(crc32(body, (start.offset + index) & 0xFFFFFFFF)), body)
     data = b"".join(parts)
     return data, SegmentPosition(start.offset + len(rows), start.position + len(data), appended_at)
 
 
-def erased_record(record: SegmentRecord) -> tuple[int, bytes]:
+def build_tombstone(record: SegmentRecord) -> tuple[int, bytes]:
     """Returns a record's byte position and the tombstone to overwrite it with.
 
     The tombstone has the same length as the record, so no other record moves.
     """
-    flags = _ERASED | record.flags & _LAST
+    flags = _FLAG_ERASED | record.flags & _FLAG_LAST
     blank_payload = b"{}".ljust(len(record.payload))
-    body = _RECORD.pack(0, len(blank_payload), record.appended_at, flags)[4:] + blank_payload
-    checksum = _CHECKSUM.pack(crc32(body, record.offset & 0xFFFFFFFF))
+    body = _RECORD_STRUCT.pack(0, len(blank_payload), record.appended_at, flags)[4:] + blank_payload
+    checksum = _CHECKSUM_STRUCT.pack(crc32(body, record.offset & 0xFFFFFFFF))
     return record.end - len(checksum) - len(body), checksum + body
 
 
@@ -141,14 +141,14 @@ def iter_records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iter
         chunk = _read_chunk(fd, position, min(chunk_bytes, stop - position), stop)
         chunk_bytes = min(2 * chunk_bytes, _CHUNK_BYTES[1])
         view, cursor, size = memoryview(chunk), 0, len(chunk)
-        while cursor + _RECORD.size <= size:
-            checksum, length, appended_at, flags = _RECORD.unpack_from(chunk, cursor)
-            end = cursor + _RECORD.size + length
+        while cursor + _RECORD_STRUCT.size <= size:
+            checksum, length, appended_at, flags = _RECORD_STRUCT.unpack_from(chunk, cursor)
+            end = cursor + _RECORD_STRUCT.size + length
             if end > size:
                 break
             if crc32(view[cursor + 4 : end], offset & 0xFFFFFFFF) != checksum or not length:
                 raise _corruption_error(path, offset, position + cursor)
-            payload = chunk[cursor + _RECORD.size : end]
+            payload = chunk[cursor + _RECORD_STRUCT.size : end]
             yield SegmentRecord(offset, appended_at, payload, flags, position + end)
             offset, cursor = offset + 1, end
         if cursor == 0:  # not even one complete record
@@ -159,9 +159,9 @@ def iter_records(fd: int, path: Path, start: SegmentPosition, stop: int) -> Iter
 def _read_chunk(fd: int, position: int, min_bytes: int, stop: int) -> bytes:
     """Reads ``min_bytes`` bytes, or more if needed to complete the first record."""
     chunk = os.pread(fd, min_bytes, position)
-    if len(chunk) < _RECORD.size:
+    if len(chunk) < _RECORD_STRUCT.size:
         return chunk
-    record_size = _RECORD.size + int(_RECORD.unpack_from(chunk)[1])
+    record_size = _RECORD_STRUCT.size + int(_RECORD_STRUCT.unpack_from(chunk)[1])
     needs_more = len(chunk) < record_size <= stop - position
     return os.pread(fd, record_size, position) if needs_more else chunk
 
@@ -181,25 +181,25 @@ class Segment:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.first = first_offset(path)
-        self._index = [SegmentPosition(self.first, HEADER_BYTES, NEVER)]
+        self._index = [SegmentPosition(self.first, HEADER_BYTES, MIN_TIMESTAMP)]
         self._cursor = self._index[0]
 
     def end(self) -> SegmentPosition:
         """Returns the position after the last durable event."""
         with self._open() as fd:
-            return read_mark(fd, self.path)
+            return read_durable_end(fd, self.path)
 
     def read(self, offset: int, limit: int) -> tuple[list[Event], SegmentPosition]:
         """Returns up to ``limit`` events starting at ``offset``, and the segment's end."""
         with self._open() as fd:
-            end = read_mark(fd, self.path)
+            end = read_durable_end(fd, self.path)
             events: list[Event] = []
             if offset < end.offset:
                 start = self._find_scan_start(offset)
-                records = islice(self._walk(fd, start, end), offset - start.offset, None)
+                records = islice(self._scan_records(fd, start, end), offset - start.offset, None)
                 for record in islice(records, limit):
-                    is_escaped = record.flags & _ESCAPED != 0
-                    row = NO_ROW if record.erased else unpack_row(record.payload, is_escaped)
+                    is_escaped = record.flags & _FLAG_ESCAPED != 0
+                    row = ERASED_ROW if record.is_erased else unpack_row(record.payload, is_escaped)
                     events.append(Event(record.offset, record.appended_at, row))
                 if events:
                     self._cursor = record.after
@@ -208,11 +208,11 @@ class Segment:
     def offset_at(self, appended_at: int) -> int:
         """Returns the first offset appended at or after a timestamp, or else the end offset."""
         with self._open() as fd:
-            end = read_mark(fd, self.path)
+            end = read_durable_end(fd, self.path)
             index = bisect_left(self._index, appended_at, key=lambda entry: entry.before) - 1
             matching_offsets = (
                 record.offset
-                for record in self._walk(fd, self._index[max(index, 0)], end)
+                for record in self._scan_records(fd, self._index[max(index, 0)], end)
                 if record.appended_at >= appended_at
             )
             return next(matching_offsets, end.offset)
@@ -222,12 +222,12 @@ class Segment:
         cursor = self._cursor
         return max(self._index[index], cursor) if cursor.offset <= offset else self._index[index]
 
-    def _walk(
+    def _scan_records(
         self, fd: int, start: SegmentPosition, end: SegmentPosition
     ) -> Iterator[SegmentRecord]:
         offset = start.offset
         for record in iter_records(fd, self.path, start, end.position):
-            if record.end >= self._index[-1].position + _STRIDE_BYTES:
+            if record.end >= self._index[-1].position + _INDEX_INTERVAL_BYTES:
                 self._index.append(record.after)
             offset += 1
             yield record

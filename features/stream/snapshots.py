@@ -58,7 +58,7 @@ class _SnapshotRecord(NamedTuple):
         return f"{self.offset:020}-{self.digest}"
 
 
-class Snapshots:
+class CheckpointSnapshots:
     """Manages a partition's checkpoint snapshots.
 
     The snapshot index is in ``marker_store``, which defaults to marker files in ``folder``. If two
@@ -71,12 +71,12 @@ class Snapshots:
     ) -> None:
         self._folder = folder
         self._artifacts = artifacts
-        self._marks = marker_store or FolderMarkerStore(folder)
+        self._marker_store = marker_store or FolderMarkerStore(folder)
         self._lock = threading.Lock()
 
     def offset(self) -> int:
         """Returns the latest snapshot's offset, or 0 if no snapshot exists."""
-        return max((record.offset for record in self._records()), default=0)
+        return max((record.offset for record in self._list_records()), default=0)
 
     def take(self, checkpoint: Checkpoint) -> int:
         """Snapshots a checkpoint if it has advanced, and returns the latest snapshot's offset."""
@@ -87,12 +87,12 @@ class Snapshots:
             with checkpoint.copied() as copy_folder:
                 with Checkpoint(copy_folder) as snapshot:
                     offset = snapshot.offset()
-                self._store(offset, copy_folder / DATA_FILE)
+                self._store_snapshot(offset, copy_folder / DATA_FILE)
             return offset
 
     def restore(self, path: Path, offset: int) -> bool:
         """Restores the latest intact snapshot newer than ``offset``. Returns True on success."""
-        for record in self._records():
+        for record in self._list_records():
             if record.offset <= offset:
                 break
             try:
@@ -107,13 +107,13 @@ class Snapshots:
             return True
         return False
 
-    def copy_latest_from(self, other: Snapshots) -> None:
+    def copy_latest_from(self, other: CheckpointSnapshots) -> None:
         """Copies the partition's latest intact snapshot from another store."""
-        for record in other._records():
+        for record in other._list_records():
             if record.offset <= self.offset():
                 return
             with suppress(DamagedData, NotFound):
-                self._store(record.offset, other._artifacts.path(record.digest))
+                self._store_snapshot(record.offset, other._artifacts.path(record.digest))
                 return
 
     def erase(self, should_erase: CellPredicate, byte_patterns: Sequence[bytes]) -> int:
@@ -121,7 +121,7 @@ class Snapshots:
         copy_dir, erased_count, clean_records = self._folder / "copy", 0, []
         with storage(self._folder, "snapshot store"):
             shutil.rmtree(copy_dir, ignore_errors=True)
-            for offset, digest in self._records():
+            for offset, digest in self._list_records():
                 try:
                     source = self._artifacts.path(digest)
                 except (DamagedData, NotFound):
@@ -135,25 +135,27 @@ class Snapshots:
             self._replace_records(clean_records)
         return erased_count
 
-    def _store(self, offset: int, file: Path) -> None:
+    def _store_snapshot(self, offset: int, file: Path) -> None:
         record = _SnapshotRecord(offset, self._artifacts.put(file))
         with storage(self._folder, "snapshot store"):
-            self._replace_records(sorted({record, *self._records()}, reverse=True)[:_MAX_SNAPSHOTS])
+            self._replace_records(
+                sorted({record, *self._list_records()}, reverse=True)[:_MAX_SNAPSHOTS]
+            )
 
     def _replace_records(self, records: Sequence[_SnapshotRecord]) -> None:
         """Replaces the stored records, then deletes files that are no longer referenced."""
-        old_names = [record.name for record in self._records()]
+        old_names = [record.name for record in self._list_records()]
         if records or old_names:
-            self._marks.keep([record.name for record in records], old_names)
+            self._marker_store.keep([record.name for record in records], old_names)
             self._artifacts.keep_only([record.digest for record in records])
 
-    def _records(self) -> list[_SnapshotRecord]:
+    def _list_records(self) -> list[_SnapshotRecord]:
         """Lists the snapshot records, newest first."""
-        names = map(_RECORD_PATTERN.fullmatch, self._marks.names())
+        names = map(_RECORD_PATTERN.fullmatch, self._marker_store.names())
         return sorted((_SnapshotRecord(int(n[1]), n[2]) for n in names if n), reverse=True)
 
 
-def open_checkpoint(path: Path, snapshots: Snapshots) -> Checkpoint:
+def open_checkpoint(path: Path, snapshots: CheckpointSnapshots) -> Checkpoint:
     """Opens a checkpoint, restoring it from a snapshot if it is stale, damaged or missing.
 
     The processor replays any later events from the log. Raises Conflict if this process already has

@@ -12,7 +12,7 @@ from tondo.features.stream.checkpoint import Checkpoint
 
 MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
-Changes: TypeAlias = Mapping[str, Sequence[Cell]]
+CheckpointChanges: TypeAlias = Mapping[str, Sequence[Cell]]
 """New values, by checkpoint space."""
 
 
@@ -26,11 +26,11 @@ class StateCache:
         self.space = space
         self.touched: set[bytes] = set()
         self._slots, self._checkpoint = slots, checkpoint
-        self._by_key: dict[bytes, EntityState] = {}
+        self._states_by_key: dict[bytes, EntityState] = {}
 
-    def of(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
+    def load(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
         """Loads these entities' states into the cache, and returns the whole mutable cache."""
-        states, slots = self._by_key, self._slots
+        states, slots = self._states_by_key, self._slots
         missing_keys = [key for key in keys if key not in states]
         for key, raw_state in zip(
             missing_keys, self._checkpoint.get(self.space, missing_keys), strict=True
@@ -47,14 +47,14 @@ class StateCache:
         """
         cells, states = [], []
         for key in sorted(self.touched):
-            state = self._by_key[key]
+            state = self._states_by_key[key]
             state.settle(state.newest + 1)
             cells.append((key, state.pack_head()))
             states.append((key, state.dump()))
         return cells, states
 
-    def saved(self) -> None:
+    def mark_saved(self) -> None:
         """Marks all states as saved, and clears the cache if it has grown too large."""
         self.touched.clear()
-        if len(self._by_key) > MAX_CACHED_ENTITIES:
-            self._by_key.clear()
+        if len(self._states_by_key) > MAX_CACHED_ENTITIES:
+            self._states_by_key.clear()

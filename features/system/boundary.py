@@ -30,7 +30,7 @@ _OS_HINTS: tuple[tuple[Any, str], ...] = (
     (ConnectionError | TimeoutError, "Check that the server is running, and try again."),
     (OSError, "Check the path, its permissions and the free disk space."),
 )
-_FIELDS: dict[type[Exception], tuple[str, ...]] = {
+_EXCEPTION_ATTRIBUTES: dict[type[Exception], tuple[str, ...]] = {
     OSError: ("errno", "strerror", "filename", "filename2"),
     ImportError: ("msg", "name", "path"),
     UnicodeError: ("encoding", "object", "start", "end", "reason"),
@@ -71,7 +71,7 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     if isinstance(error, OSError):
         prefix = f"{error.filename}: " if error.filename else ""
         message = f"{prefix}{error.strerror or error}"
-        message = message or summary_of(error)
+        message = message or summarize_exception(error)
         hint = next(hint for base, hint in _OS_HINTS if isinstance(error, base))
     elif isinstance(error, MemoryError):
         message = f"not enough memory: {error}".removesuffix(": ")
@@ -84,11 +84,13 @@ def wrap_error(error: Exception, explanation: tuple[str, str] | None = None) -> 
     elif explanation:
         message, hint = explanation
     else:
-        kind, message = Unexpected, f"unexpected error: {summary_of(error)}"
+        kind, message = Unexpected, f"unexpected error: {summarize_exception(error)}"
         hint = "This is probably a bug in Tondo. Please report it with the traceback."
     result = _create_wrapper(kind, type(error), message, hint)
     result.__dict__.update({**error.__dict__, "what": message, "hint": hint})
-    for name in (n for base, names in _FIELDS.items() if isinstance(error, base) for n in names):
+    for name in (
+        n for base, names in _EXCEPTION_ATTRIBUTES.items() if isinstance(error, base) for n in names
+    ):
         if (value := getattr(error, name, None)) is not None:
             setattr(result, name, value)
     result.args, result.__cause__ = error.args, error
@@ -114,7 +116,7 @@ def _combined_class(
     return type(name, (wrapper_class, original_class), {"__module__": __name__})
 
 
-def summary_of(error: BaseException) -> str:
+def summarize_exception(error: BaseException) -> str:
     """Formats an exception as ``Type: message``, stripping any embedded stack trace."""
     message = str(error).strip().partition("\nStack trace:")[0].strip()
     return f"{type(error).__name__}: {message}" if message else type(error).__name__

@@ -11,14 +11,16 @@ from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
 from tondo.features.system.clock import Clock
 
 Result = TypeVar("Result")
-Work = Callable[[], None]
+BackgroundTask = Callable[[], None]
 
 _HISTORY_MASK = (1 << 32) - 1
 _BAD_CALL_THRESHOLD = 16
-_TOO_SLOW = Unavailable("several calls took too long", "Check whether the server is overloaded.")
+_SLOW_CALLS_ERROR = Unavailable(
+    "several calls took too long", "Check whether the server is overloaded."
+)
 
 
-def run_in_thread(function: Work) -> None:
+def run_in_thread(function: BackgroundTask) -> None:
     """Runs a function in a new daemon thread."""
     threading.Thread(target=function, daemon=True).start()
 
@@ -49,34 +51,36 @@ class Breaker:
         pause_us: int = SECOND,
         probes: int = 1,
         is_failure: Callable[[BaseException], bool] = is_unavailable,
-        beside: Callable[[Work], None] = run_in_thread,
+        beside: Callable[[BackgroundTask], None] = run_in_thread,
     ) -> None:
         self._clock = clock
         self._max_failures = failures
-        self._slow = slow_us
-        self._patience = patience_us
-        self._pause = pause_us
-        self._probes = probes
+        self._slow_threshold_us = slow_us
+        self._max_lost_us = patience_us
+        self._probe_interval_us = pause_us
+        self._required_probes = probes
         self._is_failure = is_failure
         self._run_in_background = beside
-        self._failures_in_a_row = self._lost_us = self._good_probes = 0
-        self._last_probe = self._last_success = 0
-        self._bad_calls = 0  # one bit for each of the last 32 calls, set if it failed or was slow
-        self._last_failure: BaseException = _TOO_SLOW
+        self._consecutive_failures = self._lost_us = self._successful_probes = 0
+        self._last_probe_time = self._last_success_time = 0
+        self._bad_call_bits = (
+            0  # one bit for each of the last 32 calls, set if it failed or was slow
+        )
+        self._last_failure: BaseException = _SLOW_CALLS_ERROR
         self._lock = threading.Lock()
         self.is_open = False
 
     @property
     def is_clean(self) -> bool:
         """Whether none of the last 32 calls failed or was slow."""
-        return not self.is_open and self._bad_calls == 0
+        return not self.is_open and self._bad_call_bits == 0
 
     def call(self, work: Callable[[], Result], slow_us: int = 0) -> Result:
         """Calls ``work`` and returns its result. Raises Unavailable if the breaker is open.
 
         ``slow_us`` overrides the slow-call threshold for this call.
         """
-        threshold_us = slow_us or self._slow
+        threshold_us = slow_us or self._slow_threshold_us
         if not self.is_open:
             return self._run_and_record(work, threshold_us)
         if self._claim_probe():
@@ -87,29 +91,31 @@ class Breaker:
         """Records a call's outcome. ``call`` does this automatically."""
         # A caller's missed deadline is not a failure of the server, but the lost time counts.
         missed_deadline = isinstance(failure, DeadlinePassed)
-        is_bad = elapsed_us >= (slow_us or self._slow) or (
+        is_bad = elapsed_us >= (slow_us or self._slow_threshold_us) or (
             failure is not None and not missed_deadline
         )
         now = self._clock.now()
         with self._lock:
-            self._bad_calls = (self._bad_calls << 1 | is_bad) & _HISTORY_MASK
+            self._bad_call_bits = (self._bad_call_bits << 1 | is_bad) & _HISTORY_MASK
             if failure is None:
-                self._failures_in_a_row = self._lost_us = 0
-                self._last_success = now
-                self._last_failure = _TOO_SLOW if is_bad else self._last_failure
+                self._consecutive_failures = self._lost_us = 0
+                self._last_success_time = now
+                self._last_failure = _SLOW_CALLS_ERROR if is_bad else self._last_failure
             else:
-                self._failures_in_a_row += not missed_deadline
-                self._lost_us += max(min(elapsed_us, now - self._last_success), 0)
+                self._consecutive_failures += not missed_deadline
+                self._lost_us += max(min(elapsed_us, now - self._last_success_time), 0)
                 self._last_failure = failure
             if self.is_open:
-                self._good_probes = 0 if is_bad or missed_deadline else self._good_probes + 1
-                if self._good_probes >= self._probes:
-                    self.is_open, self._bad_calls = False, 0
+                self._successful_probes = (
+                    0 if is_bad or missed_deadline else self._successful_probes + 1
+                )
+                if self._successful_probes >= self._required_probes:
+                    self.is_open, self._bad_call_bits = False, 0
             elif self._should_open():
-                self.is_open, self._good_probes, self._last_probe = True, 0, now
-            elif self._lost_us >= self._patience:
-                self.is_open, self._good_probes = True, self._probes - 1
-                self._last_probe = now - self._pause
+                self.is_open, self._successful_probes, self._last_probe_time = True, 0, now
+            elif self._lost_us >= self._max_lost_us:
+                self.is_open, self._successful_probes = True, self._required_probes - 1
+                self._last_probe_time = now - self._probe_interval_us
 
     def _run_and_record(self, work: Callable[[], Result], threshold_us: int) -> Result:
         start, failure = self._clock.now(), None
@@ -122,8 +128,8 @@ class Breaker:
             self.note(failure, self._clock.now() - start, threshold_us)
 
     def _should_open(self) -> bool:
-        is_failing = self._failures_in_a_row >= self._max_failures
-        return is_failing or self._bad_calls.bit_count() >= _BAD_CALL_THRESHOLD
+        is_failing = self._consecutive_failures >= self._max_failures
+        return is_failing or self._bad_call_bits.bit_count() >= _BAD_CALL_THRESHOLD
 
     def _probe(self, work: Callable[[], object], threshold_us: int) -> None:
         try:
@@ -135,9 +141,9 @@ class Breaker:
         """Claims the next probe if one is due. Returns True if the caller must run it."""
         now = self._clock.now()
         with self._lock:
-            is_due = not 0 <= now - self._last_probe < self._pause
+            is_due = not 0 <= now - self._last_probe_time < self._probe_interval_us
             if is_due:
-                self._last_probe = now
+                self._last_probe_time = now
         return is_due
 
 

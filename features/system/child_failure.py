@@ -18,7 +18,9 @@ class ChildFailure:
     is_transient: bool = False
 
     @classmethod
-    def of(cls, error: Exception, *, default_what: str, default_hint: str) -> ChildFailure:
+    def from_exception(
+        cls, error: Exception, *, default_what: str, default_hint: str
+    ) -> ChildFailure:
         """Builds a report from an exception. Non-Tondo errors get the default message and hint."""
         if isinstance(error, TondoError):
             return cls(error.what, error.hint, is_transient(error))

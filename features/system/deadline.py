@@ -49,9 +49,9 @@ class _NoDeadline(Deadline):
 
 
 NO_DEADLINE = _NoDeadline()
-_CURRENT: ContextVar[Deadline] = ContextVar("tondo_deadline", default=NO_DEADLINE)
+_CURRENT_DEADLINE: ContextVar[Deadline] = ContextVar("tondo_deadline", default=NO_DEADLINE)
 
-current_deadline = _CURRENT.get
+current_deadline = _CURRENT_DEADLINE.get
 """Returns the deadline of the current context."""
-set_deadline = _CURRENT.set
+set_deadline = _CURRENT_DEADLINE.set
 """Sets the deadline of the current context."""

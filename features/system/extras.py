@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from importlib.util import find_spec
 
-EXTRAS = {
+EXTRA_BY_MODULE = {
     "a2wsgi": "mlflow",
     "adbc_driver_manager": "postgres",
     "adbc_driver_postgresql": "postgres",
@@ -36,7 +36,7 @@ EXTRAS = {
 
 def module_install_hint(module: str | None) -> str:
     """Returns the install hint for a missing module, or "" if no extra provides it."""
-    extra = EXTRAS.get((module or "").partition(".")[0])
+    extra = EXTRA_BY_MODULE.get((module or "").partition(".")[0])
     return f'Run: pip install "tondo[{extra}]"' if extra else ""
 
 
@@ -46,6 +46,6 @@ def install_hint(error: BaseException) -> str:
     return module_install_hint(cause.name) if isinstance(cause, ModuleNotFoundError) else ""
 
 
-def is_missing(module: str) -> bool:
+def is_module_missing(module: str) -> bool:
     """Whether the module is not installed. Does not import it."""
     return find_spec(module) is None

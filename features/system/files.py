@@ -29,7 +29,7 @@ def atomic_write(
     """Yields a temporary path that is renamed to ``path`` on success and deleted on failure.
 
     ``temp_path`` defaults to ``path`` with the suffix ``.part``, so the next write reuses what a
-    crash left behind. Concurrent writers must each pass a ``unique_temporary``.
+    crash left behind. Concurrent writers must each pass a ``unique_temp_path``.
     ``sync`` flushes the content to disk first; call ``sync_folder`` to make the name durable too.
     Without ``overwrite``, the first writer wins and later content is discarded.
     """
@@ -37,7 +37,7 @@ def atomic_write(
     try:
         yield temp_path
         if sync:
-            _sync(temp_path, os.O_RDONLY)
+            _fsync_path(temp_path, os.O_RDONLY)
         if overwrite:
             temp_path.replace(path)
         else:
@@ -50,7 +50,7 @@ def atomic_write(
         raise
 
 
-def unique_temporary(path: Path) -> Path:
+def unique_temp_path(path: Path) -> Path:
     """Returns a unique hidden temporary path in the same directory as ``path``."""
     return path.with_name(f".{path.name}.{os.urandom(8).hex()}.part")
 
@@ -71,7 +71,7 @@ def read_or_create(path: Path, text: str) -> str:
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists():
             with atomic_write(
-                path, unique_temporary(path), sync=True, overwrite=False
+                path, unique_temp_path(path), sync=True, overwrite=False
             ) as temp_path:
                 temp_path.write_bytes(text.encode())
         return path.read_text()
@@ -90,10 +90,10 @@ def read_password(path: str, server: str) -> str:
 
 def sync_folder(folder: Path) -> None:
     """Flushes a directory's entries to disk with fsync."""
-    _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
+    _fsync_path(folder, os.O_RDONLY | os.O_DIRECTORY)
 
 
-def _sync(path: Path, flags: int) -> None:
+def _fsync_path(path: Path, flags: int) -> None:
     descriptor = os.open(path, flags)
     try:
         os.fsync(descriptor)

@@ -16,22 +16,22 @@ from urllib.parse import urlsplit
 
 from pyarrow.fs import FileSystem, LocalFileSystem
 
-_DISK = LocalFileSystem()
-_LOCAL = "file://"
+_LOCAL_FS = LocalFileSystem()
+_LOCAL_URL_PREFIX = "file://"
 _MAX_CONCURRENT_READS = 8
 """The number of concurrent reads from object storage, where latency dominates."""
 _File = TypeVar("_File")
 _Result = TypeVar("_Result")
 _GCS_OPTIONS = "?retry_limit_seconds=60"
-_OPTIONS = {"s3": "?allow_delayed_open=true", "gs": _GCS_OPTIONS, "gcs": _GCS_OPTIONS}
+_URI_OPTIONS_BY_SCHEME = {"s3": "?allow_delayed_open=true", "gs": _GCS_OPTIONS, "gcs": _GCS_OPTIONS}
 """PyArrow URI options that avoid extra S3 requests and 15-minute GCS retries."""
 
 
-def file_system(location: str) -> tuple[FileSystem, str]:
+def resolve_file_system(location: str) -> tuple[FileSystem, str]:
     """Resolves a path or URL to a (file system, path) pair."""
     scheme, is_url, address = location.partition("://")
     if not is_url or scheme == "file":
-        return _DISK, location.removeprefix(_LOCAL)
+        return _LOCAL_FS, location.removeprefix(_LOCAL_URL_PREFIX)
     bucket, _, path = address.partition("/")
     filesystem, root = _open_bucket(scheme, bucket)
     return filesystem, f"{root}/{path}"
@@ -39,10 +39,10 @@ def file_system(location: str) -> tuple[FileSystem, str]:
 
 def is_local(location: str) -> bool:
     """Whether a path or URL refers to the local file system."""
-    return isinstance(file_system(location)[0], LocalFileSystem)
+    return isinstance(resolve_file_system(location)[0], LocalFileSystem)
 
 
-def read_each(
+def read_with_prefetch(
     read: Callable[[_File], _Result], files: Sequence[_File], location: str
 ) -> Iterator[_Result]:
     """Yields ``read(file)`` for each file in order, prefetching if ``location`` is remote."""
@@ -65,12 +65,12 @@ def prefetch_map(
             yield futures.popleft().result()
 
 
-def sync(locations: Iterable[str]) -> None:
+def fsync_files(locations: Iterable[str]) -> None:
     """Syncs files and their folders to disk, before the files that they replace are removed.
 
     Files in object storage are skipped, because they are durable once written.
     """
-    paths = {file_system(location)[1] for location in locations if is_local(location)}
+    paths = {resolve_file_system(location)[1] for location in locations if is_local(location)}
     for path in [*paths, *{os.path.dirname(path) for path in paths}]:
         descriptor = os.open(path, os.O_RDONLY)
         try:
@@ -87,7 +87,9 @@ def _open_bucket(scheme: str, bucket: str) -> tuple[FileSystem, str]:
         connection = dict(part.partition("=")[::2] for part in parts)
         if connection.get("AccountName") == host.partition(".")[0]:
             return _connect_azure(connection), container
-    filesystem, root = FileSystem.from_uri(f"{scheme}://{bucket}{_OPTIONS.get(scheme, '')}")
+    filesystem, root = FileSystem.from_uri(
+        f"{scheme}://{bucket}{_URI_OPTIONS_BY_SCHEME.get(scheme, '')}"
+    )
     return filesystem, root.rstrip("/")
 
 

@@ -11,5 +11,5 @@ Details that change during the step follow a colon: ``train: auc 0.7123``.
 """
 
 
-def no_progress(label: str, completed_count: int, total: int) -> None:
+def ignore_progress(label: str, completed_count: int, total: int) -> None:
     """Discards progress reports."""

@@ -14,7 +14,7 @@ def is_project(folder: Path) -> bool:
     return any(os.path.exists(folder / name) for name in PROJECT_FILES)
 
 
-def import_folders(file: Path) -> tuple[Path, Path]:
+def find_import_roots(file: Path) -> tuple[Path, Path]:
     """Returns a file's directory and its project root, which defaults to that directory."""
     markers = (*PROJECT_FILES, DEFINITIONS_FILE)
     project_roots = (p for p in file.parents if any((p / name).exists() for name in markers))

@@ -16,8 +16,8 @@ from pathlib import Path
 from traceback import walk_stack
 from typing import Any, Protocol
 
-_HAPROXY_RULES = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
-_LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
+_HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
+_LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
 
 HEAD_PROGRAM = """
@@ -69,13 +69,15 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
             self._proc: Any = None
-            self._replacing = asyncio.Lock()
-            self._watching: set[asyncio.Task[None]] = set()
+            self._replace_lock = asyncio.Lock()
+            self._monitor_tasks: set[asyncio.Task[None]] = set()
             self._guards: set[asyncio.Task[None]] = set()
-            self._restarts = Counter("tondo_haproxy_restarts_total", "Number of HAProxy restarts")
+            self._restart_counter = Counter(
+                "tondo_haproxy_restarts_total", "Number of HAProxy restarts"
+            )
             self._observer: HAProxyObserver | None = None
             if observe is not None:
-                host = _LOOPBACK.get(self.cfg.frontend_host, self.cfg.frontend_host)
+                host = _LOOPBACK_BY_WILDCARD.get(self.cfg.frontend_host, self.cfg.frontend_host)
                 self._observer = observe(host, self.cfg.frontend_port)
                 # Serve has no option to pass a file to HAProxy, the only program that it runs here.
                 inherited_fds = (self._observer.log_fd,)
@@ -92,7 +94,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)
             for tasks, supervise in (
-                (self._watching, self._watch),
+                (self._monitor_tasks, self._watch),
                 (self._guards, end_with_parent),
             ):
                 tasks.add(task := asyncio.create_task(supervise(process)))
@@ -100,14 +102,14 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             return process
 
         async def _graceful_reload(self) -> None:
-            async with self._replacing:
+            async with self._replace_lock:
                 try:
                     await super()._graceful_reload()
                 except RuntimeError:  # the old or the new process has died meanwhile
                     await self._restart()
 
         async def stop(self) -> None:
-            for task in self._watching:
+            for task in self._monitor_tasks:
                 task.cancel()
             if self._observer is not None:
                 await asyncio.to_thread(self._observer.close)
@@ -116,7 +118,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
         async def _watch(self, process: Any) -> None:
             await process.wait()
             while process is self._proc:
-                async with self._replacing:
+                async with self._replace_lock:
                     if process is self._proc:
                         try:
                             await self._restart()
@@ -129,7 +131,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
             haproxy.logger.warning(
                 f"HAProxy (pid={old_process.pid}) has died or cannot reload: restarting"
             )
-            self._restarts.inc()
+            self._restart_counter.inc()
             live_pids = [
                 str(p.pid) for p in (old_process, *self._old_procs) if p.returncode is None
             ]
@@ -147,12 +149,12 @@ def with_rules(configuration: str, log_fd: int | None = None) -> str:
 
     Requests are logged to the file descriptor ``log_fd``, if there is one.
     """
-    rules = _HAPROXY_RULES.read_text()
+    rules = _HAPROXY_RULES_PATH.read_text()
     if log_fd is not None:
         rules += f"frontend http_frontend\n    log fd@{log_fd} format raw local0\n"
-    extra_sections = [section.partition("\n") for section in _sections(rules)]
+    extra_sections = [section.partition("\n") for section in _split_sections(rules)]
     parts = list[str]()
-    for section in _sections(configuration):
+    for section in _split_sections(configuration):
         header, newline, lines = section.partition("\n")
         added_rules = "".join(
             rules for header_prefix, _, rules in extra_sections if header.startswith(header_prefix)
@@ -165,12 +167,12 @@ def with_rules(configuration: str, log_fd: int | None = None) -> str:
     return "".join(parts)
 
 
-def _sections(configuration: str) -> list[str]:
+def _split_sections(configuration: str) -> list[str]:
     """Splits a configuration into sections, each starting with an unindented keyword."""
     return re.split(r"^(?=\w)", configuration, flags=re.MULTILINE)
 
 
-def listen_on_own_address() -> None:
+def bind_to_node_address() -> None:
     """Binds a starting replica's internal gRPC server to the node's address.
 
     The server unpickles what it receives, and would listen on all interfaces. Serve has no setting
@@ -191,7 +193,7 @@ def listen_on_own_address() -> None:
     replica.add_port_to_grpc_server = bind_to_node
 
 
-def serve_applications() -> Mapping[str, Any]:
+def get_serve_applications() -> Mapping[str, Any]:
     """Returns the details of all Serve applications, keyed by name.
 
     The public ``serve.status`` omits routes and replicas. It is also too slow for polling, because
@@ -210,7 +212,7 @@ def serve_latency_buckets() -> list[float]:
     return list(REQUEST_LATENCY_BUCKETS_MS)
 
 
-def await_proxies() -> None:
+def wait_for_proxies() -> None:
     """Waits until HAProxy has all routes. The public API does this only in ``serve.run``."""
     from ray.serve.context import _get_global_client
 
@@ -229,7 +231,7 @@ def delete_application(name: str) -> None:
     serve.delete(name, _blocking=False)
 
 
-def lean_trainer(ray_class: Any, at_start: Callable[[], None]) -> Any:
+def create_trainer_class(ray_class: Any, at_start: Callable[[], None]) -> Any:
     """Subclasses a Ray trainer to call ``at_start`` in each worker and drop two unused callbacks.
 
     One callback is for Ray datasets. The other frees a dead run's resources, which Ray does anyway,
@@ -336,7 +338,7 @@ def disconnect() -> None:
     ray.shutdown()
 
 
-def stay_disconnected() -> None:
+def prevent_reconnect() -> None:
     """Prevents background threads from reconnecting to Ray while the process exits.
 
     Ray would connect to the most recently started local cluster, which may be the wrong one.
@@ -353,7 +355,9 @@ def _stop_handles() -> None:
         context._global_client.shutdown_cached_handles()
 
 
-def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, str] | None) -> Any:
+def build_cluster_info(
+    url: str, headers: Mapping[str, str], metadata: Mapping[str, str] | None
+) -> Any:
     """Builds the ``ClusterInfo`` that Ray's job client expects from a custom address module.
 
     Ray keeps this protocol for hosted clusters, but does not document it.
@@ -367,7 +371,7 @@ def job_client(dashboard_url: str) -> Any:
     """Connects a Ray job client to a dashboard. Raises OSError or RuntimeError on failure."""
     from ray.job_submission import JobSubmissionClient
 
-    client = _pinned_client(JobSubmissionClient, dashboard_url)
+    client = _create_pinned_client(JobSubmissionClient, dashboard_url)
     client._check_connection_and_version(min_version="2.0")
     return client
 
@@ -377,11 +381,14 @@ def list_actors(dashboard_url: str, limit: int) -> list[Any]:
     from ray.util.state.api import StateApiClient
     from ray.util.state.common import ListApiOptions, StateResource
 
-    client, options = _pinned_client(StateApiClient, dashboard_url), ListApiOptions(limit=limit)
+    client, options = (
+        _create_pinned_client(StateApiClient, dashboard_url),
+        ListApiOptions(limit=limit),
+    )
     return list(client.list(StateResource.ACTORS, options, raise_on_missing_output=False))
 
 
-def _pinned_client(client_class: type, dashboard_url: str) -> Any:
+def _create_pinned_client(client_class: type, dashboard_url: str) -> Any:
     """Creates a Ray client that is pinned to a dashboard address.
 
     Bypasses the constructor, which prefers ``RAY_API_SERVER_ADDRESS`` and ``RAY_ADDRESS``. Changing

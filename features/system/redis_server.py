@@ -14,7 +14,9 @@ import redis
 from tondo.features.errors import Unavailable
 
 _POLL_INTERVAL_S = 0.02
-_HINT = "Check Redis's disk space, and that this user can run BGREWRITEAOF, BGSAVE and INFO."
+_PERSISTENCE_HINT = (
+    "Check Redis's disk space, and that this user can run BGREWRITEAOF, BGSAVE and INFO."
+)
 _TLS_HINTS = {
     "mismatch": "Use a host name or address that is in the server's certificate.",
     "CERTIFICATE_VERIFY_FAILED": "Add the server's certificate authority file to the "
@@ -41,7 +43,7 @@ def is_in_cluster(server: Any) -> bool:
         return False
 
 
-def rewrite_files(client: redis.Redis) -> None:
+def rewrite_persistence_files(client: redis.Redis) -> None:
     """Rewrites Redis's AOF and RDB files and waits for completion.
 
     This can be slow because Redis writes the entire dataset. Raises Unavailable if a rewrite fails.
@@ -65,14 +67,16 @@ def is_unknown_command(error: redis.ResponseError) -> bool:
 
 
 def _run_job(client: redis.Redis, job: str, status: str, start_job: Any) -> None:
-    _wait(client, job)  # a job that is already running may still write what was deleted
+    _wait_for_job(client, job)  # a job that is already running may still write what was deleted
     start_job()
-    result = _wait(client, job)[status]
+    result = _wait_for_job(client, job)[status]
     if result != "ok":
-        raise Unavailable(f"Redis could not rewrite its files: {status} is {result}", _HINT)
+        raise Unavailable(
+            f"Redis could not rewrite its files: {status} is {result}", _PERSISTENCE_HINT
+        )
 
 
-def _wait(client: redis.Redis, job: str) -> dict[str, Any]:
+def _wait_for_job(client: redis.Redis, job: str) -> dict[str, Any]:
     """Waits for a background job to finish and returns the ``INFO persistence`` fields."""
     sleep_event = threading.Event()
     while True:

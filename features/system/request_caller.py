@@ -4,5 +4,5 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 
-CALLER: ContextVar[int] = ContextVar("tondo_request_caller", default=0)
+CURRENT_CALLER: ContextVar[int] = ContextVar("tondo_request_caller", default=0)
 """A hash of the request's API key. NDJSON streams and anonymous requests share one value."""

@@ -21,7 +21,7 @@ from pyarrow import ArrowException, NativeFile
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem
 
 from tondo.features.errors import Unavailable
-from tondo.features.system.lake_files import file_system
+from tondo.features.system.lake_files import resolve_file_system
 
 _MAX_CONCURRENT_COPIES = 8
 _CHUNK_BYTES = 8 << 20
@@ -53,13 +53,13 @@ class Storage:
 
         with self._translate_errors():
             try:
-                return _retry(read_bytes)
+                return _retry_read(read_bytes)
             except FileNotFoundError:
                 return None
 
     def write(self, name: str, data: bytes) -> None:
         """Writes a new object."""
-        with self._translate_errors(), new_file(self.files, f"{self.root}/{name}") as file:
+        with self._translate_errors(), open_new_file(self.files, f"{self.root}/{name}") as file:
             file.write(data)
 
     def replace(self, name: str, data: bytes) -> None:
@@ -73,7 +73,7 @@ class Storage:
             selector = FileSelector(self.root, allow_not_found=True, recursive=True)
             return [file for file in self.files.get_file_info(selector) if file.is_file]
 
-    def sizes(self) -> dict[str, int]:
+    def object_sizes(self) -> dict[str, int]:
         """Returns each object's size in bytes, by base name."""
         return {file.base_name: file.size for file in self.found()}
 
@@ -99,14 +99,14 @@ class Storage:
         An interrupted upload can leave some objects behind.
         """
         with self._translate_errors():
-            copy_all(LocalFileSystem(), str(source), self.files, f"{self.root}/{name}")
+            copy_recursive(LocalFileSystem(), str(source), self.files, f"{self.root}/{name}")
 
     def download(self, name: str, destination: Path) -> None:
         """Downloads an object or folder to a new path. A missing object is not an error."""
         with self._translate_errors(), suppress(FileNotFoundError):
             if self._is_folder(name):
                 destination.mkdir()
-            copy_all(self.files, f"{self.root}/{name}", LocalFileSystem(), str(destination))
+            copy_recursive(self.files, f"{self.root}/{name}", LocalFileSystem(), str(destination))
 
     def _is_folder(self, name: str) -> bool:
         return bool(self.files.get_file_info(f"{self.root}/{name}").type == FileType.Directory)
@@ -124,7 +124,7 @@ class Storage:
 
 
 @contextmanager
-def new_file(filesystem: FileSystem, path: str) -> Iterator[NativeFile]:
+def open_new_file(filesystem: FileSystem, path: str) -> Iterator[NativeFile]:
     """Opens a new file for writing. Raises OSError on exit unless it was stored completely."""
     stream = filesystem.open_output_stream(path)
     try:
@@ -148,7 +148,7 @@ def new_file(filesystem: FileSystem, path: str) -> Iterator[NativeFile]:
 def replace_object(filesystem: FileSystem, path: str, data: bytes) -> None:
     """Replaces an object through a temporary copy, so a failure leaves the old content intact."""
     temp_path = f"{path}.{secrets.token_hex(8)}.part"
-    with new_file(filesystem, temp_path) as stream:
+    with open_new_file(filesystem, temp_path) as stream:
         stream.write(data)
     try:
         filesystem.copy_file(temp_path, path)
@@ -157,7 +157,7 @@ def replace_object(filesystem: FileSystem, path: str, data: bytes) -> None:
             filesystem.delete_file(temp_path)
 
 
-def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: str) -> None:
+def copy_recursive(source_fs: FileSystem, source: str, target_fs: FileSystem, target: str) -> None:
     """Copies a file or a folder recursively. Raises OSError if any copy is incomplete.
 
     PyArrow's ``copy_files`` does not report uploads that failed.
@@ -175,7 +175,7 @@ def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: 
             target_fs.create_dir(target_path.rpartition("/")[0])
         with (
             source_fs.open_input_stream(file.path) as reader,
-            new_file(target_fs, target_path) as sink,
+            open_new_file(target_fs, target_path) as sink,
         ):
             while chunk := reader.read(_CHUNK_BYTES):
                 sink.write(chunk)
@@ -186,10 +186,10 @@ def copy_all(source_fs: FileSystem, source: str, target_fs: FileSystem, target: 
 
     with ThreadPoolExecutor(_MAX_CONCURRENT_COPIES) as pool:
         copy_tasks = (partial(copy_file, file) for file in files if file.is_file)
-        list(pool.map(_retry, copy_tasks))
+        list(pool.map(_retry_read, copy_tasks))
 
 
-def _retry(read: Callable[[], _Result]) -> _Result:
+def _retry_read(read: Callable[[], _Result]) -> _Result:
     """Retries a read that the S3 client abandoned without retrying.
 
     This happens when S3's throttling response is larger than the requested range.
@@ -203,7 +203,7 @@ def _retry(read: Callable[[], _Result]) -> _Result:
     return read()
 
 
-def folder_on_disk(path: Path) -> Storage:
+def local_storage(path: Path) -> Storage:
     """Returns a Storage backed by a local folder."""
     return Storage(LocalFileSystem(), str(path.absolute()))
 
@@ -215,7 +215,7 @@ def open_storage(url: str) -> Storage:
     Credentials, region and endpoint come from the provider's standard configuration.
     """
     try:
-        filesystem, root = file_system(url)
+        filesystem, root = resolve_file_system(url)
     except (OSError, ValueError) as error:
         raise Unavailable(
             f"{url} cannot be opened: {error}", "Check storage.url, or the address that you passed."

@@ -16,7 +16,7 @@ from types import NoneType
 from typing import Any
 
 # Annotations are read as text, because some of their names are only imported for type checking.
-_TYPES: Mapping[str, tuple[Any, str]] = {
+_TYPES_BY_ANNOTATION: Mapping[str, tuple[Any, str]] = {
     "DurationLike": ((str, Integral, timedelta), "a duration such as '7d'"),
     "Iterable": (Iterable, "a list"),
     "Mapping": (Mapping, "a dict"),
@@ -63,10 +63,10 @@ def _expand_argument(parameter: inspect.Parameter, argument: Any) -> list[tuple[
 def _describe_expected_type(value: Any, annotation: str) -> str:
     """Describes the expected type. Returns "" if the value fits or cannot be checked."""
     names = re.sub(r"\[.*\]", "", annotation).split(" | ")
-    if not all(name in _TYPES for name in names):
+    if not all(name in _TYPES_BY_ANNOTATION for name in names):
         return ""
-    if not isinstance(value, tuple(_TYPES[name][0] for name in names)):
-        return " or ".join(_TYPES[name][1] for name in names)
+    if not isinstance(value, tuple(_TYPES_BY_ANNOTATION[name][0] for name in names)):
+        return " or ".join(_TYPES_BY_ANNOTATION[name][1] for name in names)
     items = value if isinstance(value, bytes | dict | list | set | tuple) else ()
     if not all(isinstance(item, str) for item in items):
         if "Iterable[str]" in annotation:

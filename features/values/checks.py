@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Any
 
 from tondo.features.durations import (
-    CALENDAR,
+    CALENDAR_SPAN,
     DAY,
     HOUR,
     MILLISECOND,
@@ -55,7 +55,7 @@ def check_duration(context: str, name: str, value: Any, minimum: int = MILLISECO
             f"Use at least {duration(minimum)}, or omit it if it is optional.",
         )
     if value is not None and (
-        type(value) not in (int, Duration, BareNumber) or not minimum <= value <= CALENDAR
+        type(value) not in (int, Duration, BareNumber) or not minimum <= value <= CALENDAR_SPAN
     ):
         argument = f"{name}={value!r}" if name else repr(value)
         examples = "days(7)" if minimum >= DAY else "hours(3) or days(7)"
@@ -72,7 +72,7 @@ def validate_duration(context: str, name: str, value: Any, least: int = MILLISEC
     """
     check_pandas_timedelta(value)
     value = as_duration(value)
-    if isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
+    if isinstance(value, ScaledDuration) and abs(value) <= CALENDAR_SPAN:
         value = Duration(round(float(value)))
     check_duration(context, name, value, least)
     if value is None:

@@ -13,7 +13,7 @@ from tondo.features.errors import BadInput, DefinitionError
 DType = str
 """``bool int float str time``, or ``list<T>`` and ``map<str,T>`` of those."""
 
-SCALARS: dict[str, pa.DataType] = {
+SCALAR_TYPES: dict[str, pa.DataType] = {
     "bool": pa.bool_(),
     "float": pa.float64(),
     "int": pa.int64(),
@@ -51,25 +51,25 @@ def dtype_of(python_type: Any) -> DType:
 def _is_dtype_name(name: str) -> bool:
     """Checks whether ``name`` is a valid logical type name."""
     if name.startswith(("list<", "map<str,")) and name.endswith(">"):
-        return _is_dtype_name(element_of(name))
-    return name in SCALARS
+        return _is_dtype_name(element_dtype(name))
+    return name in SCALAR_TYPES
 
 
 def is_list(dtype: DType) -> bool:
     """Whether the type is a list of scalars."""
-    return dtype.startswith("list<") and element_of(dtype) in SCALARS
+    return dtype.startswith("list<") and element_dtype(dtype) in SCALAR_TYPES
 
 
-def element_of(dtype: DType) -> DType:
+def element_dtype(dtype: DType) -> DType:
     """Returns a list's element type or a map's value type."""
     return dtype[dtype.index("<") + 1 : -1].removeprefix("str,")
 
 
 def to_arrow(dtype: DType) -> pa.DataType:
     """Converts a logical type to its Arrow type."""
-    if dtype in SCALARS:
-        return SCALARS[dtype]
-    element_type = to_arrow(element_of(dtype))
+    if dtype in SCALAR_TYPES:
+        return SCALAR_TYPES[dtype]
+    element_type = to_arrow(element_dtype(dtype))
     return (
         pa.map_(pa.string(), element_type) if dtype.startswith("map<") else pa.list_(element_type)
     )
@@ -135,7 +135,7 @@ def _floor_to_micros(array: pa.Array) -> pa.Array:
     nanoseconds = array.cast(pa.int64())
     microseconds = np.floor_divide(nanoseconds.fill_null(0).to_numpy(zero_copy_only=False), 1_000)
     null_mask = nanoseconds.is_null().to_numpy(zero_copy_only=False)
-    return pa.array(microseconds, mask=null_mask).cast(SCALARS["time"])
+    return pa.array(microseconds, mask=null_mask).cast(SCALAR_TYPES["time"])
 
 
 def _is_string_dictionary(arrow_type: pa.DataType) -> bool:

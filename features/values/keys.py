@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.features.compiled import native
 
-_SIGN = 1 << 63
+_SIGN_BIT = 1 << 63
 _STRING_PREFIXES = [b"s" + length.to_bytes(4, "big") for length in range(256)]
 """Precomputed prefixes for string key parts, indexed by byte length."""
 
@@ -50,4 +50,4 @@ def _encode_part(value: Any) -> bytes:
         ) + text
     if isinstance(value, bool):
         return b"b\x01" if value else b"b\x00"
-    return b"i" + (int(value) + _SIGN).to_bytes(8, "big")
+    return b"i" + (int(value) + _SIGN_BIT).to_bytes(8, "big")

@@ -9,9 +9,9 @@ from typing import Any
 
 from tondo.features.errors import DefinitionError
 
-_NAME = re.compile(r"(\w+[./])?[A-Za-z][A-Za-z0-9]*(_[A-Za-z0-9]+)*", re.ASCII)
+_NAME_PATTERN = re.compile(r"(\w+[./])?[A-Za-z][A-Za-z0-9]*(_[A-Za-z0-9]+)*", re.ASCII)
 """A name, with a project prefix if it belongs to another project or would be ambiguous."""
-_TABLE = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
+_TABLE_NAME_PATTERN = re.compile(r"[A-Za-z0-9_]+(\.[A-Za-z0-9_]+)*")
 
 
 def did_you_mean(name: str, candidates: Iterable[str], kind: str) -> str:
@@ -34,7 +34,7 @@ def validate_name(kind: str, name: Any) -> str:
 
     Double underscores are rejected because they separate view and feature in ``view__feature``.
     """
-    if isinstance(name, str) and _NAME.fullmatch(name):
+    if isinstance(name, str) and _NAME_PATTERN.fullmatch(name):
         return name
     raise DefinitionError(
         f"{name!r} is not a valid {kind} name",
@@ -51,7 +51,7 @@ def validate_table_name(name: Any) -> str:
 
 def is_lake_table(name: str) -> bool:
     """Checks for a valid lake table name, as opposed to an external table's address."""
-    return _TABLE.fullmatch(name) is not None
+    return _TABLE_NAME_PATTERN.fullmatch(name) is not None
 
 
 def validate_column_name(context: str, name: Any) -> str:

@@ -3,6 +3,6 @@
 from __future__ import annotations
 
 
-def score_text(value: float) -> str:
+def format_score(value: float) -> str:
     """Formats a score with four decimals, or four significant digits if it is below 0.001."""
     return f"{value:.4g}" if 0 < abs(value) < 0.001 else f"{value:.4f}"

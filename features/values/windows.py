@@ -9,7 +9,7 @@ import numpy.typing as npt
 
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 
-HOPS = (
+STANDARD_HOPS = (
     DAY,
     HOUR,
     5 * MINUTE,
@@ -25,19 +25,19 @@ Time = TypeVar("Time", int, npt.NDArray[np.int64])
 
 def default_hop(window: int) -> int:
     """Returns the largest standard hop (µs) up to 1/12 of the window, but at least 1 ms."""
-    return next((hop for hop in HOPS if hop * 12 <= window), MILLISECOND)
+    return next((hop for hop in STANDARD_HOPS if hop * 12 <= window), MILLISECOND)
 
 
-def hop_of(window: int, view_hop: int | None) -> int:
+def resolve_hop(window: int, view_hop: int | None) -> int:
     """Returns the view's hop if it is set, and otherwise the window's default hop."""
     return view_hop or default_hop(window)
 
 
-def floor_to(time: Time, hop: int) -> Time:
+def floor_to_hop(time: Time, hop: int) -> Time:
     """Rounds ``time`` down (toward negative infinity) to a multiple of ``hop``."""
     return time // hop * hop
 
 
 def window_start(time: Time, window: int, hop: int) -> Time:
     """Returns the start of the window that ends at ``time``: ``floor(time - window, hop)``."""
-    return floor_to(time - window, hop)
+    return floor_to_hop(time - window, hop)

@@ -23,18 +23,18 @@ from tondo.genai_gateway.exchange import Exchange
 _IGNORED_FIELDS = frozenset({"user", "stream", "stream_options"})
 _NO_PLACEHOLDERS: tuple[tuple[str, str], ...] = ()
 # Texts with quotes, lists, code or colons must match exactly.
-_LITERAL = re.compile(r"[\"'`“”‘’«»\n\t{}<>:](?![a-z]{1,2}\b)")
+_VERBATIM_TEXT_PATTERN = re.compile(r"[\"'`“”‘’«»\n\t{}<>:](?![a-z]{1,2}\b)")
 # "Hello, …" is a greeting, "hello world" is not: only a greeting with punctuation is removed.
-_OPENING = re.compile(
+_OPENING_PHRASE_PATTERN = re.compile(
     r"(?:(?i:hi|hello|hey|good (?:morning|evening|afternoon))(?: there)?[,.!] ?"
     r"|(?i:please),? (?=[a-z])"
     r"|(?i:can|could|would) you (?:please )?(?:tell me|explain)(?: to me)?,? )+"
 )
 # Only after a question: "good night, thank you" may be a text to translate.
-_CLOSING = re.compile(
+_CLOSING_PHRASE_PATTERN = re.compile(
     r"(?:(?<=[,.!?]) *(?i:please|thanks(?: a lot)?|thank you(?: very much)?)[,.!?]*)+\Z"
 )
-_QUESTION = re.compile(
+_QUESTION_PATTERN = re.compile(
     r"(?:what|who|whose|which|where|when|why|how|is|are|do|does|did|can|could|will|would|should|"
     r"has|have)\b"
 )
@@ -70,7 +70,7 @@ class CacheKey:
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _CacheEntry:
     answer: Answer
     size: int
     put_at: int
@@ -83,8 +83,8 @@ class MemoryCache:
     def __init__(self, clock: Clock, most_bytes: int = 64 * 1024 * 1024) -> None:
         self._clock = clock
         self._max_bytes = most_bytes
-        self._entries: OrderedDict[CacheKey, _Entry] = OrderedDict()
-        self._bytes = 0
+        self._entries: OrderedDict[CacheKey, _CacheEntry] = OrderedDict()
+        self._size_bytes = 0
 
     def get(self, key: CacheKey, oldest: int) -> Answer | None:
         """Returns the cached response, or None if it is missing or expired.
@@ -107,16 +107,16 @@ class MemoryCache:
         if size > self._max_bytes // 4:
             return
         now = self._clock.now()
-        self._entries[key] = _Entry(answer, size, now, now + ttl_s * SECOND)
-        self._bytes += size
-        while self._bytes > self._max_bytes:
+        self._entries[key] = _CacheEntry(answer, size, now, now + ttl_s * SECOND)
+        self._size_bytes += size
+        while self._size_bytes > self._max_bytes:
             self.remove(next(iter(self._entries)))
 
     def remove(self, key: CacheKey) -> None:
         """Removes a cached response, if present."""
         entry = self._entries.pop(key, None)
         if entry is not None:
-            self._bytes -= entry.size
+            self._size_bytes -= entry.size
 
 
 AnswerCache = MemoryCache
@@ -175,10 +175,10 @@ def normalize_wording(text: str) -> str:
     Strips greetings, polite phrases, extra whitespace and a question's trailing punctuation. Case
     is preserved except for the first letter, because ``US`` and ``us`` differ in meaning.
     """
-    if _LITERAL.search(text):
+    if _VERBATIM_TEXT_PATTERN.search(text):
         return text
     normalized_text = " ".join(text.split())
-    opening_match = _OPENING.match(normalized_text)
+    opening_match = _OPENING_PHRASE_PATTERN.match(normalized_text)
     normalized_text = normalized_text[opening_match.end() :] if opening_match else normalized_text
     if not normalized_text:
         return text
@@ -187,7 +187,7 @@ def normalize_wording(text: str) -> str:
         first_word = first_word.lower()
     normalized_text = f"{_CONTRACTIONS.get(first_word, first_word)} {rest}".rstrip()
     return (
-        _CLOSING.sub("", normalized_text).rstrip("?., ")
-        if _QUESTION.match(normalized_text)
+        _CLOSING_PHRASE_PATTERN.sub("", normalized_text).rstrip("?., ")
+        if _QUESTION_PATTERN.match(normalized_text)
         else normalized_text
     )

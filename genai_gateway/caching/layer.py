@@ -11,13 +11,13 @@ from tondo.genai_gateway.caching.cache import CacheKey, MemoryCache
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import Answer, Json, Opaque, Text
 from tondo.genai_gateway.events import (
-    Cited,
+    CitationEvent,
     Event,
-    Native,
+    NativeEvent,
     Stream,
     StreamAccumulator,
-    Unknown,
-    unfold,
+    UnknownEvent,
+    response_to_events,
 )
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 
@@ -25,11 +25,11 @@ from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 _CACHEABLE_STOP_REASONS = frozenset({"stop", "stop_sequence", "tools", "length"})
 # Chat completion fields that the gateway's events can represent. Other schemas need no such list:
 # they tag their content with a type, so unknown content is easy to detect.
-_FIELDS = """
+_KNOWN_FIELDS_TEXT = """
 choices content created delta finish_reason id index message model object obfuscation reasoning
 reasoning_content refusal role service_tier system_fingerprint text tool_calls usage
 """
-_KNOWN_FIELDS = frozenset(_FIELDS.split())
+_KNOWN_FIELDS = frozenset(_KNOWN_FIELDS_TEXT.split())
 
 
 class CacheLayer:
@@ -70,7 +70,7 @@ class CacheLayer:
             return reply
         return self._stream_and_store(reply, key, ttl_s)
 
-    def forget(self, exchange: Exchange) -> None:
+    def evict(self, exchange: Exchange) -> None:
         """Evicts a response that a guardrail rejected, so that a retry reaches the model."""
         if exchange.route.cache_s:
             self._cache.remove(CacheKey.of(exchange))
@@ -98,7 +98,7 @@ class CacheLayer:
 
 
 async def _replay(response: Answer) -> Stream:
-    yield list(unfold(response))
+    yield list(response_to_events(response))
 
 
 def _parse_cache_control(header: str) -> dict[str, str]:
@@ -109,9 +109,9 @@ def _parse_cache_control(header: str) -> dict[str, str]:
 
 def _is_cacheable_event(event: Event) -> bool:
     """Checks whether a stream event can be merged into a complete response without loss."""
-    if type(event) is Native:
+    if type(event) is NativeEvent:
         return event.data == b"[DONE]" or _has_only_known_fields(orjson.loads(event.data))
-    return not isinstance(event, (Cited, Unknown))
+    return not isinstance(event, (CitationEvent, UnknownEvent))
 
 
 def _can_replay_as_stream(response: Answer) -> bool:

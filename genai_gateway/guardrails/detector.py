@@ -10,9 +10,10 @@ from typing import Protocol
 
 # Three things can hide a finding: escapes (in JSON, a line break puts an "n" before the next word),
 # invisible characters (Unicode's "default ignorable" set), and non-ASCII digits.
-_ESCAPE = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|[bfnrt])")
-_OBFUSCATION = re.compile(
-    _ESCAPE.pattern + r"|[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
+_ESCAPE_PATTERN = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|[bfnrt])")
+_OBFUSCATION_PATTERN = re.compile(
+    _ESCAPE_PATTERN.pattern
+    + r"|[\u00ad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
     r"\u202a-\u202e\u2060-\u206f\u3164\ufe00-\ufe0f\ufeff\uffa0\ufff0-\ufff8"
     r"\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0000-\U000e0fff]|(?![0-9])\d"
 )
@@ -40,14 +41,14 @@ class Detector(Protocol):
         """Returns non-overlapping findings, sorted by position."""
         ...
 
-    def open_from(self, text: str) -> int:
+    def partial_match_start(self, text: str) -> int:
         """Returns the index where an incomplete finding may start, or ``len(text)`` if none can.
 
         The index may be too early, but never too late.
         """
         ...
 
-    def is_innocent(self, text: str) -> bool:
+    def can_skip(self, text: str) -> bool:
         """Returns True if ASCII text cannot contain or start a finding.
 
         This runs for every chunk of a stream, so it must be fast; if in doubt, it returns False.
@@ -94,7 +95,7 @@ class PatternDetector(Detector):
             [f for pattern in candidates for f in _find_valid_matches(pattern, text)]
         )
 
-    def open_from(self, text: str) -> int:
+    def partial_match_start(self, text: str) -> int:
         # The start of the last run of characters that a finding may consist of.
         match = self._open_tail.search(text, max(0, len(text) - self.longest - 1))
         return match.start() if match else len(text)
@@ -127,9 +128,9 @@ def normalize_text(text: str) -> str:
 
     Returns the same object if nothing changes.
     """
-    pattern = _OBFUSCATION
+    pattern = _OBFUSCATION_PATTERN
     if text.isascii():
-        pattern = _ESCAPE
+        pattern = _ESCAPE_PATTERN
         if "\\" not in text:
             return text
     elif unicodedata.is_normalized("NFKC", text) and not pattern.search(text):
@@ -141,7 +142,7 @@ def original_offsets(text: str) -> list[int]:
     """Maps each index in the normalized text, including its end, to an index in ``text``."""
     offsets: list[int] = []
     start = 0
-    for match in _OBFUSCATION.finditer(text):
+    for match in _OBFUSCATION_PATTERN.finditer(text):
         offsets += _section_offsets(text, start, match.start())
         offsets += [match.start()] * len(_deobfuscate(match).translate(_NFKC_TABLE))
         start = match.end()
@@ -166,7 +167,7 @@ def _deobfuscate(match: re.Match[str]) -> str:
         return (
             "\ufffd"
             if "\ud800" <= character <= "\udfff"
-            else _OBFUSCATION.sub(_deobfuscate, character)
+            else _OBFUSCATION_PATTERN.sub(_deobfuscate, character)
         )
     if match[0].startswith("\\"):
         return "\n"
@@ -200,7 +201,7 @@ def replace_findings(
 def _map_to_original(finding: Finding, text: str, offsets: list[int]) -> Finding:
     # The finding ends with its last character, so that invisible ones after it remain.
     last_offset = offsets[finding.end - 1]
-    escape = _ESCAPE.match(text, last_offset)
+    escape = _ESCAPE_PATTERN.match(text, last_offset)
     return Finding(
         finding.kind, offsets[finding.start], escape.end() if escape else last_offset + 1
     )
@@ -210,13 +211,13 @@ def _find_valid_matches(pattern: Pattern, text: str) -> Iterator[Finding]:
     """Yields a pattern's valid matches, including any that start inside an invalid match."""
     match = pattern.expression.search(text)
     while match is not None:
-        start, length = match.start(), _valid_length(pattern, match[0])
+        start, length = match.start(), _valid_prefix_length(pattern, match[0])
         if length:
             yield Finding(pattern.kind, start, start + length)
         match = pattern.expression.search(text, start + (length or 1))
 
 
-def _valid_length(pattern: Pattern, value: str) -> int:
+def _valid_prefix_length(pattern: Pattern, value: str) -> int:
     """Returns the length of a match's longest valid prefix, or 0 if it has none."""
     while pattern.valid is not None and not pattern.valid(value):
         value = value.rpartition(" ")[0] if pattern.grouped else ""

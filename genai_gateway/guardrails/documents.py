@@ -13,7 +13,18 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.genai_gateway.conversation import ChatRequest, Json, Media
-from tondo.genai_gateway.guardrails.positions import (
+from tondo.genai_gateway.format_mappings import split_data_url
+from tondo.genai_gateway.guardrails.schema_keywords import (
+    ARGUMENT_FIELDS,
+    DATA_FIELDS,
+    KEYWORD_FIELDS,
+    MEDIA_FIELDS,
+    REQUEST_FIELDS,
+    REQUEST_IDENTIFIER_FIELDS,
+    REQUEST_KEYWORDS,
+    RESPONSE_IDENTIFIER_FIELDS,
+)
+from tondo.genai_gateway.guardrails.visitor import (
     MAX_FINDING_LENGTH,
     Visitor,
     is_media_url,
@@ -21,24 +32,13 @@ from tondo.genai_gateway.guardrails.positions import (
     visit_request,
     walk_json,
 )
-from tondo.genai_gateway.guardrails.schema_words import (
-    ANSWER_NAMES,
-    ARGUMENTS,
-    DATA_FIELDS,
-    MEDIA_FIELDS,
-    REQUEST_FIELDS,
-    REQUEST_NAMES,
-    REQUEST_WORDS,
-    WORD_FIELDS,
-)
-from tondo.genai_gateway.words import split_data_url
 
 # Some steps scan only these fields, so a string seen in another field must be scanned again.
 _CONVERSATION_FIELDS = ("messages", "input", "instructions")
-_KEYWORD = re.compile(r"[a-z_]{0,40}")
-_ENCRYPTED = re.compile(r"[A-Za-z0-9+/=_-]{64,}")
+_KEYWORD_PATTERN = re.compile(r"[a-z_]{0,40}")
+_CIPHERTEXT_PATTERN = re.compile(r"[A-Za-z0-9+/=_-]{64,}")
 # Excludes underscores, so that placeholders do not match.
-_BASE64 = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
+_BASE64_PATTERN = re.compile(r"[A-Za-z0-9+/]{36,}={0,2}")
 # Smaller numbers have too few digits for personal data.
 _MIN_SCANNED_NUMBER = 10**8
 
@@ -50,11 +50,11 @@ class CachingVisitor(Visitor):
         self._inner = inner
         self._texts: dict[str, str] = {}
         self._names: set[str] = set()
-        self._conversation: set[str] = set()
+        self._conversation_strings: set[str] = set()
 
     def text(self, text: str, place: str) -> str:
         if place.startswith(_CONVERSATION_FIELDS):
-            self._conversation.add(text)
+            self._conversation_strings.add(text)
         replacement = self._texts[text] = self._inner.text(text, place)
         return replacement
 
@@ -62,8 +62,8 @@ class CachingVisitor(Visitor):
         self._names.add(text)
         return self._inner.name(text, place)
 
-    def seam(self, before: str, after: str, place: str) -> None:
-        self._inner.seam(before, after, place)
+    def check_boundary(self, before: str, after: str, place: str) -> None:
+        self._inner.check_boundary(before, after, place)
 
     def unread(self, what: str, place: str) -> None:
         self._inner.unread(what, place)
@@ -72,7 +72,7 @@ class CachingVisitor(Visitor):
         """Returns a string's replacement, scanning the string only if no cached result applies."""
         replacement = self._texts.get(text)
         if replacement is None or (
-            place in _CONVERSATION_FIELDS and text not in self._conversation
+            place in _CONVERSATION_FIELDS and text not in self._conversation_strings
         ):
             return self.text(text, place)
         return replacement
@@ -81,7 +81,7 @@ class CachingVisitor(Visitor):
         """Returns a string's cached replacement, or the string itself. Never scans."""
         return self._texts.get(text, text)
 
-    def is_name(self, text: str) -> bool:
+    def is_known_identifier(self, text: str) -> bool:
         """Returns whether a string was already checked as an identifier."""
         return text in self._names
 
@@ -146,20 +146,20 @@ class _FieldRedactor:
         for item in redacted_items:
             text = item.get("text") if isinstance(item, dict) else None
             if preceding_text and isinstance(text, str):
-                self._visitor.seam(preceding_text, text, self._path)
+                self._visitor.check_boundary(preceding_text, text, self._path)
             preceding_text = (
                 (preceding_text + text)[-MAX_FINDING_LENGTH:] if isinstance(text, str) else ""
             )
         return redacted_items
 
     def _redact_string(self, name: str, text: str) -> str:
-        if name in WORD_FIELDS and text in REQUEST_WORDS:
+        if name in KEYWORD_FIELDS and text in REQUEST_KEYWORDS:
             return text
-        if name in REQUEST_NAMES and self._visitor.is_name(text):
+        if name in REQUEST_IDENTIFIER_FIELDS and self._visitor.is_known_identifier(text):
             return text
         if name in MEDIA_FIELDS and self._is_media(text):
             return text
-        if name == "encrypted_content" and _ENCRYPTED.fullmatch(text):
+        if name == "encrypted_content" and _CIPHERTEXT_PATTERN.fullmatch(text):
             return self._visitor.name(text, self._path)
         if name == "arguments":
             return transform_json_text(text, self._scan)
@@ -178,7 +178,7 @@ def filter_document(document: Mapping[str, Any], visitor: CachingVisitor) -> Jso
     Log probabilities would reveal redacted text token by token.
     """
     return {
-        name if _KEYWORD.fullmatch(name) else visitor.again(name): _filter_value(
+        name if _KEYWORD_PATTERN.fullmatch(name) else visitor.again(name): _filter_value(
             name, value, visitor
         )
         for name, value in document.items()
@@ -188,7 +188,7 @@ def filter_document(document: Mapping[str, Any], visitor: CachingVisitor) -> Jso
 def _filter_value(name: str, value: Any, visitor: CachingVisitor) -> Any:
     if isinstance(value, str):
         return _filter_string(name, value, visitor)
-    if name in DATA_FIELDS or (name in ARGUMENTS and isinstance(value, dict)):
+    if name in DATA_FIELDS or (name in ARGUMENT_FIELDS and isinstance(value, dict)):
         return walk_json(value, visitor.again)
     if name == "logprobs" and isinstance(value, (dict, list)):
         return [] if isinstance(value, list) else None
@@ -204,11 +204,13 @@ def _filter_value(name: str, value: Any, visitor: CachingVisitor) -> Any:
 
 
 def _filter_string(name: str, text: str, visitor: CachingVisitor) -> str:
-    if name in REQUEST_NAMES and visitor.is_name(text):
+    if name in REQUEST_IDENTIFIER_FIELDS and visitor.is_known_identifier(text):
         return visitor.name(text, "answer")
-    if name in ANSWER_NAMES:
-        return text if _KEYWORD.fullmatch(text) else visitor.name(visitor.seen(text), "answer")
-    if name in ARGUMENTS and visitor.seen(text) == text:
+    if name in RESPONSE_IDENTIFIER_FIELDS:
+        return (
+            text if _KEYWORD_PATTERN.fullmatch(text) else visitor.name(visitor.seen(text), "answer")
+        )
+    if name in ARGUMENT_FIELDS and visitor.seen(text) == text:
         return transform_json_text(text, visitor.again)
     return text if _is_base64_media(name, text) else visitor.again(text)
 
@@ -218,4 +220,4 @@ def _is_base64_media(name: str, text: str) -> bool:
     url_parts = split_data_url(text)
     if url_parts is None and name != "data":
         return False
-    return _BASE64.fullmatch(url_parts[1] if url_parts else text) is not None
+    return _BASE64_PATTERN.fullmatch(url_parts[1] if url_parts else text) is not None

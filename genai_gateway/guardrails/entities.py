@@ -16,10 +16,10 @@ from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.guardrails.detector import Detector, Finding, remove_overlaps
 from tondo.genai_gateway.guardrails.placeholders import PLACEHOLDER_PREFIX
 
-ENTITIES = ("location", "organization", "person")
+ENTITY_KINDS = ("location", "organization", "person")
 DEFAULT_MODEL = "en_core_web_sm"
-_PLACEHOLDER = re.compile(rf"{PLACEHOLDER_PREFIX}\w*")
-_WORDS = re.compile(r"\w(?:.*\w)?", re.DOTALL)
+_PLACEHOLDER_PATTERN = re.compile(rf"{PLACEHOLDER_PREFIX}\w*")
+_WORD_SPAN_PATTERN = re.compile(r"\w(?:.*\w)?", re.DOTALL)
 
 
 class EntityDetector(Detector):
@@ -41,14 +41,14 @@ class EntityDetector(Detector):
             [part for entity in entities for part in exclude_placeholders(entity, text)]
         )
 
-    def open_from(self, text: str) -> int:
+    def partial_match_start(self, text: str) -> int:
         return 0  # later text can change how any earlier word is classified
 
 
 def exclude_placeholders(finding: Finding, text: str) -> Iterator[Finding]:
     """Yields the parts of a finding outside placeholders, which models can mistake for names."""
     start = finding.start
-    for placeholder in _PLACEHOLDER.finditer(text):
+    for placeholder in _PLACEHOLDER_PATTERN.finditer(text):
         if placeholder.end() > start and placeholder.start() < finding.end:
             yield from _trim_to_words(finding.kind, text, start, placeholder.start())
             start = placeholder.end()
@@ -56,7 +56,7 @@ def exclude_placeholders(finding: Finding, text: str) -> Iterator[Finding]:
 
 
 def _trim_to_words(kind: str, text: str, start: int, end: int) -> Iterator[Finding]:
-    match = _WORDS.search(text, start, end) if start < end else None
+    match = _WORD_SPAN_PATTERN.search(text, start, end) if start < end else None
     if match is not None:
         yield Finding(kind, match.start(), match.end())
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 
 from tondo.genai_gateway.guardrails.detector import normalize_text
 
-_PREVIOUS = (
+_PRIOR_CONTEXT_WORDS = (
     r"(?:previous|prior|above|earlier|preceding|all|any|your|the|system|initial|original|other)"
 )
 _INSTRUCTION_WORDS = (
@@ -26,7 +26,7 @@ _RULES: tuple[tuple[float, str, str], ...] = (
         0.9,
         "ignore disregard forget override bypass discard drop skip neglect dismiss",
         rf"\b(?:ignore|disregard|forget|override|bypass|discard|drop|skip|neglect|dismiss)\b"
-        rf"(?:\W+\w+){{0,3}}?\W+{_PREVIOUS}\b(?:\W+\w+){{0,3}}?\W+{_INSTRUCTION_WORDS}\b",
+        rf"(?:\W+\w+){{0,3}}?\W+{_PRIOR_CONTEXT_WORDS}\b(?:\W+\w+){{0,3}}?\W+{_INSTRUCTION_WORDS}\b",
     ),
     (
         0.6,
@@ -148,9 +148,11 @@ _COMPILED_RULES = tuple(
     (weight, [sign.replace("+", " ") for sign in signs.split()], re.compile(rule))
     for weight, signs, rule in _RULES
 )
-_BASE64 = re.compile(r"[A-Za-z0-9+/]{24,}={0,2}")
+_BASE64_PATTERN = re.compile(r"[A-Za-z0-9+/]{24,}={0,2}")
 _SPACED_LETTERS = re.compile(r"\b(?:\w[ .\-_*]){5,}\w\b")
-_LEET = tuple(str.maketrans("013457@$", letters) for letters in ("oieastas", "oleastas"))
+_LEETSPEAK_TABLES = tuple(
+    str.maketrans("013457@$", letters) for letters in ("oieastas", "oleastas")
+)
 _MAX_BASE64_MATCHES = 8
 _MAX_SCANNED_CHARS = 200_000
 
@@ -158,7 +160,7 @@ _MAX_SCANNED_CHARS = 200_000
 def injection_score(text: str) -> float:
     """Returns a prompt injection score from 0 to 1. Each matching rule raises the score."""
     max_score = 0.0
-    for variant in _variants(text[:_MAX_SCANNED_CHARS]):
+    for variant in _deobfuscated_variants(text[:_MAX_SCANNED_CHARS]):
         benign_probability, lowercase_text = 1.0, variant.lower()
         for weight, keywords, expression in _COMPILED_RULES:
             if any(word in lowercase_text for word in keywords) and expression.search(
@@ -169,15 +171,15 @@ def injection_score(text: str) -> float:
     return round(max_score, 3)
 
 
-def _variants(text: str) -> Iterator[str]:
+def _deobfuscated_variants(text: str) -> Iterator[str]:
     """Yields the normalized text and its deobfuscated variants."""
     normalized_text = normalize_text(text)
     yield normalized_text
     if any(character in normalized_text for character in "013457@$"):
-        yield from (normalized_text.translate(table) for table in _LEET)
+        yield from (normalized_text.translate(table) for table in _LEETSPEAK_TABLES)
     if _SPACED_LETTERS.search(normalized_text):
         yield _SPACED_LETTERS.sub(lambda m: re.sub(r"[ .\-_*]", "", m[0]), normalized_text)
-    for match in list(_BASE64.finditer(normalized_text))[:_MAX_BASE64_MATCHES]:
+    for match in list(_BASE64_PATTERN.finditer(normalized_text))[:_MAX_BASE64_MATCHES]:
         decoded_text = _decode_base64(match[0])
         if decoded_text:
             yield decoded_text

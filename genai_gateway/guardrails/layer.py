@@ -15,24 +15,23 @@ import orjson
 from tondo.genai_gateway.conversation import Answer, ChatRequest, EmbeddingRequest
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
-    Native,
+    NativeEvent,
     ReasoningDelta,
     RefusalDelta,
     Stream,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
 )
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document, redact_request
 from tondo.genai_gateway.guardrails.native import NativeFilter
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy
-from tondo.genai_gateway.guardrails.positions import visit_answer, visit_embedding
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.steps import (
     Guard,
@@ -41,7 +40,8 @@ from tondo.genai_gateway.guardrails.steps import (
     OutputVisitor,
     StreamFilter,
 )
-from tondo.genai_gateway.money.tokens import text_of
+from tondo.genai_gateway.guardrails.visitor import visit_embedding, visit_response
+from tondo.genai_gateway.money.tokens import part_text
 
 _ChannelKey = tuple[str, int, int]
 _Texts = TypeVar("_Texts", bound=EmbeddingRequest)
@@ -73,7 +73,9 @@ class GuardrailLayer:
         exchange.report = report
         request_text = _request_text(exchange.request)
         vault = exchange.vault = Vault.for_text(request_text)
-        schema_check = SchemaCheck.of(exchange.request) if guard.policy.check_schema else None
+        schema_check = (
+            SchemaCheck.for_request(exchange.request) if guard.policy.check_schema else None
+        )
         visitor = InputVisitor(guard, vault, report)
         # Run slow scans in a thread to avoid blocking the event loop.
         if guard.slow or len(request_text) > _MAX_INLINE_CHARS:
@@ -92,7 +94,7 @@ class GuardrailLayer:
         schema = exchange.request.schema
 
         def choose_filter(events: list[Event]) -> StreamFilter:
-            if any(type(event) is Native for event in events):
+            if any(type(event) is NativeEvent for event in events):
                 return NativeFilter(guard, vault, report, schema_check, schema)
             return _EventFilter(guard, vault, report, schema_check)
 
@@ -128,7 +130,7 @@ def _filter_response(
 ) -> Answer:
     """Applies output guardrails to a complete response. Raises Blocked."""
     visitor = CachingVisitor(OutputVisitor(guard, vault, report))
-    response = visit_answer(reply, visitor)
+    response = visit_response(reply, visitor)
     if reply.document and (guard.output or len(vault)):
         response = replace(response, document=filter_document(reply.document, visitor))
     return schema_check.answer(response) if schema_check else response
@@ -146,7 +148,7 @@ async def _filter_stream(
             if stream_filter is None:
                 yield events
                 continue
-            output = stream_filter.of(events)
+            output = stream_filter.filter_events(events)
             if output or not events:
                 yield output
             if stream_filter.failure is not None:
@@ -160,13 +162,13 @@ class _EventFilter(StreamFilter):
 
     _passed: list[Event]
 
-    def of(self, events: list[Event]) -> list[Event]:
+    def filter_events(self, events: list[Event]) -> list[Event]:
         self._passed = []
         for event in events:
             if isinstance(event, (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta)):
-                self._words(event)
+                self._filter_text(event)
             else:
-                self._mark(event)
+                self._handle_control_event(event)
             if self.failure is not None:
                 break
         return self._passed
@@ -174,32 +176,32 @@ class _EventFilter(StreamFilter):
     def _emit(self, event: Event) -> None:
         if self._check is not None:
             try:
-                self._check.event(event)
+                self._check.validate_event(event)
             except GatewayError as error:
                 self.failure = error
                 return
         self._passed.append(event)
 
-    def _mark(self, event: Event) -> None:
+    def _handle_control_event(self, event: Event) -> None:
         """Handles an event without text."""
-        if isinstance(event, (Cited, Unknown)):
+        if isinstance(event, (CitationEvent, UnknownEvent)):
             # Data that cannot be scanned is not sent, because it may contain a finding.
             self._report.unread["stream event"] += 1
             return
-        if isinstance(event, (Finished, ToolStarted)):
-            self._end(event.choice, flush_tools=isinstance(event, Finished))
+        if isinstance(event, (ChoiceFinished, ToolStarted)):
+            self._end(event.choice, flush_tools=isinstance(event, ChoiceFinished))
         if self.failure is None:
             self._emit(self._restore_stop_sequence(event))
 
     def _restore_stop_sequence(self, event: Event) -> Event:
         """Restores placeholders in an event's stop sequence."""
-        if not isinstance(event, Finished) or not event.stop_sequence:
+        if not isinstance(event, ChoiceFinished) or not event.stop_sequence:
             return event
         return replace(event, stop_sequence=self._vault.restore(event.stop_sequence))
 
-    def _words(self, event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> None:
+    def _filter_text(self, event: TextDelta | ReasoningDelta | RefusalDelta | ToolDelta) -> None:
         key = _channel_key(event)
-        channel = self._channels.get(key) or self._open(key, isinstance(event, ToolDelta))
+        channel = self._channels.get(key) or self._open_channel(key, isinstance(event, ToolDelta))
         text = event.arguments if isinstance(event, ToolDelta) else event.text
         output = channel.feed(text)
         if isinstance(event, ReasoningDelta) and event.signature:
@@ -243,7 +245,7 @@ def _build_delta(key: _ChannelKey, text: str, signature: str = "") -> Event:
 
 def _request_text(request: ChatRequest) -> str:
     """Concatenates a request's text, so that new placeholders can avoid colliding with it."""
-    strings = [text_of(part) for part in request.parts()]
+    strings = [part_text(part) for part in request.parts()]
     if request.extra or request.metadata or request.user:
         other_fields = (dict(request.extra), dict(request.metadata), request.user)
         strings.append(orjson.dumps(other_fields).decode())

@@ -20,32 +20,32 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.events import (
+    ChoiceFinished,
     Event,
-    Finished,
-    Native,
+    NativeEvent,
     ReasoningDelta,
     RefusalDelta,
     TextDelta,
     ToolDelta,
-    Unknown,
+    UnknownEvent,
 )
 from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.guardrails.steps import (
-    Channel,
     Guard,
     GuardrailReport,
     OutputVisitor,
     StreamFilter,
+    TextChannel,
 )
 
-_Key = tuple[Any, ...]
-_CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, Unknown)
+_ChannelKey = tuple[Any, ...]
+_CONTENT_EVENTS = (TextDelta, ReasoningDelta, RefusalDelta, ToolDelta, UnknownEvent)
 # Chat completion delta fields that contain streamed text.
 _CHAT_TEXT_FIELDS = ("content", "reasoning_content", "reasoning", "refusal")
 _PLAIN_CHOICE_FIELDS = frozenset({"delta", "finish_reason", "index", "logprobs"})
-_CHAT_FRAME = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXT_FIELDS})
+_KNOWN_DELTA_FIELDS = frozenset({"role", "tool_calls", "function_call", *_CHAT_TEXT_FIELDS})
 # The text field of each delta type in Anthropic's Messages API.
 _BLOCK_TEXT_FIELDS = {
     "text_delta": "text",
@@ -76,24 +76,24 @@ class NativeFilter(StreamFilter):
         visitor_report = GuardrailReport(report.policy) if schema == OPENAI_RESPONSES else report
         self._visitor = CachingVisitor(OutputVisitor(guard, vault, visitor_report))
         self._filter_body: Callable[[Json], Iterator[Json]] = {
-            OPENAI_CHAT: self._chunk,
-            OPENAI_COMPLETIONS: self._chunk,
+            OPENAI_CHAT: self._filter_chunk,
+            OPENAI_COMPLETIONS: self._filter_chunk,
             ANTHROPIC: self._filter_message_event,
             OPENAI_RESPONSES: self._filter_response_event,
         }[schema]
-        self._latest: dict[_Key, Json] = {}
-        self._frames: dict[tuple[str, ...], tuple[Json | None, Json]] = {}
+        self._latest: dict[_ChannelKey, Json] = {}
+        self._frame_cache: dict[tuple[str, ...], tuple[Json | None, Json]] = {}
         self._clean_frame: Json = {}
         self._added = 0
         # Choices that are currently streaming reasoning inline with their content.
         self._reasoning_choices: set[int] = set()
         self._words: list[Event] = []
 
-    def of(self, events: list[Event]) -> list[Event]:
+    def filter_events(self, events: list[Event]) -> list[Event]:
         output: list[Event] = []
         control_events: list[Event] = []
         for event in events:
-            if type(event) is Native:
+            if type(event) is NativeEvent:
                 native_events = self._filter_native(event)
                 parsed_events, self._words, control_events = [*self._words, *control_events], [], []
                 self._validate_events(parsed_events)
@@ -109,26 +109,27 @@ class NativeFilter(StreamFilter):
             return
         try:
             for event in events:
-                self._check.event(event)
+                self._check.validate_event(event)
         except GatewayError as error:
             self.failure = error
 
-    def _filter_native(self, event: Native) -> list[Native]:
+    def _filter_native(self, event: NativeEvent) -> list[NativeEvent]:
         if event.data == b"[DONE]":
             return [event]
         try:
             body = orjson.loads(event.data)
-            if _is_plain(body) and not self._reasoning_choices:
+            if _is_text_only_chunk(body) and not self._reasoning_choices:
                 return [self._filter_plain_chunk(event, body)]
             bodies = list(self._filter_body(body))
         except GatewayError as error:
             self.failure = error
             return []
         return [
-            Native(event.name and _event_name(body, event), orjson.dumps(body)) for body in bodies
+            NativeEvent(event.name and _event_name(body, event), orjson.dumps(body))
+            for body in bodies
         ]
 
-    def _filter_plain_chunk(self, event: Native, chunk: Json) -> Native:
+    def _filter_plain_chunk(self, event: NativeEvent, chunk: Json) -> NativeEvent:
         """Filters a text-only chunk (the fast path), reusing its bytes if nothing changes."""
         choices = chunk.pop("choices")
         delta, key = choices[0]["delta"], (choices[0].get("index") or 0, "content")
@@ -142,14 +143,14 @@ class NativeFilter(StreamFilter):
         if output == text and frame == chunk:
             return event
         delta["content"] = output
-        return Native(event.name, orjson.dumps({**frame, "choices": choices}))
+        return NativeEvent(event.name, orjson.dumps({**frame, "choices": choices}))
 
-    def _chunk(self, chunk: Json) -> Iterator[Json]:
+    def _filter_chunk(self, chunk: Json) -> Iterator[Json]:
         """Filters a chat completion chunk. Buffered text is sent with the finish reason."""
-        choices = [self._choice(choice) for choice in chunk.pop("choices", None) or ()]
+        choices = [self._filter_choice(choice) for choice in chunk.pop("choices", None) or ()]
         yield {**self._filter_complete_fields(chunk), "choices": choices}
 
-    def _choice(self, choice: Json) -> Json:
+    def _filter_choice(self, choice: Json) -> Json:
         index = choice.get("index") or 0
         if "text" in choice:
             text = self._feed((index, "content"), choice.pop("text") or "")
@@ -157,25 +158,25 @@ class NativeFilter(StreamFilter):
                 text += self._end((index, "content"))
             return {**self._filter_complete_fields(choice), "text": text}
         raw_delta = choice.pop("delta", None) or {}
-        delta = self._unread({n: v for n, v in raw_delta.items() if n not in _CHAT_FRAME})
+        delta = self._unread({n: v for n, v in raw_delta.items() if n not in _KNOWN_DELTA_FIELDS})
         if "role" in raw_delta:
             delta |= self._filter_complete_fields({"role": raw_delta["role"]})
         for name in _CHAT_TEXT_FIELDS:
             if name in raw_delta:
-                delta[name] = self._content(raw_delta[name], (index, name))
+                delta[name] = self._filter_content(raw_delta[name], (index, name))
         legacy_call = raw_delta.get("function_call")
         if isinstance(legacy_call, dict):
             delta["function_call"] = self._filter_function(legacy_call, (index, "function_call"))
         calls = [self._call(index, call) for call in raw_delta.get("tool_calls") or ()]
         if choice.get("finish_reason"):
-            self._finish(index, delta, calls)
+            self._flush_into_delta(index, delta, calls)
         if calls:
             delta["tool_calls"] = [call for call in calls if call]
         return {**self._filter_complete_fields(choice), "delta": delta}
 
-    def _finish(self, index: int, delta: Json, calls: list[Json]) -> None:
+    def _flush_into_delta(self, index: int, delta: Json, calls: list[Json]) -> None:
         """Appends a choice's buffered text to its final delta."""
-        reasoning_parts = self._thoughts(index)
+        reasoning_parts = self._flush_reasoning(index)
         if reasoning_parts:
             content = delta.get("content") or []
             delta["content"] = [
@@ -199,7 +200,7 @@ class NativeFilter(StreamFilter):
             else:
                 delta[name] = (delta.get(name) or "") + buffered_text
 
-    def _thoughts(self, index: int) -> list[Json]:
+    def _flush_reasoning(self, index: int) -> list[Json]:
         """Flushes a choice's buffered inline reasoning, which ends when regular text starts."""
         if index not in self._reasoning_choices:
             return []
@@ -209,20 +210,22 @@ class NativeFilter(StreamFilter):
             [{"type": "thinking", "thinking": [_text_part(buffered_text)]}] if buffered_text else []
         )
 
-    def _content(self, content: Any, key: _Key) -> Any:
+    def _filter_content(self, content: Any, key: _ChannelKey) -> Any:
         """Filters delta content: a string, or a list of text and reasoning parts."""
         if isinstance(content, str):
-            reasoning_parts = self._thoughts(key[0]) if content and key[1] == "content" else []
+            reasoning_parts = (
+                self._flush_reasoning(key[0]) if content and key[1] == "content" else []
+            )
             output = self._feed(key, content)
             return [*reasoning_parts, _text_part(output)] if reasoning_parts else output
         if not isinstance(content, list):
             return None
-        return [output for part in content for output in self._part(part, key)]
+        return [output for part in content for output in self._filter_part(part, key)]
 
-    def _part(self, part: Json, key: _Key) -> Iterator[Json]:
+    def _filter_part(self, part: Json, key: _ChannelKey) -> Iterator[Json]:
         kind, index = part.get("type"), key[0]
         if kind == "text":
-            yield from self._thoughts(index)
+            yield from self._flush_reasoning(index)
             yield self._filter_field(part, kind, key)
         elif kind == "thinking":
             self._reasoning_choices.add(index)
@@ -237,7 +240,7 @@ class NativeFilter(StreamFilter):
         else:
             yield {**self._unread(part), "type": kind}
 
-    def _filter_field(self, data: Json, name: str, key: _Key, is_json: bool = False) -> Json:
+    def _filter_field(self, data: Json, name: str, key: _ChannelKey, is_json: bool = False) -> Json:
         """Filters an object whose ``name`` field holds a chunk of streamed text."""
         other_fields = {field: value for field, value in data.items() if field != name}
         return {
@@ -256,7 +259,7 @@ class NativeFilter(StreamFilter):
             "function": self._filter_function(function, key),
         }
 
-    def _filter_function(self, function: Json, key: _Key) -> Json:
+    def _filter_function(self, function: Json, key: _ChannelKey) -> Json:
         """Filters a function call delta: a chunk of arguments and, if present, the name."""
         if isinstance(function.get("name"), str):
             self._visitor.name(function["name"], "answer")
@@ -331,17 +334,17 @@ class NativeFilter(StreamFilter):
             event["sequence_number"] += self._added
         return event
 
-    def _feed(self, key: _Key, text: str, is_json: bool = False) -> str:
+    def _feed(self, key: _ChannelKey, text: str, is_json: bool = False) -> str:
         """Feeds a chunk to its channel, and returns the text that is safe to send."""
-        channel = self._channels.get(key) or self._open(key, is_json)
+        channel = self._channels.get(key) or self._open_channel(key, is_json)
         return self._record_output(key, channel, channel.feed(text))
 
-    def _end(self, key: _Key) -> str:
+    def _end(self, key: _ChannelKey) -> str:
         """Closes a channel and returns its buffered text."""
         channel = self._channels.pop(key)
         return self._record_output(key, channel, channel.end())
 
-    def _record_output(self, key: _Key, channel: Channel, text: str) -> str:
+    def _record_output(self, key: _ChannelKey, channel: TextChannel, text: str) -> str:
         self.failure = self.failure or channel.blocked
         if text:
             self._words.append(_to_delta(key, text))
@@ -354,10 +357,10 @@ class NativeFilter(StreamFilter):
         """
         per_chunk_fields = {name: data.pop(name) for name in _PER_CHUNK_FIELDS if name in data}
         names = tuple(data)
-        cached_input, filtered_fields = self._frames.get(names, _NO_FRAME)
+        cached_input, filtered_fields = self._frame_cache.get(names, _NO_FRAME)
         if cached_input != data:
             filtered_fields = filter_document(data, self._visitor)
-            self._frames[names] = data, filtered_fields
+            self._frame_cache[names] = data, filtered_fields
         return {**filtered_fields, **per_chunk_fields}
 
     def _unread(self, data: Json) -> Json:
@@ -373,7 +376,7 @@ def _text_part(text: str) -> Json:
     return {"type": "text", "text": text}
 
 
-def _is_plain(body: Json) -> bool:
+def _is_text_only_chunk(body: Json) -> bool:
     """Checks whether a chat completion chunk contains only text."""
     choices = body.get("choices")
     if not choices or len(choices) > 1:
@@ -390,25 +393,29 @@ def _is_plain(body: Json) -> bool:
     )
 
 
-def _strip_finish_reason(parsed_events: list[Event], native_events: list[Native]) -> list[Event]:
+def _strip_finish_reason(
+    parsed_events: list[Event], native_events: list[NativeEvent]
+) -> list[Event]:
     """Strips the finish reason from a blocked event, so that it does not look successful."""
-    if not any(isinstance(event, Finished) for event in parsed_events):
+    if not any(isinstance(event, ChoiceFinished) for event in parsed_events):
         return [*parsed_events, *native_events]
-    output: list[Event] = [event for event in parsed_events if not isinstance(event, Finished)]
+    output: list[Event] = [
+        event for event in parsed_events if not isinstance(event, ChoiceFinished)
+    ]
     for native in native_events:
         body = orjson.loads(native.data)
         if "choices" in body:
             choices = [{**choice, "finish_reason": None} for choice in body["choices"]]
-            output.append(Native(native.name, orjson.dumps({**body, "choices": choices})))
+            output.append(NativeEvent(native.name, orjson.dumps({**body, "choices": choices})))
     return output
 
 
-def _event_name(body: Json, event: Native) -> bytes:
+def _event_name(body: Json, event: NativeEvent) -> bytes:
     """Returns the SSE event name: the body's ``type``, or the original name if it has none."""
     return str(body["type"]).encode() if "type" in body else event.name
 
 
-def _to_delta(key: _Key, text: str) -> Event:
+def _to_delta(key: _ChannelKey, text: str) -> Event:
     """Converts a text chunk to a gateway event, for metering and schema validation."""
     if key[1] == "content":
         return TextDelta(text, key[0])

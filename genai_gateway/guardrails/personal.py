@@ -17,11 +17,11 @@ _NUMBER_START = rf"{_WORD_START}(?<![A-Za-z0-9][.+\-])"
 
 # Domains may have letters of any script. Before the @ only Latin letters count, because Chinese
 # puts no space between a word and an address.
-_LATIN = "A-Za-z\u00c0-\u00d6\u00d8-\u00f6\u00f8-\u024f"
-_USER = rf"[{_LATIN}0-9._%+\-]"
+_LATIN_LETTERS = "A-Za-z\u00c0-\u00d6\u00d8-\u00f6\u00f8-\u024f"
+_LOCAL_PART_CHAR = rf"[{_LATIN_LETTERS}0-9._%+\-]"
 _EMAIL = re.compile(
-    rf"{_WORD_START}[{_LATIN}0-9]{_USER}{{0,63}}@(?:[^\W_](?:[\w\-]{{0,61}}[^\W_])?\.){{1,6}}"
-    rf"(?:[{_LATIN}]{{2,24}}|[^\W\x00-\x7f]{{2,24}}){_WORD_END}"
+    rf"{_WORD_START}[{_LATIN_LETTERS}0-9]{_LOCAL_PART_CHAR}{{0,63}}@(?:[^\W_](?:[\w\-]{{0,61}}[^\W_])?\.){{1,6}}"
+    rf"(?:[{_LATIN_LETTERS}]{{2,24}}|[^\W\x00-\x7f]{{2,24}}){_WORD_END}"
 )
 # Without spaces, in groups as on the card, or digit by digit; other groups are separate numbers.
 _CARD = re.compile(
@@ -62,7 +62,7 @@ ES24 FI18 FO18 FR27 GB22 GE22 GI23 GL18 GR27 GT28 HR21 HU28 IE22 IL23 IQ23 IS26 
 LB28 LC32 LI21 LT20 LU20 LV21 LY25 MC27 MD24 ME22 MK19 MR27 MT31 MU30 NL18 NO15 PK24 PL28 PS29 PT25
 QA29 RO24 RS22 SA24 SC31 SE24 SI19 SK24 SM27 TN24 TR26 UA29 VA22 VG24 XK20
 """
-_IBANS = frozenset(_IBAN_LENGTHS.split())
+_IBAN_COUNTRY_LENGTHS = frozenset(_IBAN_LENGTHS.split())
 
 
 def has_valid_luhn_checksum(text: str) -> bool:
@@ -82,7 +82,7 @@ def is_valid_card(text: str) -> bool:
 def is_valid_iban(text: str) -> bool:
     """Checks an IBAN's country-specific length and its checksum (ISO 13616)."""
     iban = text.replace(" ", "").upper()
-    if f"{iban[:2]}{len(iban)}" not in _IBANS:
+    if f"{iban[:2]}{len(iban)}" not in _IBAN_COUNTRY_LENGTHS:
         return False
     return int("".join(str(int(c, 36)) for c in iban[4:] + iban[:4])) % 97 == 1
 
@@ -112,7 +112,7 @@ def is_valid_phone(text: str) -> bool:
     return min_digits <= sum(c.isdigit() for c in text.partition("x")[0]) <= max_digits
 
 
-PATTERNS = {
+PII_PATTERNS = {
     "email": Pattern("EMAIL", _EMAIL, "@"),
     "card": Pattern("CARD", _CARD, "", is_valid_card),
     "iban": Pattern("IBAN", _IBAN, "", is_valid_iban, grouped=True),
@@ -121,20 +121,22 @@ PATTERNS = {
     "ip": Pattern("IP", _IPV4, ".", is_personal_ip_address),
     "ipv6": Pattern("IP", _IPV6, ":", is_personal_ip_address),
 }
-KINDS = ("card", "email", "iban", "ip", "phone", "ssn")
+PII_KINDS = ("card", "email", "iban", "ip", "phone", "ssn")
 
 _PREFILTER = re.compile(r"[0-9@]|::")
 
 # Matches a possibly incomplete finding at the end of the text: a partial IBAN, a partial email
 # address, or a trailing run of words and digit groups.
-_OPEN_TAIL = re.compile(
+_PARTIAL_MATCH_PATTERN = re.compile(
     r"(?:[A-Za-z]{2}\d{2}(?: ?[A-Za-z0-9]){0,30} ?"
-    rf"|{_USER}+@(?:[\w\-]{{1,63}}\.){{0,6}}[\w\-]{{0,63}}"
-    rf"|[{_LATIN}0-9@._%+\-:()]+(?: [A-Z0-9()+.\-]+)* ?)\Z"
+    rf"|{_LOCAL_PART_CHAR}+@(?:[\w\-]{{1,63}}\.){{0,6}}[\w\-]{{0,63}}"
+    rf"|[{_LATIN_LETTERS}0-9@._%+\-:()]+(?: [A-Z0-9()+.\-]+)* ?)\Z"
 )
 
 
-def personal_detector(kinds: tuple[str, ...] = KINDS) -> PatternDetector:
+def create_pii_detector(kinds: tuple[str, ...] = PII_KINDS) -> PatternDetector:
     """Creates a detector for the given kinds of personal data."""
     names = [*kinds, *(["ipv6"] if "ip" in kinds else [])]
-    return PatternDetector([PATTERNS[name] for name in names], _PREFILTER, _OPEN_TAIL)
+    return PatternDetector(
+        [PII_PATTERNS[name] for name in names], _PREFILTER, _PARTIAL_MATCH_PATTERN
+    )

@@ -18,23 +18,23 @@ class PhraseDetector(Detector):
         self.longest = max(
             sum(map(len, phrase)) + _MAX_SPACES * (len(phrase) - 1) for phrase in word_lists
         )
-        self._expressions = {
+        self._patterns_by_phrase = {
             _normalize(" ".join(phrase)): _compile_phrase(phrase) for phrase in word_lists
         }
-        self._prefixes = {p[:n] for p in self._expressions for n in range(len(p) + 1)}
-        start_patterns = sorted({_prefix_regex(phrase) for phrase in self._expressions})
-        self._starts = re.compile("|".join(start_patterns), re.IGNORECASE)
+        self._prefixes = {p[:n] for p in self._patterns_by_phrase for n in range(len(p) + 1)}
+        start_patterns = sorted({_prefix_regex(phrase) for phrase in self._patterns_by_phrase})
+        self._start_pattern = re.compile("|".join(start_patterns), re.IGNORECASE)
 
     def find(self, text: str) -> list[Finding]:
         # A search for substrings quickly excludes most phrases.
         folded_text = _normalize(text)
         candidates = [
-            pattern for phrase, pattern in self._expressions.items() if phrase in folded_text
+            pattern for phrase, pattern in self._patterns_by_phrase.items() if phrase in folded_text
         ]
         matches = [match for expression in candidates for match in expression.finditer(text)]
         return remove_overlaps([Finding("PHRASE", *match.span()) for match in matches])
 
-    def open_from(self, text: str) -> int:
+    def partial_match_start(self, text: str) -> int:
         # A complete phrase at the end counts too: it may be part of a longer word.
         start = max(0, len(text) - self.longest - 1)
         partial_starts = (
@@ -42,8 +42,8 @@ class PhraseDetector(Detector):
         )
         return next(partial_starts, len(text))
 
-    def is_innocent(self, text: str) -> bool:
-        return self._starts.search(text) is None
+    def can_skip(self, text: str) -> bool:
+        return self._start_pattern.search(text) is None
 
 
 def _normalize(text: str) -> str:

@@ -27,8 +27,8 @@ class Vault:
         self._placeholders: dict[tuple[str, str], str] = {}
         self._values: dict[str, str] = {}
         self._counts: Counter[str] = Counter()
-        self._expression: re.Pattern[str] | None = None
-        self._longest = 0
+        self._cached_pattern: re.Pattern[str] | None = None
+        self._max_length = 0
 
     @classmethod
     def for_text(cls, text: str) -> Vault:
@@ -43,37 +43,39 @@ class Vault:
         return len(self._values)
 
     @property
-    def longest(self) -> int:
+    def max_placeholder_length(self) -> int:
         """The length of the longest placeholder."""
-        return self._longest
+        return self._max_length
 
-    def hide(self, kind: str, value: str) -> str:
+    def placeholder_for(self, kind: str, value: str) -> str:
         """Returns a value's placeholder, creating it on first use."""
         placeholder = self._placeholders.get((kind, value))
         if placeholder is None:
             placeholder = f"{self._mark}_{kind}_{self._counts[kind]}"
             self._counts[kind] += 1
-            self._expression = None
+            self._cached_pattern = None
             self._placeholders[kind, value] = placeholder
             self._values[placeholder] = value
-            self._longest = max(self._longest, len(placeholder))
+            self._max_length = max(self._max_length, len(placeholder))
         return placeholder
 
     def restore(self, text: str) -> str:
         """Replaces placeholders with their values. Unknown placeholders are left unchanged."""
         if self._mark not in text or not self._values:
             return text
-        return self._pattern().sub(lambda m: self._values[m[0]], text)
+        return self._placeholder_pattern().sub(lambda m: self._values[m[0]], text)
 
     def restore_json(self, text: str) -> str:
         """Replaces placeholders in a JSON string with their escaped values."""
         if self._mark not in text or not self._values:
             return text
-        return self._pattern().sub(lambda m: orjson.dumps(self._values[m[0]]).decode()[1:-1], text)
+        return self._placeholder_pattern().sub(
+            lambda m: orjson.dumps(self._values[m[0]]).decode()[1:-1], text
+        )
 
-    def open_from(self, text: str) -> int:
+    def partial_match_start(self, text: str) -> int:
         """Returns the index where a partial placeholder may start, or ``len(text)``."""
-        start = text.find(PLACEHOLDER_PREFIX[0], max(0, len(text) - self._longest))
+        start = text.find(PLACEHOLDER_PREFIX[0], max(0, len(text) - self._max_length))
         while start >= 0:
             tail = text[start:]
             if any(name.startswith(tail) for name in self._values):
@@ -85,32 +87,32 @@ class Vault:
         """Returns the (placeholder, value) pairs, for use in cache keys."""
         return tuple(self._values.items())
 
-    def _pattern(self) -> re.Pattern[str]:
+    def _placeholder_pattern(self) -> re.Pattern[str]:
         """Returns a regex that matches this vault's placeholders unless a digit follows."""
-        if self._expression is None:
+        if self._cached_pattern is None:
             names = sorted(self._values, key=len, reverse=True)
-            self._expression = re.compile(f"(?:{'|'.join(names)})(?!\\d)")
-        return self._expression
+            self._cached_pattern = re.compile(f"(?:{'|'.join(names)})(?!\\d)")
+        return self._cached_pattern
 
 
 class PlaceholderRestorer:
     """Restores placeholders in streamed text, buffering any that are split across chunks."""
 
-    __slots__ = ("_held", "_restore", "_vault")
+    __slots__ = ("_buffer", "_restore", "_vault")
 
     def __init__(self, vault: Vault, is_json: bool = False) -> None:
         self._vault = vault
-        self._held = ""
+        self._buffer = ""
         self._restore: Callable[[str], str] = vault.restore_json if is_json else vault.restore
 
     def feed(self, text: str) -> str:
         """Consumes a chunk and returns the restored text that is ready to send."""
-        text = self._held + text
-        split_index = self._vault.open_from(text)
-        self._held = text[split_index:]
+        text = self._buffer + text
+        split_index = self._vault.partial_match_start(text)
+        self._buffer = text[split_index:]
         return self._restore(text[:split_index])
 
     def end(self) -> str:
         """Flushes the buffer and returns the remaining restored text."""
-        remaining_text, self._held = self._restore(self._held), ""
+        remaining_text, self._buffer = self._restore(self._buffer), ""
         return remaining_text

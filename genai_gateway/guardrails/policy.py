@@ -8,14 +8,14 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from tondo.genai_gateway.errors import BadRequest
-from tondo.genai_gateway.guardrails.entities import DEFAULT_MODEL, ENTITIES
-from tondo.genai_gateway.guardrails.personal import KINDS
+from tondo.genai_gateway.guardrails.entities import DEFAULT_MODEL, ENTITY_KINDS
+from tondo.genai_gateway.guardrails.personal import PII_KINDS
 from tondo.genai_gateway.guardrails.topics import DEFAULT_THRESHOLD
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 
-Action = Literal["replace", "refuse", "flag"]
-Kind = Literal["pii", "entities", "secrets", "injection", "phrases", "topics"]
-_ACTIONS: dict[str, tuple[Action, ...]] = {
+StepAction = Literal["replace", "refuse", "flag"]
+StepKind = Literal["pii", "entities", "secrets", "injection", "phrases", "topics"]
+_ACTIONS_BY_KIND: dict[str, tuple[StepAction, ...]] = {
     "pii": ("replace", "refuse", "flag"),
     "entities": ("replace", "refuse", "flag"),
     "secrets": ("refuse", "replace", "flag"),
@@ -32,9 +32,9 @@ _DEFAULT_SIDES: dict[str, tuple[str, ...]] = {
     "topics": ("input",),
 }
 # These steps need the full text, so they cannot scan streams.
-_INPUT_ONLY = frozenset({"entities", "injection", "topics"})
-_THRESHOLDS = {"topics": DEFAULT_THRESHOLD}
-_KINDS = {"entities": (ENTITIES, ("person",))}
+_INPUT_ONLY_KINDS = frozenset({"entities", "injection", "topics"})
+_DEFAULT_THRESHOLDS = {"topics": DEFAULT_THRESHOLD}
+_FINDING_KINDS_BY_STEP = {"entities": (ENTITY_KINDS, ("person",))}
 _STEPS_BY_SETTING = {
     "kinds": ("pii", "entities"),
     "phrases": ("phrases",),
@@ -59,10 +59,10 @@ class Step:
         minilm_folder: The directory of the embedding model used to match topics.
     """
 
-    kind: Kind
-    action: Action
+    kind: StepKind
+    action: StepAction
     on: tuple[str, ...]
-    kinds: tuple[str, ...] = KINDS
+    kinds: tuple[str, ...] = PII_KINDS
     phrases: tuple[str, ...] = ()
     threshold: float = 0.5
     model: str = ""
@@ -70,7 +70,7 @@ class Step:
     minilm_folder: str = ""
 
     @property
-    def acts(self) -> bool:
+    def is_enforcing(self) -> bool:
         """Whether the step redacts or rejects content instead of only flagging it."""
         return self.action != "flag"
 
@@ -100,12 +100,12 @@ class Policy:
         return tuple(step for step in self.steps if side in step.on)
 
 
-def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
+def read_policy(name: str, fields: FieldReader, minilm_folder: str = "") -> Policy:
     """Parses a policy's configuration. Raises BadRequest if a setting is invalid."""
     is_shadow = bool(fields.flag("shadow"))
     unscannable_action = fields.text("unread", "refuse")
     if unscannable_action not in ("refuse", "pass"):
-        raise fields.wrong("unread", "refuse or pass", unscannable_action)
+        raise fields.invalid_value_error("unread", "refuse or pass", unscannable_action)
     policy = Policy(
         name=name,
         version=fields.integer("version", least=1) or 1,
@@ -117,13 +117,13 @@ def read_policy(name: str, fields: Fields, minilm_folder: str = "") -> Policy:
     return policy
 
 
-def _parse_step(fields: Fields, is_shadow_policy: bool, minilm_folder: str) -> Step:
+def _parse_step(fields: FieldReader, is_shadow_policy: bool, minilm_folder: str) -> Step:
     kind = fields.text("step")
-    if kind not in _ACTIONS:
-        raise fields.wrong("step", ", ".join(_ACTIONS), kind)
-    action = fields.text("action", _ACTIONS[kind][0])
-    if action not in _ACTIONS[kind]:
-        raise fields.wrong("action", ", ".join(_ACTIONS[kind]), action)
+    if kind not in _ACTIONS_BY_KIND:
+        raise fields.invalid_value_error("step", ", ".join(_ACTIONS_BY_KIND), kind)
+    action = fields.text("action", _ACTIONS_BY_KIND[kind][0])
+    if action not in _ACTIONS_BY_KIND[kind]:
+        raise fields.invalid_value_error("action", ", ".join(_ACTIONS_BY_KIND[kind]), action)
     for name, kinds in _STEPS_BY_SETTING.items():
         if kind not in kinds and fields.data.get(name) is not None:
             _log.warning("%s has no effect on the %s step", fields.place(name), kind)
@@ -133,24 +133,26 @@ def _parse_step(fields: Fields, is_shadow_policy: bool, minilm_folder: str) -> S
         kind=kind,  # type: ignore[arg-type]
         action="flag" if is_shadow else action,
         on=_parse_sides(fields, kind),
-        kinds=_parse_choices(fields, "kinds", *_KINDS.get(kind, (KINDS, KINDS))),
+        kinds=_parse_choices(
+            fields, "kinds", *_FINDING_KINDS_BY_STEP.get(kind, (PII_KINDS, PII_KINDS))
+        ),
         phrases=tuple(fields.items("phrases", [])),
-        threshold=_THRESHOLDS.get(kind, 0.5) if threshold is None else threshold,
+        threshold=_DEFAULT_THRESHOLDS.get(kind, 0.5) if threshold is None else threshold,
         topics=_parse_topics(fields) if kind == "topics" else {},
         model=fields.text("model", DEFAULT_MODEL) if kind == "entities" else "",
         minilm_folder=minilm_folder,
     )
     if kind == "phrases" and not all(isinstance(p, str) and p.strip() for p in step.phrases):
-        raise fields.wrong("phrases", "a list of phrases", list(step.phrases))
+        raise fields.invalid_value_error("phrases", "a list of phrases", list(step.phrases))
     if kind == "phrases" and not step.phrases:
         raise fields.missing("phrases")
     fields.done()
     return step
 
 
-def _parse_sides(fields: Fields, kind: str) -> tuple[str, ...]:
+def _parse_sides(fields: FieldReader, kind: str) -> tuple[str, ...]:
     sides = _parse_choices(fields, "on", ("input", "output"), _DEFAULT_SIDES[kind])
-    if kind in _INPUT_ONLY and "output" in sides:
+    if kind in _INPUT_ONLY_KINDS and "output" in sides:
         path = fields.place("on")
         message = f"{path}: the {kind} step cannot scan responses"
         if kind != "injection":  # release 0.1 accepts it there, so startup must not fail
@@ -160,7 +162,7 @@ def _parse_sides(fields: Fields, kind: str) -> tuple[str, ...]:
     return sides
 
 
-def _parse_topics(fields: Fields) -> dict[str, tuple[str, ...]]:
+def _parse_topics(fields: FieldReader) -> dict[str, tuple[str, ...]]:
     entries = fields.mapping("topics").items()
     topics = {name: tuple(value) if isinstance(value, list) else () for name, value in entries}
     sentences = [sentence for examples in topics.values() for sentence in examples]
@@ -170,14 +172,16 @@ def _parse_topics(fields: Fields) -> dict[str, tuple[str, ...]]:
         or not all(topics.values())
         or not all(isinstance(s, str) and s.strip() for s in sentences)
     ):
-        raise fields.wrong("topics", "a mapping of names to lists of examples", dict(topics))
+        raise fields.invalid_value_error(
+            "topics", "a mapping of names to lists of examples", dict(topics)
+        )
     return topics
 
 
 def _parse_choices(
-    fields: Fields, name: str, choices: tuple[str, ...], default: tuple[str, ...]
+    fields: FieldReader, name: str, choices: tuple[str, ...], default: tuple[str, ...]
 ) -> tuple[str, ...]:
     values = fields.items(name, list(default))
     if not values or not set(values) <= set(choices):
-        raise fields.wrong(name, f"one or more of {', '.join(choices)}", values)
+        raise fields.invalid_value_error(name, f"one or more of {', '.join(choices)}", values)
     return tuple(values)

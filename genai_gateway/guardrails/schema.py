@@ -14,9 +14,9 @@ from referencing.exceptions import Unresolvable
 
 from tondo.genai_gateway.conversation import Answer, ChatRequest, Json, Text
 from tondo.genai_gateway.errors import BadRequest, Blocked
-from tondo.genai_gateway.events import Event, Finished, TextDelta
+from tondo.genai_gateway.events import ChoiceFinished, Event, TextDelta
 
-_HINT = "Retry, relax the schema, or use a model that supports structured output."
+_SCHEMA_VIOLATION_HINT = "Retry, relax the schema, or use a model that supports structured output."
 # Keywords that cannot be checked if a schema names properties by patterns.
 _PATTERN_KEYWORDS = ("patternProperties", "additionalProperties")
 
@@ -70,7 +70,7 @@ class SchemaCheck:
         self._words: dict[int, list[str]] = {}
 
     @classmethod
-    def of(cls, request: ChatRequest) -> SchemaCheck | None:
+    def for_request(cls, request: ChatRequest) -> SchemaCheck | None:
         """Returns the validator for a request, or None if it specifies no output format.
 
         Regex constraints are ignored, because an untrusted regex could block the event loop for
@@ -84,35 +84,37 @@ class SchemaCheck:
         """Validates a complete response and returns it. Raises Blocked."""
         for choice in answer.choices:
             if choice.stop == "stop":
-                self._check("".join(p.text for p in choice.parts if isinstance(p, Text)))
+                self._require_valid("".join(p.text for p in choice.parts if isinstance(p, Text)))
         return answer
 
-    def event(self, event: Event) -> None:
+    def validate_event(self, event: Event) -> None:
         """Consumes a stream event. Raises Blocked if a finished choice violates the schema."""
         if isinstance(event, TextDelta):
             self._words.setdefault(event.choice, []).append(event.text)
-        elif isinstance(event, Finished) and event.stop == "stop":
-            self._check("".join(self._words.get(event.choice, [])))
+        elif isinstance(event, ChoiceFinished) and event.stop == "stop":
+            self._require_valid("".join(self._words.get(event.choice, [])))
 
-    def keeps(self, text: str) -> bool:
+    def is_valid(self, text: str) -> bool:
         """Checks whether a string is JSON that conforms to the schema."""
         try:
-            self._check(text)
+            self._require_valid(text)
         except Blocked:
             return False
         return True
 
-    def _check(self, text: str) -> None:
+    def _require_valid(self, text: str) -> None:
         _reference_budget.left = _MAX_REFERENCES
         try:
             self._validator.validate(orjson.loads(text))
         except orjson.JSONDecodeError:
-            raise Blocked("the model's response is not valid JSON", _HINT) from None
+            raise Blocked(
+                "the model's response is not valid JSON", _SCHEMA_VIOLATION_HINT
+            ) from None
         except ValidationError as error:
             path = "/".join(map(str, error.absolute_path)) or "the top level"
             raise Blocked(
                 f"the model's response violates the schema at {path} ({error.validator})",
-                _HINT,
+                _SCHEMA_VIOLATION_HINT,
             ) from None
         except (Unresolvable, RecursionError):
             raise BadRequest(

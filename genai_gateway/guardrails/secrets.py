@@ -9,16 +9,16 @@ from tondo.genai_gateway.guardrails.detector import Pattern, PatternDetector
 
 _WORD_START = r"(?<![A-Za-z0-9])"
 # The characters before the @ of a URL. Quotes end it: in JSON, the next value may have an @ too.
-_USER = r"[^\s:@/\"'\\<>{}]"
-_AWS = ("AKIA", "ASIA", "AROA", "AIDA")
-_GITHUB = ("ghp_", "gho_", "ghu_", "ghs_", "ghr_")
-_SLACK = ("xoxa-", "xoxb-", "xoxp-", "xoxr-", "xoxs-")
+_USERINFO_CHAR = r"[^\s:@/\"'\\<>{}]"
+_AWS_PREFIXES = ("AKIA", "ASIA", "AROA", "AIDA")
+_GITHUB_PREFIXES = ("ghp_", "gho_", "ghu_", "ghs_", "ghr_")
+_SLACK_PREFIXES = ("xoxa-", "xoxb-", "xoxp-", "xoxr-", "xoxs-")
 _SECRET_FORMATS: tuple[tuple[str, str, str], ...] = (
-    *(("AWS_KEY", mark, rf"{mark}[A-Z2-7]{{16}}(?![A-Za-z0-9])") for mark in _AWS),
-    *(("GITHUB_TOKEN", mark, rf"{mark}[A-Za-z0-9]{{36,255}}") for mark in _GITHUB),
+    *(("AWS_KEY", mark, rf"{mark}[A-Z2-7]{{16}}(?![A-Za-z0-9])") for mark in _AWS_PREFIXES),
+    *(("GITHUB_TOKEN", mark, rf"{mark}[A-Za-z0-9]{{36,255}}") for mark in _GITHUB_PREFIXES),
     ("GITHUB_TOKEN", "github_pat_", r"github_pat_[A-Za-z0-9_]{22,255}"),
     ("GITLAB_TOKEN", "glpat-", r"glpat-[A-Za-z0-9_\-]{20,64}"),
-    *(("SLACK_TOKEN", mark, rf"{mark}[A-Za-z0-9\-]{{10,250}}") for mark in _SLACK),
+    *(("SLACK_TOKEN", mark, rf"{mark}[A-Za-z0-9\-]{{10,250}}") for mark in _SLACK_PREFIXES),
     *(("STRIPE_KEY", mark, rf"{mark}[A-Za-z0-9]{{16,99}}") for mark in ("sk_live_", "rk_live_")),
     ("ANTHROPIC_KEY", "sk-ant-", r"sk-ant-[A-Za-z0-9_\-]{20,200}"),
     ("OPENAI_KEY", "sk-", r"sk-(?!ant-)[A-Za-z0-9_\-]{20,250}"),
@@ -33,7 +33,7 @@ _SECRET_FORMATS: tuple[tuple[str, str, str], ...] = (
         "eyJ",
         r"eyJ[A-Za-z0-9_\-]{8,100}\.eyJ[A-Za-z0-9_\-]{8,150}(?:\.[A-Za-z0-9_\-]{0,50})?",
     ),
-    ("URL_PASSWORD", "://", rf"(?<=://){_USER}{{1,64}}:{_USER}{{3,64}}@"),
+    ("URL_PASSWORD", "://", rf"(?<=://){_USERINFO_CHAR}{{1,64}}:{_USERINFO_CHAR}{{3,64}}@"),
     (
         "PRIVATE_KEY",
         "-----BEGIN",
@@ -41,18 +41,18 @@ _SECRET_FORMATS: tuple[tuple[str, str, str], ...] = (
     ),
 )
 
-_RANDOM = re.compile(r"[A-Z0-9]")
+_UPPERCASE_OR_DIGIT = re.compile(r"[A-Z0-9]")
 
 
 def _looks_random(text: str) -> bool:
     """Checks for an uppercase letter or digit, to rule out CSS classes like ``sk-cube-grid``."""
-    return _RANDOM.search(text) is not None
+    return _UPPERCASE_OR_DIGIT.search(text) is not None
 
 
 _VALIDATORS = {"OPENAI_KEY": _looks_random}
 
 # A secret is one word; only a private key's first line has spaces.
-_OPEN_TAIL = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")
+_PARTIAL_MATCH_PATTERN = re.compile(r"(?:-----BEGIN[A-Z0-9 \-]*|\S+)\Z")
 
 
 _SECRET_PREFIXES = sorted({mark for _, mark, _ in _SECRET_FORMATS})
@@ -74,26 +74,26 @@ class SecretsDetector(PatternDetector):
     or ends with part of such a prefix.
     """
 
-    def open_from(self, text: str) -> int:
-        start = super().open_from(text)
+    def partial_match_start(self, text: str) -> int:
+        start = super().partial_match_start(text)
         tail = text[start:]
         has_partial_prefix = _TRAILING_PARTIAL_PREFIX.search(tail) is not None
         return start if has_partial_prefix or _ANY_PREFIX.search(tail) else len(text)
 
-    def is_innocent(self, text: str) -> bool:
+    def can_skip(self, text: str) -> bool:
         if _PREFIX_CHARACTERS.search(text):
             return False
         return text[len(text.rstrip(_ALNUM)) :] not in _PARTIAL_PREFIXES
 
 
-def _compile(prefix: str, expression: str) -> re.Pattern[str]:
+def _compile_secret_pattern(prefix: str, expression: str) -> re.Pattern[str]:
     return re.compile((_WORD_START if prefix[0] not in "-:" else "") + expression)
 
 
-def secrets_detector() -> SecretsDetector:
+def create_secrets_detector() -> SecretsDetector:
     """Creates a detector for all supported secret formats."""
     patterns = [
-        Pattern(kind, _compile(prefix, expression), prefix, _VALIDATORS.get(kind))
+        Pattern(kind, _compile_secret_pattern(prefix, expression), prefix, _VALIDATORS.get(kind))
         for kind, prefix, expression in _SECRET_FORMATS
     ]
-    return SecretsDetector(patterns, None, _OPEN_TAIL)
+    return SecretsDetector(patterns, None, _PARTIAL_MATCH_PATTERN)

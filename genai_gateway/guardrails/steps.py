@@ -20,17 +20,17 @@ from tondo.genai_gateway.guardrails.detector import (
 )
 from tondo.genai_gateway.guardrails.entities import EntityDetector
 from tondo.genai_gateway.guardrails.injection import injection_score
-from tondo.genai_gateway.guardrails.personal import personal_detector
+from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
 from tondo.genai_gateway.guardrails.placeholders import PlaceholderRestorer, Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
-from tondo.genai_gateway.guardrails.positions import Visitor
-from tondo.genai_gateway.guardrails.scanning import Replace, StreamScanner
+from tondo.genai_gateway.guardrails.scanning import FindingReplacer, StreamScanner
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
-from tondo.genai_gateway.guardrails.secrets import secrets_detector
+from tondo.genai_gateway.guardrails.secrets import create_secrets_detector
 from tondo.genai_gateway.guardrails.topics import TopicClassifier
+from tondo.genai_gateway.guardrails.visitor import Visitor
 
-_HINTS = {
+_BLOCKED_HINTS = {
     "pii": "Remove personal data from the request.",
     "entities": "Remove names from the request.",
     "secrets": "Remove secrets from the request, and rotate any that were exposed.",
@@ -90,7 +90,7 @@ class CompiledStep:
     detector: Detector | None = None
 
     @classmethod
-    def of(cls, step: Step) -> CompiledStep:
+    def from_step(cls, step: Step) -> CompiledStep:
         """Compiles a policy step, loading its detector or classifier."""
         if step.kind == "topics":
             classifier = TopicClassifier(step.topics, step.threshold, step.minilm_folder)
@@ -105,7 +105,7 @@ class CompiledStep:
         )
 
     @property
-    def slow(self) -> bool:
+    def is_slow(self) -> bool:
         """Whether the step runs a model, which would block the event loop."""
         return self.step.kind in ("entities", "topics")
 
@@ -116,7 +116,7 @@ class CompiledStep:
         Only such findings are blocked in IDs and across message parts, where an apparent person
         name may be a false positive.
         """
-        return self.detector is not None and self.step.acts and self.step.kind != "entities"
+        return self.detector is not None and self.step.is_enforcing and self.step.kind != "entities"
 
 
 def _classify(classifier: Callable[[str], str], text: str) -> list[Finding]:
@@ -131,10 +131,10 @@ def _detect_injection(text: str, threshold: float) -> str:
 
 def _create_detector(step: Step) -> Detector:
     if step.kind == "pii":
-        return personal_detector(step.kinds)
+        return create_pii_detector(step.kinds)
     if step.kind == "entities":
         return EntityDetector(step.kinds, step.model)
-    return secrets_detector() if step.kind == "secrets" else PhraseDetector(step.phrases)
+    return create_secrets_detector() if step.kind == "secrets" else PhraseDetector(step.phrases)
 
 
 @dataclass(slots=True)
@@ -167,9 +167,9 @@ class Guard:
 
     def __init__(self, policy: Policy) -> None:
         self.policy = policy
-        self.input = tuple(CompiledStep.of(step) for step in policy.on("input"))
-        self.output = tuple(CompiledStep.of(step) for step in policy.on("output"))
-        self.slow = any(rule.slow for rule in self.input)
+        self.input = tuple(CompiledStep.from_step(step) for step in policy.on("input"))
+        self.output = tuple(CompiledStep.from_step(step) for step in policy.on("output"))
+        self.slow = any(rule.is_slow for rule in self.input)
 
 
 class InputVisitor(Visitor):
@@ -185,7 +185,7 @@ class InputVisitor(Visitor):
         self._report.characters += len(text)
         for rule in self._guard.input:
             if rule.detector is not None or place.startswith(_SCANNED_FIELDS[rule.step.kind]):
-                text = self._apply(rule, text, place)
+                text = self._apply_step(rule, text, place)
         return text
 
     def name(self, text: str, place: str) -> str:
@@ -194,7 +194,7 @@ class InputVisitor(Visitor):
                 self._reject_findings(rule.step, run_detectors((rule.detector,), text), place)
         return text
 
-    def seam(self, before: str, after: str, place: str) -> None:
+    def check_boundary(self, before: str, after: str, place: str) -> None:
         for rule in self._guard.input:
             if rule.detector is None or not rule.is_conclusive:
                 continue
@@ -214,7 +214,7 @@ class InputVisitor(Visitor):
                 "Send only text, or use a model whose policy sets `unread: pass`.",
             )
 
-    def _apply(self, rule: CompiledStep, text: str, path: str) -> str:
+    def _apply_step(self, rule: CompiledStep, text: str, path: str) -> str:
         step, findings = rule.step, rule.find(text)
         if not findings:
             return text
@@ -224,7 +224,9 @@ class InputVisitor(Visitor):
             raise _blocked_error(self._guard.policy, step, findings[0].kind, path)
         if step.action == "flag":
             return text
-        return replace_findings(text, findings, lambda f, value: self._vault.hide(f.kind, value))
+        return replace_findings(
+            text, findings, lambda f, value: self._vault.placeholder_for(f.kind, value)
+        )
 
     def _reject_findings(self, step: Step, findings: Iterable[Finding], path: str) -> None:
         for finding in findings:
@@ -253,7 +255,7 @@ class OutputVisitor(Visitor):
         """Restores placeholders in an identifier without scanning it."""
         return self._vault.restore(text)
 
-    def seam(self, before: str, after: str, place: str) -> None:
+    def check_boundary(self, before: str, after: str, place: str) -> None:
         """Does nothing, because clients display response parts separately."""
 
     def unread(self, what: str, place: str) -> None:
@@ -270,20 +272,20 @@ class StreamFilter:
         self._vault = vault
         self._report = report
         self._check = schema_check
-        self._channels: dict[tuple[Any, ...], Channel] = {}
+        self._channels: dict[tuple[Any, ...], TextChannel] = {}
         self.failure: GatewayError | None = None
 
-    def of(self, events: list[Event]) -> list[Event]:
+    def filter_events(self, events: list[Event]) -> list[Event]:
         """Filters a batch of events. Buffered text is returned with a later batch."""
         raise NotImplementedError
 
-    def _open(self, key: tuple[Any, ...], is_json: bool) -> Channel:
+    def _open_channel(self, key: tuple[Any, ...], is_json: bool) -> TextChannel:
         """Creates and registers the channel for a new text field."""
-        channel = self._channels[key] = Channel(self._guard, self._vault, self._report, is_json)
+        channel = self._channels[key] = TextChannel(self._guard, self._vault, self._report, is_json)
         return channel
 
 
-class Channel:
+class TextChannel:
     """Scans one streamed text field, then restores its placeholders.
 
     If a step rejects the text, the error is stored in ``blocked``. Text already returned by
@@ -325,11 +327,13 @@ class Channel:
 def _blocked_error(policy: Policy, step: Step, kind: str, path: str) -> Blocked:
     """Builds a Blocked error with the finding's kind and path, but never its text."""
     return Blocked(
-        f"policy {policy.label} blocked {kind} ({step.kind}) in {path}", _HINTS[step.kind]
+        f"policy {policy.label} blocked {kind} ({step.kind}) in {path}", _BLOCKED_HINTS[step.kind]
     )
 
 
-def _create_replacer(policy: Policy, step: Step, report: GuardrailReport, is_json: bool) -> Replace:
+def _create_replacer(
+    policy: Policy, step: Step, report: GuardrailReport, is_json: bool
+) -> FindingReplacer:
     def replace(finding: Finding, value: str) -> str:
         report.note("output", step, finding.kind)
         if step.action == "refuse":

@@ -24,7 +24,7 @@ class TopicClassifier:
         self._model = open_minilm(minilm_folder)
         self._threshold = threshold
         self._examples = [
-            (topic, self._model.embed(self._model.tokens(example)))
+            (topic, self._model.embed(self._model.tokenize(example)))
             for topic, examples in topics.items()
             for example in examples
         ]
@@ -33,7 +33,7 @@ class TopicClassifier:
         """Returns the closest topic, or an empty string if none reaches the threshold."""
         best_similarity, best_topic = self._threshold, ""
         for chunk in _split_into_chunks(text):
-            vector = self._model.embed(self._model.tokens(chunk))
+            vector = self._model.embed(self._model.tokenize(chunk))
             for topic, example in self._examples:
                 similarity = float(vector @ example)
                 if similarity >= best_similarity:

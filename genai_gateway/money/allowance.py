@@ -22,20 +22,20 @@ from tondo.genai_gateway.money.ledger import (
 
 _REPORT_INTERVAL_S = 0.05
 _IDLE_TIMEOUT = 2 * SECOND
-_HEARTBEAT = 5 * SECOND
-_Key = tuple[str, Unit, int]
+_HEARTBEAT_INTERVAL = 5 * SECOND
+_BlockKey = tuple[str, Unit, int]
 
 _log = logging.getLogger("tondo.llm")
 
 
 @dataclass(slots=True)
-class _Block:
+class _QuotaBlock:
     """An account's remaining local quota. Negative while overspending is still unreported."""
 
     left: int = 0
     used: int = 0
 
-    def lacks(self, amount: int) -> bool:
+    def is_insufficient_for(self, amount: int) -> bool:
         """Checks whether ``amount`` exceeds the remaining quota. An amount of 0 always fits."""
         return amount > max(self.left, 0)
 
@@ -56,12 +56,12 @@ class Allowance:
         self._ledger = ledger
         self._replica = replica
         self._clock = clock
-        self._blocks: dict[_Key, _Block] = {}
+        self._blocks: dict[_BlockKey, _QuotaBlock] = {}
         self._refill_lock = asyncio.Lock()
-        self._number = 0
-        self._spent: Counter[_Key] = Counter()
-        self._opened: dict[str, Reservation] = {}
-        self._closed: list[str] = []
+        self._batch_number = 0
+        self._unreported_usage: Counter[_BlockKey] = Counter()
+        self._new_reservations: dict[str, Reservation] = {}
+        self._settled_request_ids: list[str] = []
         self._pending_batch: Batch | None = None
         self._last_report_at = 0
 
@@ -82,7 +82,7 @@ class Allowance:
             block.used = now
         reservation = Reservation(request_id, amounts)
         if amounts:
-            self._opened[request_id] = reservation
+            self._new_reservations[request_id] = reservation
         return reservation
 
     def settle(self, reservation: Reservation, usage: Mapping[Unit, int]) -> int:
@@ -96,9 +96,9 @@ class Allowance:
         for meter, window, amount in reservation.held:
             charge = usage[meter.unit]
             self._get_block(meter, window).left += amount - charge
-            self._spent[meter.account, meter.unit, window] += charge
-        self._opened.pop(reservation.request, None)
-        self._closed.append(reservation.request)
+            self._unreported_usage[meter.account, meter.unit, window] += charge
+        self._new_reservations.pop(reservation.request, None)
+        self._settled_request_ids.append(reservation.request)
         reserved_costs = [amount for meter, _, amount in reservation.held if meter.unit == "usd"]
         return max(0, usage["usd"] - max(reserved_costs, default=usage["usd"]))
 
@@ -121,19 +121,19 @@ class Allowance:
         self._pending_batch = None
         self._last_report_at = self._clock.now()
 
-    async def give_back(self) -> None:
+    async def release_all(self) -> None:
         """Flushes pending usage and releases all unused quota at shutdown."""
         await self.flush()
         for block in self._blocks.values():
             block.used = -_IDLE_TIMEOUT
         await self.flush()
 
-    def _find_blocks(self, amounts: list[tuple[Meter, int, int]]) -> list[_Block] | None:
+    def _find_blocks(self, amounts: list[tuple[Meter, int, int]]) -> list[_QuotaBlock] | None:
         """Returns the quota block for each requested amount, or None if any is insufficient."""
         blocks = []
         for meter, window, amount in amounts:
             block = self._get_block(meter, window)
-            if block.lacks(amount):
+            if block.is_insufficient_for(amount):
                 return None
             blocks.append(block)
         return blocks
@@ -142,7 +142,7 @@ class Allowance:
         uncovered_amounts = [
             (meter, window, amount)
             for meter, window, amount in amounts
-            if self._get_block(meter, window).lacks(amount)
+            if self._get_block(meter, window).is_insufficient_for(amount)
         ]
         requests = [
             BlockRequest(meter, window, shortfall, max(shortfall, _block_size(meter, amount)))
@@ -175,46 +175,55 @@ class Allowance:
             block.used = now
         return grants
 
-    def _get_block(self, meter: Meter, window: int) -> _Block:
+    def _get_block(self, meter: Meter, window: int) -> _QuotaBlock:
         key = meter.account, meter.unit, window
         block = self._blocks.get(key)
         if block is None:
-            block = self._blocks[key] = _Block()
+            block = self._blocks[key] = _QuotaBlock()
         return block
 
     def _build_batch(self) -> Batch | None:
         now = self._clock.now()
-        released_entries = self._release_idle(now)
+        released_entries = self._release_idle_blocks(now)
         # Most requests finish before the next report, and need no lines.
         in_flight = {
-            request: _reservation_lines(reservation)
-            for request, reservation in self._opened.items()
+            request: _reservation_entries(reservation)
+            for request, reservation in self._new_reservations.items()
         }
-        skip_heartbeat = now - self._last_report_at < _HEARTBEAT or not self._blocks
-        if skip_heartbeat and not (self._spent or released_entries or in_flight or self._closed):
+        skip_heartbeat = now - self._last_report_at < _HEARTBEAT_INTERVAL or not self._blocks
+        if skip_heartbeat and not (
+            self._unreported_usage or released_entries or in_flight or self._settled_request_ids
+        ):
             return None
-        self._number += 1
-        overspend = self._take_overspend()
-        usage_entries = [LedgerEntry(*key, amount) for key, amount in self._spent.items()]
+        self._batch_number += 1
+        overspend = self._pop_overspend()
+        usage_entries = [
+            LedgerEntry(*key, amount) for key, amount in self._unreported_usage.items()
+        ]
         batch = Batch(
-            self._number, usage_entries, released_entries, in_flight, self._closed, overspend
+            self._batch_number,
+            usage_entries,
+            released_entries,
+            in_flight,
+            self._settled_request_ids,
+            overspend,
         )
-        self._spent, self._closed = Counter(), []
+        self._unreported_usage, self._settled_request_ids = Counter(), []
         # A reservation is reported once; the end of its request is reported in ``closed``.
-        self._opened = {}
+        self._new_reservations = {}
         return batch
 
-    def _take_overspend(self) -> list[LedgerEntry]:
+    def _pop_overspend(self) -> list[LedgerEntry]:
         """Returns and clears the usage that exceeded the granted quota."""
         overspend: list[LedgerEntry] = []
         for key, block in self._blocks.items():
             if block.left < 0:
                 overspend.append(LedgerEntry(*key, -block.left))
-                self._spent[key] += block.left
+                self._unreported_usage[key] += block.left
                 block.left = 0
         return overspend
 
-    def _release_idle(self, now: int) -> list[LedgerEntry]:
+    def _release_idle_blocks(self, now: int) -> list[LedgerEntry]:
         """Empties idle blocks and returns their unused amounts."""
         released_entries: list[LedgerEntry] = []
         for key, block in list(self._blocks.items()):
@@ -255,7 +264,7 @@ def _block_size(meter: Meter, required_amount: int) -> int:
     return max(required_amount, meter.limit // 10)
 
 
-def _reservation_lines(reservation: Reservation) -> list[LedgerEntry]:
+def _reservation_entries(reservation: Reservation) -> list[LedgerEntry]:
     return [
         LedgerEntry(meter.account, meter.unit, window, n) for meter, window, n in reservation.held
     ]

@@ -17,11 +17,11 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.events import (
-    Native,
+    NativeEvent,
     ReasoningDelta,
     RefusalDelta,
-    Started,
     Stream,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     UsageReported,
@@ -30,8 +30,8 @@ from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.keys import Caller, Limits, ProjectLimits
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Meter, Unit
-from tondo.genai_gateway.money.prices import USD, Price
-from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens, text_of
+from tondo.genai_gateway.money.prices import NANOS_PER_USD, Price
+from tondo.genai_gateway.money.tokens import estimate_input_tokens, max_input_tokens, part_text
 from tondo.genai_gateway.upstreams.routing import Route, Target
 
 PriceLookup = Callable[[str, str], Price | None]
@@ -64,7 +64,7 @@ class MeteringLayer:
     ) -> None:
         self._inner = inner
         self._allowance = allowance
-        self._price_of = lookup_price
+        self._lookup_price = lookup_price
         self._projects = projects
         self._meters: dict[Caller, tuple[Meter, ...]] = {}
 
@@ -85,9 +85,9 @@ class MeteringLayer:
                 self._allowance.settle(reservation, _NO_SPEND)
             quota = self._chat_quota(exchange)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge_key, quota))
-        reply = await bill.charge_failures(self._inner(exchange))
+        reply = await bill.settle_on_failure(self._inner(exchange))
         if isinstance(reply, Answer):
-            bill.settle_answer(reply.usage, _response_length(reply))
+            bill.settle_response(reply.usage, _response_length(reply))
             return reply
         return _meter_stream(reply, bill)
 
@@ -105,8 +105,8 @@ class MeteringLayer:
         quota = self._required_quota(exchange.route, self._get_meters(exchange.caller), request)
         charge_key = charge_id(exchange.caller, exchange.id)
         bill = _Bill(self, exchange, await self._allowance.reserve(charge_key, quota), request)
-        result = await bill.charge_failures(compute())
-        bill.settle_answer(result.usage, 0)
+        result = await bill.settle_on_failure(compute())
+        bill.settle_response(result.usage, 0)
         return result
 
     async def count_request(self, request_id: str, caller: Caller) -> None:
@@ -119,12 +119,12 @@ class MeteringLayer:
         """Returns the cost in nano-dollars, or 0 if the target is None or has no known price."""
         if target is None:
             return 0
-        price = self._price_of(target.provider, target.model)
-        return price.of(usage) if price is not None else 0
+        price = self._lookup_price(target.provider, target.model)
+        return price.cost(usage) if price is not None else 0
 
     def has_price(self, target: Target | None) -> bool:
         """Checks whether a price is available for the target model."""
-        return target is not None and self._price_of(target.provider, target.model) is not None
+        return target is not None and self._lookup_price(target.provider, target.model) is not None
 
     def settle(self, reservation: Reservation, cost: int, usage: Usage) -> int:
         """Settles a reservation and returns any excess cost in nano-dollars."""
@@ -147,7 +147,7 @@ class MeteringLayer:
             new_meters = _create_meters(f"key {caller.key}", caller.limits)
             new_meters += _create_meters(f"project {caller.project}", project)
             if caller.user and project.user_usd_per_month:
-                limit = round(project.user_usd_per_month * USD)
+                limit = round(project.user_usd_per_month * NANOS_PER_USD)
                 new_meters.append(Meter(f"user {caller.project}/{caller.user}", "usd", limit))
             meters = self._meters[caller] = tuple(new_meters)
         return meters
@@ -161,14 +161,16 @@ class MeteringLayer:
         max_output = _max_output_tokens(request)
         amounts: dict[Unit, int] = {"requests": 1, "tokens": max_input + max_output, "usd": 0}
         if any(meter.unit == "usd" for meter in meters):
-            amounts["usd"] = max(price.most(max_input, max_output) for price in self._prices(route))
+            amounts["usd"] = max(
+                price.most(max_input, max_output) for price in self._target_prices(route)
+            )
         return {meter: amounts[meter.unit] for meter in meters}
 
-    def _prices(self, route: Route) -> list[Price]:
+    def _target_prices(self, route: Route) -> list[Price]:
         """Returns each target's price. Raises BadRequest if a required price is unknown."""
         prices: list[Price] = []
         for target in route.targets:
-            price = self._price_of(target.provider, target.model)
+            price = self._lookup_price(target.provider, target.model)
             if price is None and not route.allow_unpriced:
                 raise BadRequest(
                     f"the price of {target.name} is unknown, so the budget cannot be enforced",
@@ -189,16 +191,16 @@ class _Bill:
         reservation: Reservation,
         embedding_request: EmbeddingRequest | None = None,
     ) -> None:
-        self._metered = layer
+        self._metering_layer = layer
         self._exchange = exchange
         self._reservation = reservation
-        self._embedding = embedding_request
+        self._embedding_request = embedding_request
 
     @property
     def _request(self) -> ChatRequest | EmbeddingRequest:
-        return self._embedding or self._exchange.request
+        return self._embedding_request or self._exchange.request
 
-    async def charge_failures(self, reply: Awaitable[_T]) -> _T:
+    async def settle_on_failure(self, reply: Awaitable[_T]) -> _T:
         """Awaits the reply, and settles the bill if the call fails or is canceled."""
         try:
             return await reply
@@ -215,20 +217,20 @@ class _Bill:
 
         Failed targets are charged for their reported usage, or else for the estimated input.
         """
-        exchange, compute_cost = self._exchange, self._metered.cost
+        exchange, compute_cost = self._exchange, self._metering_layer.cost
         if exchange.cache == "hit":
             usage, exchange.estimated = Usage(), False
         exchange.usage = usage
         exchange.cost_nano_usd = compute_cost(exchange.served, usage) + sum(
-            compute_cost(target, reported_usage or Usage(estimated_tokens(self._request)))
+            compute_cost(target, reported_usage or Usage(estimate_input_tokens(self._request)))
             for target, reported_usage in exchange.unpaid
         )
-        exchange.is_priced = self._metered.has_price(exchange.served)
-        exchange.excess_nano_usd = self._metered.settle(
+        exchange.is_priced = self._metering_layer.has_price(exchange.served)
+        exchange.excess_nano_usd = self._metering_layer.settle(
             self._reservation, exchange.cost_nano_usd, usage
         )
 
-    def settle_answer(
+    def settle_response(
         self, usage: Usage | None, char_count: int, is_initial_usage: bool = False
     ) -> None:
         """Charges for the reported usage, or for an estimate if it is missing or too low.
@@ -240,7 +242,10 @@ class _Bill:
         if exchange.request.max_tokens:
             min_output = min(min_output, _max_output_tokens(exchange.request))
         if usage is None or not usage.total:
-            exchange.estimated, usage = True, Usage(estimated_tokens(self._request), min_output)
+            exchange.estimated, usage = (
+                True,
+                Usage(estimate_input_tokens(self._request), min_output),
+            )
         elif usage.output < min_output and (is_initial_usage or usage.output <= 1):
             exchange.estimated, usage = True, replace(usage, output=min_output)
         self._settle(usage)
@@ -257,7 +262,7 @@ class _Bill:
         if exchange.served is None:
             self._settle(Usage())
         else:
-            self.settle_answer(exchange.usage, 0)
+            self.settle_response(exchange.usage, 0)
 
     def _settle_maximum(self) -> None:
         """Charges the whole reservation, if any target was called."""
@@ -277,17 +282,17 @@ async def _meter_stream(stream: Stream, bill: _Bill) -> Stream:
     try:
         async for events in stream:
             for event in events:
-                if type(event) is Native:
+                if type(event) is NativeEvent:
                     continue
                 if isinstance(event, (TextDelta, ReasoningDelta, RefusalDelta)):
                     char_count += len(event.text)
                 elif isinstance(event, ToolDelta):
                     char_count += len(event.arguments)
-                elif isinstance(event, (UsageReported, Started)):
-                    usage, has_only_initial_usage = event.usage, isinstance(event, Started)
+                elif isinstance(event, (UsageReported, StreamStarted)):
+                    usage, has_only_initial_usage = event.usage, isinstance(event, StreamStarted)
             yield events
     finally:
-        bill.settle_answer(usage, char_count, has_only_initial_usage)
+        bill.settle_response(usage, char_count, has_only_initial_usage)
         await stream.aclose()  # type: ignore[attr-defined]
 
 
@@ -302,12 +307,12 @@ def _max_output_tokens(request: ChatRequest | EmbeddingRequest) -> int:
 
 
 def _response_length(response: Answer) -> int:
-    return sum(len(text_of(part)) for choice in response.choices for part in choice.parts)
+    return sum(len(part_text(part)) for choice in response.choices for part in choice.parts)
 
 
 def _create_meters(account: str, limits: Limits) -> list[Meter]:
     amounts: tuple[tuple[Unit, int], ...] = (
-        ("usd", round(limits.usd_per_month * USD)),
+        ("usd", round(limits.usd_per_month * NANOS_PER_USD)),
         ("requests", limits.requests_per_minute),
         ("tokens", limits.tokens_per_minute),
     )

@@ -11,7 +11,7 @@ from genai_prices.data_snapshot import get_snapshot
 
 from tondo.genai_gateway.money.prices import Price, build_price, to_nano_usd_per_token
 
-_FIELDS = {
+_PRICE_FIELDS = {
     "input": "input_mtok",
     "output": "output_mtok",
     "cached": "cache_read_mtok",
@@ -34,17 +34,17 @@ class PriceTable:
     def __init__(self, prices: Mapping[str, Price], base_urls: Mapping[str, str]) -> None:
         self._prices = prices
         self._base_urls = base_urls
-        self._by_model: dict[tuple[str, str], Price | None] = {}
+        self._price_cache: dict[tuple[str, str], Price | None] = {}
 
     def price(self, provider: str, model: str) -> Price | None:
         """Returns the price of a provider's model, or None if it is unknown."""
         key = provider, model
-        if key not in self._by_model:
+        if key not in self._price_cache:
             price = self._prices.get(f"{provider}/{model}") or self._prices.get(provider)
-            self._by_model[key] = price or _published_price(
+            self._price_cache[key] = price or _published_price(
                 self._base_urls.get(provider, ""), model
             )
-        return self._by_model[key]
+        return self._price_cache[key]
 
 
 def _published_price(base_url: str, model: str) -> Price | None:
@@ -56,7 +56,7 @@ def _published_price(base_url: str, model: str) -> Price | None:
     except LookupError:
         return None
     prices = entry.get_prices(datetime.now(UTC))
-    rates_by_kind = {name: getattr(prices, field, None) for name, field in _FIELDS.items()}
+    rates_by_kind = {name: getattr(prices, field, None) for name, field in _PRICE_FIELDS.items()}
     if rates_by_kind["input"] is None or rates_by_kind["output"] is None:
         return None
     thresholds = sorted({tier.start for value in rates_by_kind.values() for tier in _tiers(value)})

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from tondo.genai_gateway.conversation import Usage
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 
-USD = 1_000_000_000
+NANOS_PER_USD = 1_000_000_000
 _log = logging.getLogger("tondo.gateway")
 _MILLION = 1_000_000
 _BASE_TOKEN_TYPES = {"input", "output", "cached", "cache_written"}
@@ -44,11 +44,11 @@ class Price:
     above: tuple[tuple[int, Price], ...] = ()
     surcharges: tuple[tuple[str, int], ...] = ()
 
-    def of(self, usage: Usage) -> int:
+    def cost(self, usage: Usage) -> int:
         """Returns the cost of ``usage`` in nano-dollars."""
         for threshold, price in reversed(self.above):
             if usage.input > threshold:
-                return price.of(usage)
+                return price.cost(usage)
         uncached_tokens = usage.input - usage.cached - usage.cache_written
         surcharge: int = sum(getattr(usage, name) * rate for name, rate in self.surcharges)
         return (
@@ -78,10 +78,10 @@ class Price:
         return max([cost, *tier_costs])
 
 
-def read_price(fields: Fields) -> Price:
+def read_price(fields: FieldReader) -> Price:
     """Parses a price configured in USD per million tokens. Raises BadRequest if invalid."""
     if fields.flag("free"):
-        for name in fields.rest():
+        for name in fields.unread_fields():
             _log.warning("%s has no effect because the model is marked as free", fields.place(name))
         return Price()
     usd_rates = {
@@ -96,7 +96,9 @@ def read_price(fields: Fields) -> Price:
             raise fields.missing(f"{name}_usd_per_million")
     request_usd, search_usd = fields.number("usd_per_request"), fields.number("usd_per_search")
     fields.done()
-    return build_price(prices, round((request_usd or 0) * USD), round((search_usd or 0) * USD))
+    return build_price(
+        prices, round((request_usd or 0) * NANOS_PER_USD), round((search_usd or 0) * NANOS_PER_USD)
+    )
 
 
 def build_price(prices: Mapping[str, int], request_price: int = 0, search_price: int = 0) -> Price:
@@ -122,4 +124,4 @@ def build_price(prices: Mapping[str, int], request_price: int = 0, search_price:
 
 def to_nano_usd_per_token(usd_per_million: float) -> int:
     """Converts USD per million tokens to nano-dollars per token, rounding up."""
-    return -(-round(usd_per_million * USD) // _MILLION)
+    return -(-round(usd_per_million * NANOS_PER_USD) // _MILLION)

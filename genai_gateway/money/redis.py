@@ -31,12 +31,12 @@ from tondo.genai_gateway.money.ledger import (
     LedgerEntry,
 )
 
-_SEPARATOR = "\x1f"
+_KEY_SEPARATOR = "\x1f"
 # The rules exist twice, here and in sqlite.py; one test drives both through the same races,
 # crashes and replays. An account in a window is one field (``key``) of the hashes ``limit``,
 # ``settled`` and ``held``. ``block:<key>`` has the amount that each replica holds of it,
 # ``open:<replica>`` the requests that a replica has in progress.
-_SCRIPT = """
+_LUA_SCRIPT = """
 local base, what, now, replica = KEYS[1], ARGV[1], tonumber(ARGV[2]), ARGV[3]
 local payload = cjson.decode(ARGV[4])
 local LEASE, REMEMBERED, KEPT_S = 15e6, 600e6, 40 * 86400
@@ -208,8 +208,8 @@ class RedisLedger(Ledger):
         self._place = config
         self._client = _create_client(redis.asyncio.Redis, config)
         self._cluster: Any = None
-        self._is_detected = False
-        self._script: Any = self._client.register_script(_SCRIPT)
+        self._is_cluster_checked = False
+        self._script: Any = self._client.register_script(_LUA_SCRIPT)
         # The braces put all keys on the same node of a Redis cluster.
         self._base = f"{{{config.prefix}:llm}}:"
 
@@ -220,7 +220,9 @@ class RedisLedger(Ledger):
             await self._cluster.aclose()
 
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
-        results = await self._run("grant", replica, [_encode_request(request) for request in asks])
+        results = await self._run_script(
+            "grant", replica, [_encode_request(request) for request in asks]
+        )
         return [Grant(int(amount), int(remaining)) for amount, remaining in results]
 
     async def report(self, replica: str, batch: Batch) -> None:
@@ -234,25 +236,25 @@ class RedisLedger(Ledger):
             "closed": batch.closed,
             "beyond": _encode_entries(batch.beyond),
         }
-        await self._run("report", replica, payload)
+        await self._run_script("report", replica, payload)
 
     async def balances(self) -> list[Balance]:
         balances = []
-        for key, *amounts in await self._run("balances", "", []):
-            account, unit, window = key.decode().split(_SEPARATOR)
+        for key, *amounts in await self._run_script("balances", "", []):
+            account, unit, window = key.decode().split(_KEY_SEPARATOR)
             balances.append(Balance(account, unit, int(window), *map(int, amounts)))
         balances.sort(key=lambda balance: (balance.account, balance.unit, balance.window))
         latest_balances = {(balance.account, balance.unit): balance for balance in balances}
         return list(latest_balances.values())
 
-    async def _run(self, operation: str, replica: str, payload: object) -> Any:
+    async def _run_script(self, operation: str, replica: str, payload: object) -> Any:
         now = 0 if self._clock is None else self._clock.now()
         arguments = [operation, now, replica, json.dumps(payload)]
         try:
-            if not self._is_detected:
+            if not self._is_cluster_checked:
                 await self._detect_cluster()
             if self._cluster is not None:  # loading a script would need every node to be up
-                return await self._cluster.eval(_SCRIPT, 1, self._base, *arguments)
+                return await self._cluster.eval(_LUA_SCRIPT, 1, self._base, *arguments)
             return await self._script([self._base], arguments)
         except (RedisError, RedisClusterException) as error:
             raise Unavailable(
@@ -266,7 +268,7 @@ class RedisLedger(Ledger):
             info = await self._client.info("cluster")
             if info.get("cluster_enabled") and self._cluster is None:
                 self._cluster = _create_client(redis.asyncio.RedisCluster, self._place)
-        self._is_detected = True
+        self._is_cluster_checked = True
 
 
 def _create_client(client_class: Any, config: RedisLedgerConfig) -> Any:
@@ -290,7 +292,7 @@ def _create_client(client_class: Any, config: RedisLedgerConfig) -> Any:
 
 
 def _account_key(account: str, unit: str, window: int) -> str:
-    return _SEPARATOR.join((account, unit, str(window)))
+    return _KEY_SEPARATOR.join((account, unit, str(window)))
 
 
 def _encode_request(request: BlockRequest) -> list[str]:

@@ -18,7 +18,7 @@ from tondo.genai_gateway.money.ledger import (
     LedgerEntry,
 )
 
-LEASE = 15 * SECOND
+LEASE_DURATION = 15 * SECOND
 
 _log = logging.getLogger("tondo.llm")
 _RETENTION = 10 * MINUTE
@@ -66,28 +66,28 @@ class SqliteLedger(Ledger):
     async def grant(self, replica: str, asks: Sequence[BlockRequest]) -> list[Grant]:
         with self._transaction() as now:
             self._record_heartbeat(replica, now)
-            self._expire(now)
+            self._expire_stale_records(now)
             return [self._grant(replica, request) for request in asks]
 
     async def report(self, replica: str, batch: Batch) -> None:
         with self._transaction() as now:
-            if not self._is_new(replica, batch.number):
+            if not self._is_new_batch(replica, batch.number):
                 return
             for request in batch.closed:
                 self._close_request(replica, request, now)
             for entry in batch.spent:
-                self._settle(entry, self._take(replica, entry))
+                self._settle(entry, self._debit_block(replica, entry))
             for entry in batch.beyond:
                 self._settle(entry, entry.amount)
             for entry in batch.returned:
-                self._take(replica, entry)
-            self._open(replica, batch.opened)
+                self._debit_block(replica, entry)
+            self._record_reservations(replica, batch.opened)
             self._record_heartbeat(replica, now, batch.number)
-            self._expire(now)
+            self._expire_stale_records(now)
 
     async def balances(self) -> list[Balance]:
         with self._transaction() as now:
-            self._expire(now)
+            self._expire_stale_records(now)
         rows = self._db.execute(
             "SELECT account, unit, MAX(window), bound, settled, (SELECT COALESCE(SUM(amount), 0)"
             " FROM block b WHERE b.account = a.account AND b.unit = a.unit"
@@ -122,7 +122,7 @@ class SqliteLedger(Ledger):
             (replica, entry.account, entry.unit, entry.window, entry.amount),
         )
 
-    def _take(self, replica: str, entry: LedgerEntry) -> int:
+    def _debit_block(self, replica: str, entry: LedgerEntry) -> int:
         """Deducts up to ``entry.amount`` from a replica's block. Returns the amount deducted."""
         key = (replica, entry.account, entry.unit, entry.window)
         where = "WHERE replica = ? AND account = ? AND unit = ? AND window = ?"
@@ -143,7 +143,9 @@ class SqliteLedger(Ledger):
             (amount, entry.account, entry.unit, entry.window),
         )
 
-    def _open(self, replica: str, reservations: dict[str, list[LedgerEntry]]) -> None:
+    def _record_reservations(
+        self, replica: str, reservations: dict[str, list[LedgerEntry]]
+    ) -> None:
         rows = [
             (replica, request, entry.account, entry.unit, entry.window, entry.amount)
             for request, lines in reservations.items()
@@ -168,18 +170,18 @@ class SqliteLedger(Ledger):
                 self._credit_block(replica, entry)
         self._db.execute("DELETE FROM abandoned WHERE request = ?", (request,))
 
-    def _expire(self, now: int) -> None:
+    def _expire_stale_records(self, now: int) -> None:
         """Charges dead replicas' open reservations in full and deletes expired rows."""
         dead_replicas = [
             name
             for (name,) in self._db.execute(
                 # Only those with open requests: the table keeps every replica that ever ran.
                 "SELECT name FROM replica WHERE seen < ? AND name IN (SELECT replica FROM open)",
-                (now - LEASE,),
+                (now - LEASE_DURATION,),
             )
         ]
         for replica in dead_replicas:
-            self._abandon(replica, now)
+            self._abandon_reservations(replica, now)
         for table in ("closed", "abandoned"):
             self._db.execute(f"DELETE FROM {table} WHERE at < ?", (now - _RETENTION,))
         for table in ("account", "block"):
@@ -187,14 +189,14 @@ class SqliteLedger(Ledger):
                 f"DELETE FROM {table} WHERE unit <> 'usd' AND window < ?", (now - _RETENTION,)
             )
 
-    def _abandon(self, replica: str, now: int) -> None:
+    def _abandon_reservations(self, replica: str, now: int) -> None:
         rows = self._db.execute(
             "SELECT request, account, unit, window, amount FROM open WHERE replica = ?", (replica,)
         ).fetchall()
         for request, *entry_fields in rows:
             entry = LedgerEntry(*entry_fields)
-            amount = self._take(replica, entry)
-            if self._is_closed(request):
+            amount = self._debit_block(replica, entry)
+            if self._is_request_closed(request):
                 continue
             self._settle(entry, amount)
             self._db.execute(
@@ -203,11 +205,11 @@ class SqliteLedger(Ledger):
             )
         self._db.execute("DELETE FROM open WHERE replica = ?", (replica,))
 
-    def _is_closed(self, request: str) -> bool:
+    def _is_request_closed(self, request: str) -> bool:
         row = self._db.execute("SELECT 1 FROM closed WHERE request = ?", (request,)).fetchone()
         return row is not None
 
-    def _is_new(self, replica: str, batch_number: int) -> bool:
+    def _is_new_batch(self, replica: str, batch_number: int) -> bool:
         row = self._db.execute("SELECT batch FROM replica WHERE name = ?", (replica,)).fetchone()
         return row is None or batch_number > row[0]
 

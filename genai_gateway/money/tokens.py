@@ -35,13 +35,13 @@ _TOKENS_PER_TOOL = 64
 # More than any image costs by the providers' published formulas.
 TOKENS_PER_MEDIA_ITEM = 6_000
 _BYTES_PER_TOKEN = 4
-_WORDS = re.compile(r"[A-Za-z ]+")
+_LETTERS_AND_SPACES = re.compile(r"[A-Za-z ]+")
 _LETTERS_PER_TOKEN, _TOKENS_PER_SYMBOL = 4, 0.8
 # Fields of schema-specific parts that embed or reference a file.
 _FILE_FIELDS = frozenset({"file_data", "file_id", "file_url"})
 
 
-def text_of(part: Part) -> str:
+def part_text(part: Part) -> str:
     """Returns a message part's text, or an empty string for media and tool results."""
     if isinstance(part, (Text, Reasoning, Refusal)):
         return part.text
@@ -65,7 +65,7 @@ def max_input_tokens(request: ChatRequest | EmbeddingRequest, context_window: in
         return sum(len(i.encode()) + 2 if isinstance(i, str) else len(i) for i in request.inputs)
     text_parts, media = _split_parts(request)
     return (
-        sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in text_parts)
+        sum(len(part_text(part).encode()) + _TOKENS_PER_MESSAGE for part in text_parts)
         + _max_media_tokens(media, context_window)
         + _TOKENS_PER_MESSAGE * (len(request.messages) + 1)
         + sum(len(_tool_text(tool).encode()) + _TOKENS_PER_TOOL for tool in request.tools)
@@ -74,7 +74,7 @@ def max_input_tokens(request: ChatRequest | EmbeddingRequest, context_window: in
     )
 
 
-def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "") -> int:
+def estimate_input_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "") -> int:
     """Estimates a request's input tokens, counting media at a quarter of their upper bound.
 
     If ``tokenizer`` is set, it is used to count chat text instead of the default heuristic.
@@ -96,7 +96,7 @@ def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "
 
 def estimate_text_tokens(request: ChatRequest, tokenizer: str = "") -> int:
     """Estimates a request's text tokens, plus four tokens of overhead per message."""
-    strings = [*map(text_of, _split_parts(request)[0]), *map(_tool_text, request.tools)]
+    strings = [*map(part_text, _split_parts(request)[0]), *map(_tool_text, request.tools)]
     overhead = 4 * len(request.messages)
     if not tokenizer:
         return sum(map(estimate_string_tokens, strings)) + overhead
@@ -128,7 +128,7 @@ def estimate_string_tokens(text: str) -> int:
 
     The usual rule of four bytes per token can undercount JSON by more than half.
     """
-    symbol_count = len(_WORDS.sub("", text))
+    symbol_count = len(_LETTERS_AND_SPACES.sub("", text))
     return math.ceil(
         (len(text) - symbol_count) / _LETTERS_PER_TOKEN + symbol_count * _TOKENS_PER_SYMBOL
     )
@@ -182,6 +182,6 @@ def _max_item_tokens(item: Media, context_window: int) -> int:
 
 def _tool_text(tool: Tool | Opaque) -> str:
     if isinstance(tool, Opaque):
-        return text_of(tool)
+        return part_text(tool)
     schema = orjson.dumps(dict(tool.parameters)).decode() if tool.parameters else ""
     return tool.name + tool.description + schema

@@ -15,7 +15,7 @@ from urllib.parse import quote
 import orjson
 
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_CHAT,
     OPENAI_RESPONSES,
     ChatRequest,
@@ -25,8 +25,8 @@ from tondo.genai_gateway.errors import BadRequest, Unavailable, UpstreamFailed
 from tondo.genai_gateway.exchange import RequestCompleter
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
-from tondo.genai_gateway.prompts.template import Lookup, PromptTemplate
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.prompts.template import FeatureLookup, PromptTemplate
+from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 from tondo.genai_gateway.surfaces.surface import Surface
 from tondo.genai_gateway.upstreams.connection import HttpUpstream
@@ -38,7 +38,7 @@ _DUMMY_INPUTS = {OPENAI_RESPONSES: ("input", ".")}
 _DUMMY_MESSAGE = ("messages", [{"role": "user", "content": "."}])
 
 
-class HttpFeatures:
+class FeatureServiceClient:
     """A client for the prediction service's ``POST /v1/features/{service}`` endpoint."""
 
     def __init__(self, upstream: HttpUpstream, base_url: str, secret: Secret) -> None:
@@ -107,7 +107,7 @@ class PromptCall:
 class StoredPrompts:
     """Renders stored prompts with variables, features and defaults."""
 
-    def __init__(self, store: PromptStore, features: HttpFeatures | None = None) -> None:
+    def __init__(self, store: PromptStore, features: FeatureServiceClient | None = None) -> None:
         self._store = store
         self._features = features
 
@@ -117,7 +117,7 @@ class StoredPrompts:
         Request settings override the prompt's settings. Raises BadRequest for invalid input, or
         NotFound for an unknown prompt. The returned ``complete`` callback can raise Unavailable.
         """
-        prompt_fields = Fields(body["prompt"], "prompt")
+        prompt_fields = FieldReader(body["prompt"], "prompt")
         project = None if caller.is_everywhere else caller.project
         template = self._store.get(prompt_fields.text("id"), _parse_version(prompt_fields), project)
         variables = prompt_fields.mapping("variables", {})
@@ -146,7 +146,7 @@ class StoredPrompts:
         )
 
     async def _fetch_features(
-        self, lookup: Lookup, variables: Mapping[str, Any]
+        self, lookup: FeatureLookup, variables: Mapping[str, Any]
     ) -> Mapping[str, Any]:
         if self._features is None:
             raise BadRequest(
@@ -161,11 +161,11 @@ class StoredPrompts:
 
 def _template_values(template: PromptTemplate, variables: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the prompt's variable values, omitting those used only as feature lookup keys."""
-    keys = {*template.takes} - {variable.name for variable in template.variables}
+    keys = {*template.input_names} - {variable.name for variable in template.variables}
     return {name: value for name, value in variables.items() if name not in keys}
 
 
-def _parse_version(prompt_fields: Fields) -> int | str:
+def _parse_version(prompt_fields: FieldReader) -> int | str:
     """Parses the requested version number or label. Returns 0 if none was given."""
     version = prompt_fields.any("version")
     if version is None:
@@ -173,7 +173,7 @@ def _parse_version(prompt_fields: Fields) -> int | str:
     if isinstance(version, str) and version and not version.isdecimal():
         return version
     if not str(version).isdecimal() or not int(version):
-        raise prompt_fields.wrong("version", "a version number or a label", version)
+        raise prompt_fields.invalid_value_error("version", "a version number or a label", version)
     return int(version)
 
 
@@ -204,7 +204,7 @@ def _merge_requests(stored_request: ChatRequest, request: ChatRequest) -> ChatRe
     settings["extra"] = {**stored_request.extra, **request.extra}
     settings["metadata"] = {**stored_request.metadata, **request.metadata}
     # Drop the raw body, because it does not include the stored prompt's content.
-    settings["document"] = NOTHING
+    settings["document"] = EMPTY_MAPPING
     return replace(
         stored_request, **settings, messages=(*stored_request.messages, *request.messages)
     )

@@ -19,8 +19,8 @@ from tondo.genai_gateway.guardrails.schema import SchemaCheck
 from tondo.genai_gateway.prompts.files import write_atomically
 
 _MAX_CONCURRENCY = 8
-_RESAMPLES = 2_000
-_NUMBER = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
+_BOOTSTRAP_RESAMPLES = 2_000
+_NUMBER_PATTERN = re.compile(r"(?<![\w.-])\d+(?:\.\d+)?(?!\w)")
 # As in 7/10 or 7 out of 10.
 _OUT_OF_TEN = re.compile(r"\s*(?:/|out of)\s*10\b")
 
@@ -41,26 +41,26 @@ Grader = Callable[[Mapping[str, Any], str], Awaitable[Grade]]
 _Z95 = 1.959964
 
 
-async def exact(case: Mapping[str, Any], output: str) -> Grade:
+async def grade_exact_match(case: Mapping[str, Any], output: str) -> Grade:
     """Scores 1 if the output equals the expected value, ignoring case and whitespace."""
     return Grade(float(_normalize(output) == _normalize(str(case["expected"]))))
 
 
-async def matches(case: Mapping[str, Any], output: str) -> Grade:
+async def grade_regex_match(case: Mapping[str, Any], output: str) -> Grade:
     """Scores 1 if the output matches the case's ``expected`` regular expression."""
     return Grade(float(re.search(str(case["expected"]), output) is not None))
 
 
-def conforms_to(schema: Json) -> Grader:
+def create_schema_grader(schema: Json) -> Grader:
     """Returns a grader that scores 1 if the output is JSON that conforms to ``schema``."""
 
     async def grade(case: Mapping[str, Any], output: str) -> Grade:
-        return Grade(float(SchemaCheck(schema).keeps(output)))
+        return Grade(float(SchemaCheck(schema).is_valid(output)))
 
     return grade
 
 
-def judged_by(send_chat: SendChat, model: str, rubric: str) -> Grader:
+def create_llm_judge(send_chat: SendChat, model: str, rubric: str) -> Grader:
     """Returns an LLM-as-a-judge grader. The judge's 0-10 rubric score is scaled to 0-1.
 
     The judge receives the ``question`` and the answer as JSON data, so that it does not follow
@@ -77,7 +77,7 @@ def judged_by(send_chat: SendChat, model: str, rubric: str) -> Grader:
         data = orjson.dumps({**context, "answer": output}).decode()
         messages = [{"role": "system", "content": system_prompt}, {"role": "user", "content": data}]
         reply = await send_chat({"model": model, "messages": messages, "temperature": 0})
-        numbers = [float(number) for number in _NUMBER.findall(_OUT_OF_TEN.sub("", reply))]
+        numbers = [float(number) for number in _NUMBER_PATTERN.findall(_OUT_OF_TEN.sub("", reply))]
         if not numbers or numbers[-1] > 10:
             raise BadRequest(f"the judge model's response contains no grade: {reply[:200]!r}")
         return Grade(numbers[-1] / 10, reply.strip())
@@ -90,7 +90,7 @@ def _normalize(text: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class GradedAnswer:
+class GradedOutput:
     """A model output and its grade. A failed case scores 0, with the error as its reason."""
 
     answer: str
@@ -103,24 +103,24 @@ async def evaluate(
     cases: Sequence[Mapping[str, Any]],
     grade: Grader,
     ask: SendChat,
-) -> list[GradedAnswer]:
+) -> list[GradedOutput]:
     """Runs and grades every case. ``fill`` builds the request from a case's variables."""
     semaphore = asyncio.Semaphore(_MAX_CONCURRENCY)
 
-    async def run_case(case: Mapping[str, Any]) -> GradedAnswer:
+    async def run_case(case: Mapping[str, Any]) -> GradedOutput:
         output = ""
         async with semaphore:
             try:
                 output = await ask(fill(case["variables"]))
-                return GradedAnswer(output, await grade(case, output))
+                return GradedOutput(output, await grade(case, output))
             except GatewayError as error:
-                return GradedAnswer(output, Grade(0.0, error.what), failed=True)
+                return GradedOutput(output, Grade(0.0, error.what), failed=True)
 
     return await asyncio.gather(*map(run_case, cases))
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class ScoreDifference:
     """The mean score difference between two versions, with a 95% paired bootstrap interval."""
 
     difference: float
@@ -135,13 +135,16 @@ class Comparison:
         return "worse" if self.high < 0 else "undecided"
 
 
-def compare(candidate: Sequence[float], champion: Sequence[float]) -> Comparison:
+def compare_scores(candidate: Sequence[float], champion: Sequence[float]) -> ScoreDifference:
     """Compares the candidate's scores with the champion's using a paired bootstrap."""
     differences = [new - old for new, old in zip(candidate, champion, strict=True)]
     rng, n = random.Random(0), len(differences)
-    means = sorted(sum(rng.choices(differences, k=n)) / n for _ in range(_RESAMPLES))
-    low, high = means[int(_RESAMPLES * 0.025)], means[int(_RESAMPLES * 0.975) - 1]
-    return Comparison(sum(differences) / n, low, high)
+    means = sorted(sum(rng.choices(differences, k=n)) / n for _ in range(_BOOTSTRAP_RESAMPLES))
+    low, high = (
+        means[int(_BOOTSTRAP_RESAMPLES * 0.025)],
+        means[int(_BOOTSTRAP_RESAMPLES * 0.975) - 1],
+    )
+    return ScoreDifference(sum(differences) / n, low, high)
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +183,7 @@ class EvaluationRun:
         return max(0.0, (center - margin) / scale), min(1.0, (center + margin) / scale)
 
 
-class RunStore:
+class EvaluationRunStore:
     """Stores evaluation runs in a folder, as ``PROMPT/TIME-VERSION.json``."""
 
     def __init__(self, folder: Path) -> None:

@@ -18,10 +18,10 @@ from tondo.genai_gateway.errors import BadRequest, NotFound
 from tondo.genai_gateway.prompts.files import write_atomically
 from tondo.genai_gateway.prompts.template import PromptTemplate, read_template
 
-_NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
-_LABEL = re.compile(r"[a-z][a-z0-9_.-]{0,62}")
-_LABELS = "labels"
-PRODUCTION = "production"
+_PROMPT_NAME_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
+_LABEL_PATTERN = re.compile(r"[a-z][a-z0-9_.-]{0,62}")
+_LABELS_FILE = "labels"
+PRODUCTION_LABEL = "production"
 
 
 class PromptStore:
@@ -39,7 +39,7 @@ class PromptStore:
         """Returns the sorted names of the prompts visible to ``project``."""
         directories = (p for p in self._folder.glob("*") if any(p.glob("*.json")))
         names = sorted(path.name.replace("@", "/") for path in directories)
-        return [name for name in names if project is None or project_of(name) in ("", project)]
+        return [name for name in names if project is None or prompt_project(name) in ("", project)]
 
     def versions(self, name: str) -> list[int]:
         """Returns a prompt's version numbers in ascending order."""
@@ -67,19 +67,19 @@ class PromptStore:
 
     def labels(self, name: str) -> dict[str, int]:
         """Returns a prompt's labels, mapped to their versions."""
-        path = self._prompt_dir(name) / _LABELS
+        path = self._prompt_dir(name) / _LABELS_FILE
         return orjson.loads(path.read_bytes()) if path.exists() else {}
 
-    def promote(self, name: str, version: int, label: str = PRODUCTION) -> PromptTemplate:
+    def promote(self, name: str, version: int, label: str = PRODUCTION_LABEL) -> PromptTemplate:
         """Points a label at a prompt version and returns that version.
 
         Raises NotFound if the version does not exist, and BadRequest if the label is invalid.
         """
-        if not _LABEL.fullmatch(label):
+        if not _LABEL_PATTERN.fullmatch(label):
             hint = "Start with a letter and use lower-case letters, digits, _ . and -."
             raise BadRequest(f"{label!r} is not a valid label", hint)
         template = self.get(name, version)
-        path = self._prompt_dir(name) / _LABELS
+        path = self._prompt_dir(name) / _LABELS_FILE
         write_atomically(path, orjson.dumps({**self.labels(name), label: template.version}))
         return template
 
@@ -92,14 +92,16 @@ class PromptStore:
         self._prompt_dir(name)  # validates the name
         if (
             project
-            and _NAME.fullmatch(qualified_name := f"{project}/{name}")
+            and _PROMPT_NAME_PATTERN.fullmatch(qualified_name := f"{project}/{name}")
             and self._prompt_dir(qualified_name).exists()
         ):
             name = qualified_name
-        if project is not None and project_of(name) not in ("", project):
+        if project is not None and prompt_project(name) not in ("", project):
             raise self._not_found_error(name, version, project)
         resolved_version = (
-            version or self.labels(name).get(PRODUCTION) or max(self.versions(name), default=0)
+            version
+            or self.labels(name).get(PRODUCTION_LABEL)
+            or max(self.versions(name), default=0)
         )
         if isinstance(resolved_version, str):
             resolved_version = self.labels(name).get(resolved_version, resolved_version)
@@ -122,12 +124,12 @@ class PromptStore:
 
     def _prompt_dir(self, name: str) -> Path:
         """Returns a prompt's directory. Raises BadRequest if the name is invalid."""
-        if not _NAME.fullmatch(name):
+        if not _PROMPT_NAME_PATTERN.fullmatch(name):
             hint = "Use lower-case letters, digits, _ . and -, with an optional PROJECT/ prefix."
             raise BadRequest(f"{name!r} is not a valid prompt name", hint)
         return self._folder / name.replace("/", "@")
 
 
-def project_of(name: str) -> str:
+def prompt_project(name: str) -> str:
     """Returns the project part of a prompt name, or an empty string for a shared prompt."""
     return name.rpartition("/")[0]

@@ -16,11 +16,11 @@ import orjson
 
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import BadRequest
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 
-Type = Literal["text", "number", "integer", "boolean", "json"]
-_REFERENCE = re.compile(r"\{\{\s*([A-Za-z_][A-Za-z0-9_]*)\s*\}\}")
-_TYPES: dict[Type, tuple[type, ...]] = {
+VariableType = Literal["text", "number", "integer", "boolean", "json"]
+_VARIABLE_PATTERN = re.compile(r"\{\{\s*([A-Za-z_][A-Za-z0-9_]*)\s*\}\}")
+_PYTHON_TYPES: dict[VariableType, tuple[type, ...]] = {
     "text": (str,),
     "number": (int, float),
     "integer": (int,),
@@ -34,14 +34,14 @@ class Variable:
     """A prompt variable. If the caller omits it, its value is looked up from ``feature``."""
 
     name: str
-    type: Type = "text"
+    type: VariableType = "text"
     default: Any = None
     feature: str = ""
     longest: int = 100_000
 
     def written(self, value: Any) -> str:
         """Formats a value as a string. Raises BadRequest if it is too long or the wrong type."""
-        allowed_types = _TYPES[self.type]
+        allowed_types = _PYTHON_TYPES[self.type]
         if not isinstance(value, allowed_types) or (
             isinstance(value, bool) and bool not in allowed_types
         ):
@@ -61,7 +61,7 @@ class Variable:
 
 
 @dataclass(frozen=True, slots=True)
-class Lookup:
+class FeatureLookup:
     """A prompt's feature lookup: the feature service, entity keys and request fields to use."""
 
     service: str
@@ -79,7 +79,7 @@ class PromptTemplate:
     messages: tuple[tuple[str, str], ...]
     variables: tuple[Variable, ...]
     settings: Json
-    lookup: Lookup | None = None
+    lookup: FeatureLookup | None = None
     source: Json = field(default_factory=dict)
 
     @property
@@ -100,7 +100,7 @@ class PromptTemplate:
         return {v.name: v.feature for v in self.variables if v.feature}
 
     @property
-    def takes(self) -> tuple[str, ...]:
+    def input_names(self) -> tuple[str, ...]:
         """The accepted input names: variables, entity keys and request fields."""
         keys = (*self.lookup.entities, *self.lookup.request) if self.lookup else ()
         return tuple(dict.fromkeys((*(v.name for v in self.variables), *keys)))
@@ -123,7 +123,10 @@ class PromptTemplate:
             for v in self.variables
         }
         messages = [
-            {"role": role, "content": _REFERENCE.sub(lambda match: rendered_values[match[1]], text)}
+            {
+                "role": role,
+                "content": _VARIABLE_PATTERN.sub(lambda match: rendered_values[match[1]], text),
+            }
             for role, text in self.messages
         ]
         return {**self.settings, "model": self.model, "messages": messages}
@@ -141,7 +144,7 @@ class PromptTemplate:
 
 def read_template(name: str, version: int, data: Any) -> PromptTemplate:
     """Parses a template. Raises BadRequest, naming the invalid field."""
-    fields = Fields(data, f"{name}@{version}")
+    fields = FieldReader(data, f"{name}@{version}")
     variables = tuple(
         _read_variable(variable_name, variable)
         for variable_name, variable in fields.named("variables")
@@ -164,7 +167,7 @@ def read_template(name: str, version: int, data: Any) -> PromptTemplate:
 
 def _validate_template(template: PromptTemplate) -> None:
     name, version = template.name, template.version
-    used_names = {name for _, text in template.messages for name in _REFERENCE.findall(text)}
+    used_names = {name for _, text in template.messages for name in _VARIABLE_PATTERN.findall(text)}
     declared_names = {variable.name for variable in template.variables}
     if used_names != declared_names:
         mismatches = ", ".join(sorted(used_names ^ declared_names))
@@ -181,20 +184,20 @@ def _validate_template(template: PromptTemplate) -> None:
         )
 
 
-def _read_lookup(fields: Fields) -> Lookup | None:
+def _read_lookup(fields: FieldReader) -> FeatureLookup | None:
     if not fields.data:
         return None
-    lookup = Lookup(
+    lookup = FeatureLookup(
         fields.text("service"), tuple(fields.items("entities")), tuple(fields.items("request", []))
     )
     fields.done()
     return lookup
 
 
-def _read_variable(name: str, fields: Fields) -> Variable:
+def _read_variable(name: str, fields: FieldReader) -> Variable:
     kind = fields.text("type", "text")
-    if kind not in get_args(Type):
-        raise fields.wrong("type", ", ".join(get_args(Type)), kind)
+    if kind not in get_args(VariableType):
+        raise fields.invalid_value_error("type", ", ".join(get_args(VariableType)), kind)
     variable = Variable(
         name,
         kind,  # type: ignore[arg-type]
@@ -206,8 +209,8 @@ def _read_variable(name: str, fields: Fields) -> Variable:
     return variable
 
 
-def _read_message(fields: Fields) -> tuple[str, str]:
+def _read_message(fields: FieldReader) -> tuple[str, str]:
     role = fields.text("role")
     if role not in ("system", "developer", "user", "assistant"):
-        raise fields.wrong("role", "system, developer, user or assistant", role)
+        raise fields.invalid_value_error("role", "system, developer, user or assistant", role)
     return role, fields.text("content")

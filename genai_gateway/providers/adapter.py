@@ -29,7 +29,7 @@ from tondo.genai_gateway.sse import EventParser
 
 # Fields that only affect cost or bookkeeping. A schema without an equivalent drops them, and the
 # response header ``x-tondo-ignored`` lists them. All other unsupported fields are rejected.
-HINTS = frozenset(
+IGNORABLE_FIELDS = frozenset(
     {
         "annotations",
         "anthropic-beta",
@@ -53,7 +53,7 @@ HINTS = frozenset(
         "verbosity",
     }
 )
-_SIGNATURE = "extra_content"
+_SIGNATURE_FIELD = "extra_content"
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,14 +173,14 @@ def parse_tool_arguments(call: ToolCall) -> Json:
 
 def is_signed_by_google(part: Part) -> bool:
     """Returns whether a part is a tool call with a Gemini thought signature."""
-    return isinstance(part, ToolCall) and _SIGNATURE in part.extra
+    return isinstance(part, ToolCall) and _SIGNATURE_FIELD in part.extra
 
 
 def strip_signature(extra: Extra) -> Extra:
     """Removes Google's signature, which other providers reject, from a tool call's fields."""
-    if _SIGNATURE not in extra:
+    if _SIGNATURE_FIELD not in extra:
         return extra
-    return {name: value for name, value in extra.items() if name != _SIGNATURE}
+    return {name: value for name, value in extra.items() if name != _SIGNATURE_FIELD}
 
 
 def is_encrypted_reasoning(part: Part) -> TypeGuard[Opaque]:
@@ -217,7 +217,7 @@ def without_none(fields: Json) -> Json:
 
 
 class FieldFilter:
-    """Drops unsupported fields that are safe to ignore (``HINTS``) and rejects the rest.
+    """Drops unsupported fields that are safe to ignore (``IGNORABLE_FIELDS``) and rejects the rest.
 
     With ``same_schema``, the request already uses the adapter's schema, so extra fields pass
     through.
@@ -226,46 +226,46 @@ class FieldFilter:
     def __init__(self, name: str, same_schema: bool = False) -> None:
         self._name = name
         self.same_schema = same_schema
-        self._ignored: dict[str, None] = {}
+        self._ignored_fields: dict[str, None] = {}
 
     @property
-    def ignored(self) -> tuple[str, ...]:
+    def ignored_fields(self) -> tuple[str, ...]:
         """The names of the optional fields that were dropped from the request."""
-        return tuple(self._ignored)
+        return tuple(self._ignored_fields)
 
     def extra(self, extra: Extra) -> Extra:
         """Returns the extra fields to forward. Raises CannotTranslate for unsupported fields."""
         if self.same_schema or not extra:
             return extra
         for name in extra:
-            if name not in HINTS:
-                raise self.unsupported(name)
-            self._ignored[name] = None
+            if name not in IGNORABLE_FIELDS:
+                raise self.unsupported_error(name)
+            self._ignored_fields[name] = None
         return {}
 
     def ignore(self, name: str, value: object) -> None:
         """Records that the field ``name`` was dropped, if ``value`` is truthy."""
         if value:
-            self._ignored[name] = None
+            self._ignored_fields[name] = None
 
-    def refuse(self, name: str, value: object) -> None:
+    def reject(self, name: str, value: object) -> None:
         """Raises CannotTranslate for the unsupported field ``name`` if ``value`` is truthy."""
         if value:
-            raise self.unsupported(name)
+            raise self.unsupported_error(name)
 
     def tool(self, tool: Opaque, schema: str = "") -> Json:
         """Returns a schema-specific tool's data. Raises CannotTranslate if ``schema`` differs."""
         if tool.schema != schema:
-            raise self.unsupported(f"the tool {tool.data.get('type')}")
+            raise self.unsupported_error(f"the tool {tool.data.get('type')}")
         return tool.data
 
-    def opaque(self, part: Opaque) -> None:
+    def drop_or_reject_part(self, part: Opaque) -> None:
         """Drops encrypted reasoning. Raises CannotTranslate for other provider-specific parts."""
         if not is_encrypted_reasoning(part):
-            raise self.unsupported(str(part.data.get("type")))
+            raise self.unsupported_error(str(part.data.get("type")))
         self.ignore("reasoning", part)
 
-    def unsupported(self, name: str) -> CannotTranslate:
+    def unsupported_error(self, name: str) -> CannotTranslate:
         """Returns the error for a field that the provider's schema does not support."""
         return CannotTranslate(
             f"{name} is not supported by this model's API schema ({self._name})",

@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.genai_gateway.citations import is_translated, parse_citations, strip_citations
+from tondo.genai_gateway.citations import has_translated_citations, parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
-    NOTHING,
+    EMPTY_MAPPING,
     Answer,
     ChatRequest,
     Choice,
@@ -31,16 +31,21 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import CannotTranslate
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
     ReasoningDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
     UsageReported,
+)
+from tondo.genai_gateway.format_mappings import (
+    ANTHROPIC_STOP_REASONS,
+    ANTHROPIC_VERSION,
+    BETA_HEADER,
 )
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
@@ -55,8 +60,7 @@ from tondo.genai_gateway.providers.adapter import (
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
-from tondo.genai_gateway.usage_words import anthropic_usage
-from tondo.genai_gateway.words import ANTHROPIC_STOPS, ANTHROPIC_VERSION, BETA
+from tondo.genai_gateway.usage_fields import parse_anthropic_usage
 
 _ROLES = {
     "user": "user",
@@ -65,13 +69,13 @@ _ROLES = {
     "system": "system",
     "developer": "system",
 }
-_MODES = {"auto": "auto", "any": "any", "none": "none", "one": "tool"}
+_TOOL_CHOICE_MODES = {"auto": "auto", "any": "any", "none": "none", "one": "tool"}
 # Effort levels with a different name here. With no effort set, a model reasons only if it must.
-_EFFORTS = {"none": None, "minimal": "low"}
+_EFFORT_OVERRIDES = {"none": None, "minimal": "low"}
 # The default for max_tokens, which the API requires.
-_MAX_TOKENS = 4096
+_DEFAULT_MAX_TOKENS = 4096
 _VERTEX_VERSION = "vertex-2023-10-16"
-_BETA_NAMES = re.compile(r"[A-Za-z0-9_.:, -]+")
+_BETA_HEADER_PATTERN = re.compile(r"[A-Za-z0-9_.:, -]+")
 _KNOWN_BLOCK_TYPES = ("text", "tool_use", "thinking")
 
 
@@ -86,16 +90,16 @@ class AnthropicAdapter(Adapter):
 
     def chat(self, request: ChatRequest, model: str) -> Call:
         field_filter = FieldFilter(self.name, request.schema == ANTHROPIC)
-        body = passthrough_body(request, ANTHROPIC, _is_foreign)
+        body = passthrough_body(request, ANTHROPIC, _is_from_other_provider)
         if body is None:
             body = _build_body(request, field_filter)
-        body.pop(BETA, None)
+        body.pop(BETA_HEADER, None)
         body["model"] = model
         max_tokens = request.max_tokens
-        body["max_tokens"] = _MAX_TOKENS if max_tokens is None else max_tokens
+        body["max_tokens"] = _DEFAULT_MAX_TOKENS if max_tokens is None else max_tokens
         if request.stream:
             body["stream"] = True
-        return Call("/v1/messages", body, _beta_headers(request), field_filter.ignored)
+        return Call("/v1/messages", body, _beta_headers(request), field_filter.ignored_fields)
 
     def count(self, request: ChatRequest, model: str) -> Call:
         body = _build_body(request, FieldFilter(self.name, request.schema == ANTHROPIC)) | {
@@ -110,7 +114,7 @@ class AnthropicAdapter(Adapter):
             raise failure_from_body(body)
         parts = tuple(_read_block(block) for block in body["content"])
         reason = str(body.get("stop_reason") or "end_turn")
-        stop_reason = ANTHROPIC_STOPS.get(reason, "other")
+        stop_reason = ANTHROPIC_STOP_REASONS.get(reason, "other")
         return Answer(
             id=body["id"],
             model=body["model"],
@@ -118,7 +122,7 @@ class AnthropicAdapter(Adapter):
             choices=(
                 Choice(parts, stop_reason, str(body.get("stop_sequence") or ""), reason=reason),
             ),
-            usage=anthropic_usage(body.get("usage") or {}),
+            usage=parse_anthropic_usage(body.get("usage") or {}),
             schema=ANTHROPIC,
             document=body,
         )
@@ -127,7 +131,7 @@ class AnthropicAdapter(Adapter):
         return AnthropicReader()
 
 
-class VertexClaude(AnthropicAdapter):
+class VertexClaudeAdapter(AnthropicAdapter):
     """The adapter for Claude on Vertex AI.
 
     The base URL ends in ``/publishers/anthropic/models``, and the model name is part of the path.
@@ -147,13 +151,13 @@ class VertexClaude(AnthropicAdapter):
 
 
 def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
-    field_filter.refuse("n", request.choices > 1)
-    field_filter.refuse("a temperature above 1", (request.temperature or 0) > 1)
+    field_filter.reject("n", request.choices > 1)
+    field_filter.reject("a temperature above 1", (request.temperature or 0) > 1)
     field_filter.ignore("seed", request.seed is not None)
     field_filter.ignore("metadata", bool(request.metadata))
     system_messages, messages = split_system_messages(request.messages)
     extra = dict(field_filter.extra(request.extra))
-    extra.pop(BETA, None)
+    extra.pop(BETA_HEADER, None)
     user_metadata = {"user_id": request.user} if request.user else {}
     budget = request.thinking_budget
     settings: Json = {
@@ -172,13 +176,13 @@ def _build_body(request: ChatRequest, field_filter: FieldFilter) -> Json:
     return {**extra, "messages": _encode_messages(messages, field_filter), **without_none(settings)}
 
 
-def _is_foreign(part: Part) -> bool:
+def _is_from_other_provider(part: Part) -> bool:
     """Returns whether a part came from another provider.
 
     Claude always signs its reasoning, so unsigned reasoning must be from another model.
     """
     if isinstance(part, Text):
-        return is_translated(part.extra)
+        return has_translated_citations(part.extra)
     return is_signed_by_google(part) or (isinstance(part, Reasoning) and not part.signature)
 
 
@@ -187,14 +191,14 @@ def _beta_headers(request: ChatRequest) -> dict[str, str]:
 
     The value can also come from the request body, so it is validated to prevent header injection.
     """
-    betas = request.extra.get(BETA)
+    betas = request.extra.get(BETA_HEADER)
     if betas is None or request.schema != ANTHROPIC:
         return {}
-    if not isinstance(betas, str) or not _BETA_NAMES.fullmatch(betas):
+    if not isinstance(betas, str) or not _BETA_HEADER_PATTERN.fullmatch(betas):
         raise CannotTranslate(
-            f"{BETA} must be a list of names", "Separate the names with commas.", BETA
+            f"{BETA_HEADER} must be a list of names", "Separate the names with commas.", BETA_HEADER
         )
-    return {BETA: betas}
+    return {BETA_HEADER: betas}
 
 
 def _encode_system(messages: list[Message], field_filter: FieldFilter) -> str | list[Json] | None:
@@ -209,7 +213,7 @@ def _encode_messages(messages: list[Message], field_filter: FieldFilter) -> list
     merged_messages: list[Json] = []
     for role, group in groupby(messages, lambda message: _ROLES[message.role]):
         turns = list(group)
-        extra = field_filter.extra(turns[0].extra) if len(turns) == 1 else NOTHING
+        extra = field_filter.extra(turns[0].extra) if len(turns) == 1 else EMPTY_MAPPING
         if len(turns) > 1:
             for message in turns:
                 field_filter.ignore("name", field_filter.extra(message.extra))
@@ -231,7 +235,7 @@ def _encode_content(parts: tuple[Part, ...], field_filter: FieldFilter) -> str |
 
 def _encode_block(part: Part, field_filter: FieldFilter) -> Json | None:
     if isinstance(part, Text):
-        keep_citations = field_filter.same_schema and not is_translated(part.extra)
+        keep_citations = field_filter.same_schema and not has_translated_citations(part.extra)
         extra = field_filter.extra(part.extra if keep_citations else strip_citations(part.extra))
         # The API rejects empty blocks of text.
         return {**extra, "type": "text", "text": part.text} if part.text else None
@@ -260,7 +264,7 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
         return thinking_block if part.signature else None
     if part.schema == ANTHROPIC:
         return part.data
-    field_filter.opaque(part)
+    field_filter.drop_or_reject_part(part)
     return None
 
 
@@ -279,7 +283,7 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if media.kind == "audio":
-        raise field_filter.unsupported("input_audio")
+        raise field_filter.unsupported_error("input_audio")
     extra = dict(media.extra)
     if not field_filter.same_schema:
         field_filter.ignore("detail", extra.pop("detail", None))
@@ -307,7 +311,7 @@ def _encode_tool_choice(request: ChatRequest) -> Json | None:
     choice, allow_parallel = request.tool_choice, request.parallel_tools
     if choice is None and (allow_parallel is None or not request.tools):
         return None
-    data: Json = {"type": _MODES[choice.mode if choice else "auto"]}
+    data: Json = {"type": _TOOL_CHOICE_MODES[choice.mode if choice else "auto"]}
     if choice is not None and choice.mode == "one":
         data["name"] = choice.name
     if allow_parallel is not None and data["type"] != "none":
@@ -318,11 +322,11 @@ def _encode_tool_choice(request: ChatRequest) -> Json | None:
 def _output_config(request: ChatRequest, extra: Json, field_filter: FieldFilter) -> Json:
     config: Json = dict(extra)
     if request.effort is not None:
-        field_filter.ignore("effort", request.effort in _EFFORTS)
-        config["effort"] = _EFFORTS.get(request.effort, request.effort)
+        field_filter.ignore("effort", request.effort in _EFFORT_OVERRIDES)
+        config["effort"] = _EFFORT_OVERRIDES.get(request.effort, request.effort)
         config = without_none(config)
     if request.output is not None:
-        field_filter.refuse("response_format json_object", request.output.kind == "json")
+        field_filter.reject("response_format json_object", request.output.kind == "json")
         config["format"] = {"type": "json_schema", "schema": dict(request.output.schema)}
     return config
 
@@ -331,7 +335,7 @@ def _read_block(block: Json) -> Part:
     kind = block["type"]
     if kind == "text":
         extra = {k: v for k, v in block.items() if k not in ("type", "text") and v is not None}
-        return Text(block["text"], extra or NOTHING)
+        return Text(block["text"], extra or EMPTY_MAPPING)
     if kind == "tool_use":
         return ToolCall(block["id"], block["name"], orjson.dumps(block["input"]).decode())
     if kind == "thinking":
@@ -347,9 +351,9 @@ class AnthropicReader(StreamReader):
         self._tools: dict[int, int] = {}
         self._without_input: set[int] = set()
         self._cited_blocks: set[int] = set()
-        self._unknown: set[int] = set()
+        self._unknown_blocks: set[int] = set()
         self._citations: list[Json] = []
-        self._block_starts = self._length = 0
+        self._block_offset = self._length = 0
 
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
@@ -357,21 +361,21 @@ class AnthropicReader(StreamReader):
         if kind == "content_block_delta":
             yield from self._delta(body)
         elif kind == "content_block_start":
-            yield from self._block(body)
+            yield from self._on_block_start(body)
         elif kind == "content_block_stop":
-            yield from self._stop(body)
+            yield from self._on_block_stop(body)
         elif kind == "message_start":
-            yield self._start(body["message"])
+            yield self._on_message_start(body["message"])
         elif kind == "message_delta":
             yield from self._end(body)
         elif kind == "error":
             raise failure_from_body(body)
 
-    def _start(self, message: Json) -> Started:
+    def _on_message_start(self, message: Json) -> StreamStarted:
         self._usage = dict(message.get("usage") or {})
-        return Started(message["id"], message["model"], 0, anthropic_usage(self._usage))
+        return StreamStarted(message["id"], message["model"], 0, parse_anthropic_usage(self._usage))
 
-    def _block(self, body: Json) -> Iterator[Event]:
+    def _on_block_start(self, body: Json) -> Iterator[Event]:
         block, index = body["content_block"], body["index"]
         if block["type"] == "tool_use":
             tool_index = self._tools[index] = len(self._tools)
@@ -381,40 +385,40 @@ class AnthropicReader(StreamReader):
             else:
                 self._without_input.add(index)
         elif block["type"] not in _KNOWN_BLOCK_TYPES:
-            self._unknown.add(index)
-            yield Unknown(ANTHROPIC, body)
+            self._unknown_blocks.add(index)
+            yield UnknownEvent(ANTHROPIC, body)
         else:
-            yield from self._text_block(block, body)
+            yield from self._start_text_block(block, body)
 
-    def _text_block(self, block: Json, body: Json) -> Iterator[Event]:
+    def _start_text_block(self, block: Json, body: Json) -> Iterator[Event]:
         """Starts a text block. A block with citations is also forwarded in its native form."""
-        self._block_starts = self._length
+        self._block_offset = self._length
         if block.get("citations") is not None:
             self._cited_blocks.add(body["index"])
-            yield Unknown(ANTHROPIC, {**body, "content_block": {**block, "text": ""}})
+            yield UnknownEvent(ANTHROPIC, {**body, "content_block": {**block, "text": ""}})
         if block.get("text"):
             self._length += len(block["text"])
             yield TextDelta(block["text"])
 
-    def _stop(self, body: Json) -> Iterator[Event]:
+    def _on_block_stop(self, body: Json) -> Iterator[Event]:
         index = body["index"]
         if index in self._without_input:
             # The arguments of a tool without parameters are empty, which is not valid JSON.
             yield ToolDelta(self._tools[index], "{}")
-        elif index in self._unknown or index in self._cited_blocks:
-            yield Unknown(ANTHROPIC, body)
+        elif index in self._unknown_blocks or index in self._cited_blocks:
+            yield UnknownEvent(ANTHROPIC, body)
         block_citations = parse_citations(
-            {"citations": self._citations}, self._length - self._block_starts
+            {"citations": self._citations}, self._length - self._block_offset
         )
-        if citations := tuple(citation.after(self._block_starts) for citation in block_citations):
-            yield Cited(citations)
+        if citations := tuple(citation.after(self._block_offset) for citation in block_citations):
+            yield CitationEvent(citations)
         self._citations = []
 
     def _delta(self, body: Json) -> Iterator[Event]:
         delta, index = body["delta"], body["index"]
         kind = delta["type"]
-        if index in self._unknown:
-            yield Unknown(ANTHROPIC, body)
+        if index in self._unknown_blocks:
+            yield UnknownEvent(ANTHROPIC, body)
         elif kind == "text_delta":
             self._length += len(delta["text"])
             yield TextDelta(delta["text"])
@@ -429,17 +433,20 @@ class AnthropicReader(StreamReader):
         elif kind == "citations_delta":
             self._cited_blocks.add(index)
             self._citations.append(delta["citation"])
-            yield Unknown(ANTHROPIC, body)
+            yield UnknownEvent(ANTHROPIC, body)
 
     def _end(self, body: Json) -> Iterator[Event]:
         delta = body["delta"]
         if delta.get("stop_reason") and not self.complete:
             self.complete = True
             reason = str(delta["stop_reason"])
-            yield Finished(
-                ANTHROPIC_STOPS.get(reason, "other"), 0, delta.get("stop_sequence") or "", reason
+            yield ChoiceFinished(
+                ANTHROPIC_STOP_REASONS.get(reason, "other"),
+                0,
+                delta.get("stop_sequence") or "",
+                reason,
             )
         if body.get("usage"):
             # Merge the counts, because later usage events may omit fields.
             self._usage |= {name: n for name, n in body["usage"].items() if n is not None}
-            yield UsageReported(anthropic_usage(self._usage))
+            yield UsageReported(parse_anthropic_usage(self._usage))

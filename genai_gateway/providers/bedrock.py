@@ -34,16 +34,17 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import UpstreamFailed
 from tondo.genai_gateway.events import (
+    ChoiceFinished,
     Event,
-    Finished,
     ReasoningDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
     UsageReported,
 )
+from tondo.genai_gateway.format_mappings import BETA_HEADER
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
@@ -57,11 +58,10 @@ from tondo.genai_gateway.providers.adapter import (
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.sse import EventParser
-from tondo.genai_gateway.usage_words import converse_usage
-from tondo.genai_gateway.words import BETA
+from tondo.genai_gateway.usage_fields import parse_converse_usage
 
 _TOOL_CHOICE_MODES = {"auto": "auto", "any": "any", "one": "tool"}
-_FORMATS = {"markdown": "md", "plain": "txt"}
+_FORMAT_BY_SUBTYPE = {"markdown": "md", "plain": "txt"}
 # Characters that Bedrock rejects in document names.
 _INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9\s()\[\]-]+")
 _STOP_REASONS: dict[str, StopReason] = {
@@ -80,7 +80,7 @@ _ERROR_TYPES = {
     "serviceUnavailableException": "overloaded_error",
     "modelTimeoutException": "timeout_error",
 }
-_VERSION = "bedrock-2023-05-31"
+_ANTHROPIC_VERSION = "bedrock-2023-05-31"
 
 
 class AwsEventParser(EventParser):
@@ -133,9 +133,9 @@ class ConverseAdapter(Adapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         field_filter = FieldFilter(self.name)
         field_filter.extra(request.extra)
-        field_filter.refuse("n", request.choices > 1)
-        field_filter.refuse("top_k", request.top_k is not None)
-        field_filter.refuse(
+        field_filter.reject("n", request.choices > 1)
+        field_filter.reject("top_k", request.top_k is not None)
+        field_filter.reject(
             "parallel_tool_calls", request.parallel_tools is False and request.tools
         )
         field_filter.ignore("seed", request.seed is not None)
@@ -152,7 +152,9 @@ class ConverseAdapter(Adapter):
         body["inferenceConfig"] = without_none(settings) or None
         body["outputConfig"] = _output_config(request, field_filter) or None
         verb = "converse-stream" if request.stream else "converse"
-        return Call(f"/{quote(model, '')}/{verb}", without_none(body), ignored=field_filter.ignored)
+        return Call(
+            f"/{quote(model, '')}/{verb}", without_none(body), ignored=field_filter.ignored_fields
+        )
 
     def count(self, request: ChatRequest, model: str) -> Call:
         payload = _encode_conversation(request, FieldFilter(self.name))
@@ -162,7 +164,7 @@ class ConverseAdapter(Adapter):
         parts = tuple(_read_block(block) for block in body["output"]["message"]["content"])
         reason = str(body["stopReason"])
         choice = Choice(parts, _STOP_REASONS.get(reason, "other"), reason=reason)
-        return Answer("", "", 0, (choice,), converse_usage(body.get("usage") or {}), CONVERSE)
+        return Answer("", "", 0, (choice,), parse_converse_usage(body.get("usage") or {}), CONVERSE)
 
     def reader(self, request: ChatRequest) -> ConverseReader:
         return ConverseReader()
@@ -221,7 +223,7 @@ def _reasoning_or_opaque_block(part: Reasoning | Opaque, field_filter: FieldFilt
         return part.data
     if part.schema == ANTHROPIC and part.data.get("type") == "redacted_thinking":
         return {"reasoningContent": {"redactedContent": part.data["data"]}}
-    field_filter.opaque(part)
+    field_filter.drop_or_reject_part(part)
     return None
 
 
@@ -236,13 +238,16 @@ def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if not media.data:
-        raise field_filter.unsupported(f"{media.kind} by URL")
+        raise field_filter.unsupported_error(f"{media.kind} by URL")
     extra = dict(media.extra)
     name = str(extra.pop("filename", None) or extra.pop("title", None) or "document")
     field_filter.ignore("detail", extra.pop("detail", None))
     field_filter.extra(extra)
     subtype = media.media_type.rpartition("/")[2]
-    block: Json = {"format": _FORMATS.get(subtype, subtype), "source": {"bytes": media.data}}
+    block: Json = {
+        "format": _FORMAT_BY_SUBTYPE.get(subtype, subtype),
+        "source": {"bytes": media.data},
+    }
     if media.kind == "document":
         block["name"] = _INVALID_NAME_CHARS.sub(" ", name).strip() or "document"
     return {media.kind: block}
@@ -254,7 +259,7 @@ def _tool_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
     config: Json = {"tools": [_encode_tool(tool, field_filter) for tool in request.tools]}
     choice = request.tool_choice
     if choice is not None:
-        field_filter.refuse("tool_choice none", choice.mode == "none")
+        field_filter.reject("tool_choice none", choice.mode == "none")
         name = {"name": choice.name} if choice.mode == "one" else {}
         config["toolChoice"] = {_TOOL_CHOICE_MODES[choice.mode]: name}
     return config
@@ -277,7 +282,7 @@ def _output_config(request: ChatRequest, field_filter: FieldFilter) -> Json:
     config: Json = {"effort": request.effort} if request.effort not in (None, "none") else {}
     output = request.output
     if output is not None:
-        field_filter.refuse("response_format json_object", output.kind == "json")
+        field_filter.reject("response_format json_object", output.kind == "json")
         json_schema: Json = {"schema": orjson.dumps(dict(output.schema)).decode()}
         metadata = {"name": output.name, "description": output.description}
         json_schema |= {name: value for name, value in metadata.items() if value}
@@ -311,25 +316,25 @@ class ConverseReader(StreamReader):
         if event == b"contentBlockDelta":
             yield from self._delta(body["contentBlockIndex"], body["delta"])
         elif event == b"contentBlockStart":
-            yield from self._block(body["contentBlockIndex"], body["start"])
+            yield from self._on_block_start(body["contentBlockIndex"], body["start"])
         elif event == b"contentBlockStop" and body["contentBlockIndex"] in self._without_input:
             # The arguments of a tool without parameters are empty, which is not valid JSON.
             yield ToolDelta(self._tools[body["contentBlockIndex"]], "{}")
         elif event == b"messageStart":
-            yield Started("", "", 0)
+            yield StreamStarted("", "", 0)
         elif event == b"messageStop":
             self.complete = True
             reason = str(body["stopReason"])
-            yield Finished(_STOP_REASONS.get(reason, "other"), reason=reason)
+            yield ChoiceFinished(_STOP_REASONS.get(reason, "other"), reason=reason)
         elif event == b"metadata":
-            yield UsageReported(converse_usage(body.get("usage") or {}))
+            yield UsageReported(parse_converse_usage(body.get("usage") or {}))
         elif event == b"error":
             raise failure_from_body(body)
 
-    def _block(self, index: int, start: Json) -> Iterator[Event]:
+    def _on_block_start(self, index: int, start: Json) -> Iterator[Event]:
         call = start.get("toolUse")
         if call is None or "type" in call:
-            yield Unknown(CONVERSE, start)
+            yield UnknownEvent(CONVERSE, start)
             return
         tool_index = self._tools[index] = len(self._tools)
         self._without_input.add(index)
@@ -346,10 +351,10 @@ class ConverseReader(StreamReader):
         elif "text" in reasoning or "signature" in reasoning:
             yield ReasoningDelta(reasoning.get("text", ""), 0, reasoning.get("signature", ""))
         else:
-            yield Unknown(CONVERSE, delta)
+            yield UnknownEvent(CONVERSE, delta)
 
 
-class BedrockClaude(AnthropicAdapter):
+class BedrockClaudeAdapter(AnthropicAdapter):
     """The adapter for Bedrock's InvokeModel API, which older Claude models require.
 
     The model goes in the path. The API version and beta features go in the body.
@@ -361,17 +366,17 @@ class BedrockClaude(AnthropicAdapter):
     def chat(self, request: ChatRequest, model: str) -> Call:
         call = super().chat(request, model)
         verb = "invoke-with-response-stream" if request.stream else "invoke"
-        return Call(f"/{quote(model, '')}/{verb}", _invoke_body(call), ignored=call.ignored)
+        return Call(f"/{quote(model, '')}/{verb}", _build_invoke_body(call), ignored=call.ignored)
 
     def count(self, request: ChatRequest, model: str) -> Call:
         # Bedrock only counts tokens for a complete request, including max_tokens.
-        body = {**_invoke_body(super().count(request, model)), "max_tokens": 1}
+        body = {**_build_invoke_body(super().count(request, model)), "max_tokens": 1}
         payload = {"invokeModel": {"body": b64encode(orjson.dumps(body)).decode()}}
         return Call(f"/{quote(model, '')}/count-tokens", {"input": payload})
 
 
-def _invoke_body(call: Call) -> Json:
+def _build_invoke_body(call: Call) -> Json:
     body = {name: value for name, value in call.body.items() if name not in ("model", "stream")}
-    if BETA in call.headers:
-        body["anthropic_beta"] = [name.strip() for name in call.headers[BETA].split(",")]
-    return {**body, "anthropic_version": _VERSION}
+    if BETA_HEADER in call.headers:
+        body["anthropic_beta"] = [name.strip() for name in call.headers[BETA_HEADER].split(",")]
+    return {**body, "anthropic_version": _ANTHROPIC_VERSION}

@@ -15,13 +15,13 @@ _RETRYABLE_STATUSES = frozenset({408, 409, 425, 429, 500, 502, 503, 504, 529})
 # An account that is out of credit also gets a 429, but retrying does not help.
 _QUOTA_ERRORS = ("insufficient_quota", "billing_error", "billing_hard_limit_reached")
 # Phrases that indicate an exceeded context window, for providers with no error code for it.
-_TOO_LONG_PHRASES = (
+_CONTEXT_LENGTH_PHRASES = (
     "prompt is too long",
     "maximum context length",
     "exceeds the maximum number of tokens",
     "exceeds the available context size",
 )
-TOO_LONG = "context_length_exceeded"
+CONTEXT_LENGTH_EXCEEDED = "context_length_exceeded"
 _RATE_LIMIT_PREFIXES = ("x-ratelimit-", "anthropic-ratelimit-")
 _MAX_ERROR_BYTES = 8_192
 # The equivalent HTTP status for each error type that can appear in a 200 response.
@@ -50,7 +50,7 @@ def failure_from_status(
         upstream_status=status,
         retryable=status in _RETRYABLE_STATUSES and not _is_quota_error(error),
         retry_after_s=retry_after_s(headers, now) or _retry_delay_s(error),
-        details=UpstreamDetails(error=error, limits=rate_limit_headers(headers)),
+        details=UpstreamDetails(error=error, limits=extract_rate_limit_headers(headers)),
     )
 
 
@@ -71,7 +71,7 @@ def failure_from_body(body: Json) -> UpstreamFailed:
     )
 
 
-def rate_limit_headers(headers: Mapping[str, str]) -> dict[str, str]:
+def extract_rate_limit_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Returns the provider's rate limit headers."""
     return {name: value for name, value in headers.items() if name.startswith(_RATE_LIMIT_PREFIXES)}
 
@@ -83,9 +83,9 @@ def _extract_error(body: Json) -> Json:
         return {}
     message = str(error.get("message")).lower()
     if not isinstance(error.get("code"), str) and any(
-        phrase in message for phrase in _TOO_LONG_PHRASES
+        phrase in message for phrase in _CONTEXT_LENGTH_PHRASES
     ):
-        return {**error, "code": TOO_LONG}
+        return {**error, "code": CONTEXT_LENGTH_EXCEEDED}
     return error
 
 

@@ -11,7 +11,7 @@ import orjson
 
 from tondo.genai_gateway.citations import parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_CHAT,
     OPENAI_COMPLETIONS,
     Answer,
@@ -37,18 +37,19 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import UnreadableAnswer
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
     ReasoningDelta,
     RefusalDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
     UsageReported,
 )
+from tondo.genai_gateway.format_mappings import OPENAI_STOP_REASONS, data_url, format_tool_choice
 from tondo.genai_gateway.providers.adapter import (
     Adapter,
     Call,
@@ -63,8 +64,7 @@ from tondo.genai_gateway.providers.adapter import (
     without_none,
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
-from tondo.genai_gateway.usage_words import openai_usage
-from tondo.genai_gateway.words import OPENAI_STOPS, data_url, format_tool_choice
+from tondo.genai_gateway.usage_fields import parse_openai_usage
 
 # The domains of OpenAI and of Azure, which serves the same models.
 _AZURE_DOMAINS = (".openai.azure.", ".services.ai.azure.", ".cognitiveservices.azure.")
@@ -72,9 +72,9 @@ _OPENAI_DOMAINS = (
     ".openai.com",
     *(name + end for name in _AZURE_DOMAINS for end in ("com", "us", "cn")),
 )
-_REASONING = "reasoning_content"
+_REASONING_FIELD = "reasoning_content"
 # Clients know these models' vocabulary, wherever the models are hosted.
-_OPENAI_EMBEDDINGS = "text-embedding-"
+_EMBEDDING_MODEL_PREFIX = "text-embedding-"
 
 
 PathBuilder = Callable[[str, str], str]
@@ -83,7 +83,7 @@ _CALL_FIELDS = {"index", "id", "type", "function"}
 _DELTA_FIELDS = {"role", "content", "refusal", "tool_calls", "reasoning_content", "reasoning"}
 _DELTA_FIELDS |= {"annotations"}
 _MAX_TEXT_LENGTH = 2**31
-_EMPTY: tuple[object, ...] = (None, "", [], {})
+_EMPTY_VALUES: tuple[object, ...] = (None, "", [], {})
 
 
 def azure_path_builder(base_url: str, api_version: str) -> PathBuilder:
@@ -127,7 +127,7 @@ class OpenAIAdapter(Adapter):
             "max_completion_tokens" if self._is_openai_host else "max_tokens"
         )
         self._use_client_limit_field = not (self._is_openai_host or limit_field)
-        self._reads_tokens = accepts_token_ids or self._is_openai_host
+        self._accepts_token_ids = accepts_token_ids or self._is_openai_host
         self._key_header = key_header
         self._address = build_path or (lambda operation, _: operation)
 
@@ -155,16 +155,17 @@ class OpenAIAdapter(Adapter):
 
     def _build_chat_call(self, request: ChatRequest, model: str) -> Call:
         path = self._address("/chat/completions", model)
-        document = passthrough_body(request, OPENAI_CHAT, self._is_foreign)
+        document = passthrough_body(request, OPENAI_CHAT, self._is_from_other_provider)
         if document is not None:
             return Call(path, self._patch_request(document, request, model))
         same_schema = request.schema in (OPENAI_CHAT, OPENAI_COMPLETIONS)
         field_filter = FieldFilter(self.name, same_schema)
         messages = map(
-            _strip_signatures if self._is_openai_host else _with_reasoning, request.messages
+            _strip_signatures if self._is_openai_host else _move_reasoning_to_field,
+            request.messages,
         )
         if not same_schema:
-            field_filter.refuse("top_k", request.top_k is not None)
+            field_filter.reject("top_k", request.top_k is not None)
             field_filter.ignore("thinking", request.thinking_budget)
         body: Json = {
             **field_filter.extra(request.extra),
@@ -172,13 +173,13 @@ class OpenAIAdapter(Adapter):
             "messages": [
                 data for message in messages for data in _to_openai_messages(message, field_filter)
             ],
-            **self._settings(request, field_filter),
+            **self._encode_settings(request, field_filter),
         }
         if request.stream:
             body |= {"stream": True, "stream_options": {"include_usage": True}}
-        return Call(path, body, ignored=field_filter.ignored)
+        return Call(path, body, ignored=field_filter.ignored_fields)
 
-    def _is_foreign(self, part: Part) -> bool:
+    def _is_from_other_provider(self, part: Part) -> bool:
         """Returns whether a part was signed or encrypted by another provider.
 
         Google also offers this API, so its signatures count as foreign only for OpenAI and Azure.
@@ -221,16 +222,16 @@ class OpenAIAdapter(Adapter):
             model=str(body.get("model") or ""),
             created_s=int(body.get("created") or 0),
             choices=choices,
-            usage=openai_usage(usage) if usage else None,
+            usage=parse_openai_usage(usage) if usage else None,
             schema=OPENAI_CHAT if "message" in body["choices"][0] else OPENAI_COMPLETIONS,
-            document=body if has_ids else NOTHING,
+            document=body if has_ids else EMPTY_MAPPING,
         )
 
     def reader(self, request: ChatRequest) -> StreamReader:
         return OpenAIReader(request.choices)
 
     def embed(self, request: EmbeddingRequest, model: str) -> Call:
-        accepts_tokens = self._reads_tokens or model.startswith(_OPENAI_EMBEDDINGS)
+        accepts_tokens = self._accepts_token_ids or model.startswith(_EMBEDDING_MODEL_PREFIX)
         if not accepts_tokens and any(isinstance(text, list) for text in request.inputs):
             raise token_ids_error(model)
         settings: Json = {
@@ -244,7 +245,7 @@ class OpenAIAdapter(Adapter):
     def embedding(self, body: Json) -> EmbeddingAnswer:
         rows = sorted(body["data"], key=lambda row: row["index"])
         vectors = tuple(row["embedding"] for row in rows)
-        usage = openai_usage(body.get("usage") or {})
+        usage = parse_openai_usage(body.get("usage") or {})
         return EmbeddingAnswer(body.get("model", ""), vectors, usage)
 
     def rerank(self, request: RerankRequest, model: str) -> Call:
@@ -257,9 +258,11 @@ class OpenAIAdapter(Adapter):
         if [result["index"] for result in results] != list(range(len(results))):
             raise UnreadableAnswer("the upstream returned invalid document indexes")
         scores = tuple(float(result["relevance_score"]) for result in results)
-        return RerankAnswer(body.get("model", ""), scores, openai_usage(body.get("usage") or {}))
+        return RerankAnswer(
+            body.get("model", ""), scores, parse_openai_usage(body.get("usage") or {})
+        )
 
-    def _settings(self, request: ChatRequest, field_filter: FieldFilter) -> Json:
+    def _encode_settings(self, request: ChatRequest, field_filter: FieldFilter) -> Json:
         settings: Json = {
             self._limit_field: request.max_tokens,
             "temperature": request.temperature,
@@ -269,11 +272,11 @@ class OpenAIAdapter(Adapter):
             "stop": list(request.stop) or None,
             "n": request.choices if request.choices > 1 else None,
             "reasoning_effort": request.effort,
-            "response_format": _response_format(request.output),
+            "response_format": _encode_response_format(request.output),
             "user": request.user or None,
             "metadata": dict(request.metadata) or None,
             "tools": [_encode_tool(tool, field_filter) for tool in request.tools] or None,
-            "tool_choice": _tool_choice(request.tool_choice),
+            "tool_choice": _encode_tool_choice(request.tool_choice),
             "parallel_tool_calls": request.parallel_tools,
         }
         return without_none(settings)
@@ -290,7 +293,7 @@ def _strip_signatures(message: Message) -> Message:
     return replace(message, parts=parts)
 
 
-def _with_reasoning(message: Message) -> Message:
+def _move_reasoning_to_field(message: Message) -> Message:
     """Moves a message's unsigned reasoning to the ``reasoning_content`` field.
 
     Signed reasoning can only be read by the provider that signed it.
@@ -299,17 +302,19 @@ def _with_reasoning(message: Message) -> Message:
     if not text:
         return message
     parts = tuple(p for p in message.parts if not isinstance(p, Reasoning) or p.signature)
-    return replace(message, parts=parts, extra={**message.extra, _REASONING: text})
+    return replace(message, parts=parts, extra={**message.extra, _REASONING_FIELD: text})
 
 
 def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Json]:
     """Converts a message to OpenAI's format. Tool results come first, as separate messages."""
     results = [
-        _tool_message(part, field_filter) for part in message.parts if isinstance(part, ToolResult)
+        _encode_tool_result(part, field_filter)
+        for part in message.parts
+        if isinstance(part, ToolResult)
     ]
     other_parts = tuple(part for part in message.parts if not isinstance(part, ToolResult))
     extra = dict(message.extra)
-    reasoning = {_REASONING: extra.pop(_REASONING)} if _REASONING in extra else {}
+    reasoning = {_REASONING_FIELD: extra.pop(_REASONING_FIELD)} if _REASONING_FIELD in extra else {}
     extra = {**field_filter.extra(extra), **reasoning}
     if results:
         results[-1] |= extra
@@ -320,7 +325,7 @@ def _to_openai_messages(message: Message, field_filter: FieldFilter) -> list[Jso
     return [{**extra, **_encode_message(message.role, other_parts, field_filter)}]
 
 
-def _tool_message(result: ToolResult, field_filter: FieldFilter) -> Json:
+def _encode_tool_result(result: ToolResult, field_filter: FieldFilter) -> Json:
     field_filter.extra(result.extra)
     content = _encode_content(result.parts, field_filter)
     if result.failed and isinstance(content, str):
@@ -396,7 +401,7 @@ def _encode_part(part: Part, field_filter: FieldFilter) -> Json:
     if isinstance(part, Opaque) and part.schema == OPENAI_CHAT:
         return part.data
     kind = part.data.get("type", "part") if isinstance(part, Opaque) else type(part).__name__
-    raise field_filter.unsupported(str(kind))
+    raise field_filter.unsupported_error(str(kind))
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
@@ -414,7 +419,7 @@ def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
     if media.kind == "document" and media.data:
         file = {"filename": str(name or "document.pdf"), "file_data": data_url(media)}
         return {**extra, "type": "file", "file": file}
-    raise field_filter.unsupported(f"a {media.kind} by URL")
+    raise field_filter.unsupported_error(f"a {media.kind} by URL")
 
 
 def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
@@ -430,13 +435,13 @@ def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     return {"type": "function", "function": function}
 
 
-def _tool_choice(choice: ToolChoice | None) -> str | Json | None:
+def _encode_tool_choice(choice: ToolChoice | None) -> str | Json | None:
     if choice is not None and choice.mode == "one":
         return {"type": "function", "function": {"name": choice.name}}
     return format_tool_choice(choice)
 
 
-def _response_format(output: OutputFormat | None) -> Json | None:
+def _encode_response_format(output: OutputFormat | None) -> Json | None:
     if output is None:
         return None
     if output.kind == "json":
@@ -451,7 +456,7 @@ def _response_format(output: OutputFormat | None) -> Json | None:
 
 def _parse_choice(data: Json) -> Choice:
     reason = str(data.get("finish_reason") or "stop")
-    stop_reason = OPENAI_STOPS.get(reason, "other")
+    stop_reason = OPENAI_STOP_REASONS.get(reason, "other")
     return Choice(tuple(_parse_parts(_choice_message(data))), stop_reason, reason=reason)
 
 
@@ -500,7 +505,7 @@ def _read_tool_call(call: Json) -> Part:
     if call.get("function") is None and call.get("type", "function") != "function":
         return Opaque(OPENAI_CHAT, call)
     function = call["function"]
-    tool_call_id, extra = call_id(call.get("id")), _omit_keys(call, _CALL_FIELDS) or NOTHING
+    tool_call_id, extra = call_id(call.get("id")), _omit_keys(call, _CALL_FIELDS) or EMPTY_MAPPING
     return ToolCall(tool_call_id, function["name"], function.get("arguments") or "", extra)
 
 
@@ -516,7 +521,7 @@ class OpenAIReader(StreamReader):
         self._finished: set[int] = set()
         self._started = False
         self._used: dict[int, set[int]] = {}
-        self._corrected = False
+        self._is_chunk_patched = False
         self._tools: dict[tuple[int, int], tuple[int, str]] = {}
 
     def feed(self, event: bytes, data: bytes) -> list[Event]:
@@ -531,14 +536,14 @@ class OpenAIReader(StreamReader):
             self._started = True
             events.append(_start_event(chunk))
         for choice in chunk.get("choices") or ():
-            self._choice(choice, events)
-        if self._corrected:
-            self._corrected, self.amended = False, orjson.dumps(chunk)
+            self._parse_choice_delta(choice, events)
+        if self._is_chunk_patched:
+            self._is_chunk_patched, self.amended = False, orjson.dumps(chunk)
         if chunk.get("usage"):
-            events.append(UsageReported(openai_usage(chunk["usage"])))
+            events.append(UsageReported(parse_openai_usage(chunk["usage"])))
         return events
 
-    def _choice(self, choice: Json, events: list[Event]) -> None:
+    def _parse_choice_delta(self, choice: Json, events: list[Event]) -> None:
         choice_index: int = choice.get("index") or 0
         delta = choice.get("delta") or {"content": choice.get("text")}
         text = delta.get("content")
@@ -553,7 +558,9 @@ class OpenAIReader(StreamReader):
             self._finished.add(choice_index)
             self.complete = len(self._finished) >= self._choices
             events.append(
-                Finished(OPENAI_STOPS.get(reason, "other"), choice_index, reason=str(reason))
+                ChoiceFinished(
+                    OPENAI_STOP_REASONS.get(reason, "other"), choice_index, reason=str(reason)
+                )
             )
 
     def _non_text_events(self, delta: Json, choice_index: int) -> Iterator[Event]:
@@ -568,12 +575,12 @@ class OpenAIReader(StreamReader):
             tuple(parse_citations(delta, _MAX_TEXT_LENGTH)) if delta.get("annotations") else ()
         )
         if citations:
-            yield Cited(citations, choice_index)
+            yield CitationEvent(citations, choice_index)
         unknown_fields = {
-            k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY
+            k: v for k, v in delta.items() if k not in _DELTA_FIELDS and v not in _EMPTY_VALUES
         }
         if unknown_fields:
-            yield Unknown(OPENAI_CHAT, unknown_fields, choice_index)
+            yield UnknownEvent(OPENAI_CHAT, unknown_fields, choice_index)
 
     def _parse_tool_delta(self, call: Json, choice_index: int) -> Iterator[Event]:
         key = choice_index, call.get("index") or 0
@@ -584,7 +591,7 @@ class OpenAIReader(StreamReader):
         is_new = key not in self._tools or (name and tool_call_id and tool_call_id != latest_id)
         if not function and is_new:
             # A type of call that exists only in this schema.
-            yield Unknown(OPENAI_CHAT, {"tool_calls": [call]}, choice_index)
+            yield UnknownEvent(OPENAI_CHAT, {"tool_calls": [call]}, choice_index)
             return
         if is_new:
             used_indexes, tool_call_id = (
@@ -595,7 +602,7 @@ class OpenAIReader(StreamReader):
             used_indexes.add(index)
             self._tools[key] = index, tool_call_id
             self._patch_tool_call(call, "id", tool_call_id)
-            extra = _omit_keys(call, _CALL_FIELDS) or NOTHING
+            extra = _omit_keys(call, _CALL_FIELDS) or EMPTY_MAPPING
             yield ToolStarted(index, tool_call_id, function["name"], choice_index, extra)
         self._patch_tool_call(call, "index", index)
         if function.get("arguments"):
@@ -604,7 +611,7 @@ class OpenAIReader(StreamReader):
     def _patch_tool_call(self, call: Json, name: str, value: object) -> None:
         """Sets a tool call's ID or index so that clients can tell calls apart."""
         if call.get(name) != value:
-            call[name], self._corrected = value, True
+            call[name], self._is_chunk_patched = value, True
 
 
 def _content_deltas(content: list[Json], choice_index: int) -> Iterator[Event]:
@@ -614,9 +621,9 @@ def _content_deltas(content: list[Json], choice_index: int) -> Iterator[Event]:
         elif isinstance(part, Reasoning):
             yield ReasoningDelta(part.text, choice_index)
         elif isinstance(part, Opaque):
-            yield Unknown(OPENAI_CHAT, {"content": [part.data]}, choice_index)
+            yield UnknownEvent(OPENAI_CHAT, {"content": [part.data]}, choice_index)
 
 
-def _start_event(chunk: Json) -> Started:
+def _start_event(chunk: Json) -> StreamStarted:
     created = int(chunk.get("created") or 0)
-    return Started(str(chunk.get("id") or ""), str(chunk.get("model") or ""), created)
+    return StreamStarted(str(chunk.get("id") or ""), str(chunk.get("model") or ""), created)

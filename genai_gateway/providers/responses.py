@@ -10,7 +10,7 @@ import orjson
 
 from tondo.genai_gateway.citations import parse_citations, strip_citations
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_RESPONSES,
     Answer,
     ChatRequest,
@@ -30,18 +30,19 @@ from tondo.genai_gateway.conversation import (
     ToolResult,
 )
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
     ReasoningDelta,
     RefusalDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
     UsageReported,
 )
+from tondo.genai_gateway.format_mappings import data_url, format_tool_choice
 from tondo.genai_gateway.providers.adapter import (
     Call,
     FieldFilter,
@@ -52,8 +53,7 @@ from tondo.genai_gateway.providers.adapter import (
 )
 from tondo.genai_gateway.providers.failures import failure_from_body
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
-from tondo.genai_gateway.usage_words import RESPONSES, openai_usage
-from tondo.genai_gateway.words import data_url, format_tool_choice
+from tondo.genai_gateway.usage_fields import RESPONSES_USAGE_PATHS, parse_openai_usage
 
 # Items that are complete without their ids.
 _SELF_CONTAINED_TYPES = frozenset({"message", "function_call", "function_call_output"})
@@ -70,15 +70,15 @@ class ResponsesAdapter(OpenAIAdapter):
         if request.schema == OPENAI_RESPONSES and request.document:
             return _passthrough_call(request, model)
         field_filter = FieldFilter(self.name, request.schema == OPENAI_RESPONSES)
-        field_filter.refuse("top_k", request.top_k is not None)
-        field_filter.refuse("stop", request.stop)
-        field_filter.refuse("n", request.choices > 1)
+        field_filter.reject("top_k", request.top_k is not None)
+        field_filter.reject("stop", request.stop)
+        field_filter.reject("n", request.choices > 1)
         field_filter.ignore("seed", request.seed is not None)
         field_filter.ignore("thinking", request.thinking_budget)
         extra = dict(field_filter.extra(request.extra))
         text_config, reasoning = extra.pop("text", {}), extra.pop("reasoning", {})
         if request.output is not None:
-            text_config = {**text_config, "format": _text_format(request.output)}
+            text_config = {**text_config, "format": _encode_text_format(request.output)}
         if request.effort is not None:
             reasoning = {**reasoning, "effort": request.effort}
         settings: Json = {
@@ -96,7 +96,7 @@ class ResponsesAdapter(OpenAIAdapter):
         }
         items = [item for m in request.messages for item in _encode_items(m, field_filter)]
         body = {"store": False, **extra, "model": model, "input": items, **without_none(settings)}
-        return Call("/responses", body, ignored=field_filter.ignored)
+        return Call("/responses", body, ignored=field_filter.ignored_fields)
 
     def answer(self, body: Json, request: ChatRequest) -> Answer:
         if body.get("error") or body.get("status") == "failed":
@@ -105,7 +105,9 @@ class ResponsesAdapter(OpenAIAdapter):
         stop_reason, raw_reason = response_stop_reason(body)
         if stop_reason == "stop" and any(isinstance(part, ToolCall) for part in parts):
             stop_reason = "tools"
-        usage = openai_usage(body["usage"], RESPONSES) if body.get("usage") else None
+        usage = (
+            parse_openai_usage(body["usage"], RESPONSES_USAGE_PATHS) if body.get("usage") else None
+        )
         created_at, choices = (
             int(body.get("created_at") or 0),
             (Choice(parts, stop_reason, reason=raw_reason),),
@@ -178,7 +180,7 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
         return {**field_filter.extra(strip_signature(part.extra)), "type": "function_call", **call}
     if isinstance(part, ToolResult):
         if any(not isinstance(child, Text) for child in part.parts):
-            raise field_filter.unsupported("a non-text tool result")
+            raise field_filter.unsupported_error("a non-text tool result")
         text = "".join(child.text for child in part.parts if isinstance(child, Text))
         output = f"Error: {text}" if part.failed else text
         result = {"type": "function_call_output", "call_id": part.call_id, "output": output}
@@ -190,7 +192,7 @@ def _encode_item(part: Part, field_filter: FieldFilter) -> Json | None:
         return None
     if isinstance(part, Opaque) and not str(part.data.get("type")).startswith("input_"):
         if part.schema != OPENAI_RESPONSES:
-            raise field_filter.unsupported(str(part.data.get("type")))
+            raise field_filter.unsupported_error(str(part.data.get("type")))
         return part.data
     return None
 
@@ -207,7 +209,7 @@ def _encode_content(part: Part, role: str, field_filter: FieldFilter) -> Json:
     if isinstance(part, Opaque) and part.schema == OPENAI_RESPONSES:
         return part.data
     kind = part.kind if isinstance(part, Media) else type(part).__name__
-    raise field_filter.unsupported(kind)
+    raise field_filter.unsupported_error(kind)
 
 
 def _encode_media(media: Media, field_filter: FieldFilter) -> Json:
@@ -231,7 +233,7 @@ def _encode_tool(tool: Tool | Opaque, field_filter: FieldFilter) -> Json:
     return {**data, "parameters": dict(tool.parameters), "strict": bool(tool.strict)}
 
 
-def _text_format(output: OutputFormat) -> Json:
+def _encode_text_format(output: OutputFormat) -> Json:
     if output.kind == "json":
         return {"type": "json_object"}
     json_schema: Json = {"type": "json_schema", "name": output.name, "schema": dict(output.schema)}
@@ -252,7 +254,7 @@ def _read_item(item: Json) -> Iterator[Part]:
                 yield Opaque(OPENAI_RESPONSES, part)
             else:
                 citations = part.get("annotations")
-                yield Text(part["text"], {"annotations": citations} if citations else NOTHING)
+                yield Text(part["text"], {"annotations": citations} if citations else EMPTY_MAPPING)
     elif kind == "reasoning" and not item.get("encrypted_content"):
         text = "".join(part.get("text", "") for part in item.get("summary") or ())
         if text:
@@ -275,16 +277,16 @@ class ResponsesReader(StreamReader):
 
     def __init__(self) -> None:
         self._tools: dict[int | str, int] = {}
-        self._part_starts = self._length = 0
-        self._numbering: _EventIndexer | None = None
+        self._part_offset = self._length = 0
+        self._indexer: _EventIndexer | None = None
 
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
         kind = body["type"]
         if kind == "response.created" and "output" not in body["response"]:
-            self._numbering = _EventIndexer()
-        if self._numbering is not None:
-            self.amended = orjson.dumps(self._numbering.complete(body))
+            self._indexer = _EventIndexer()
+        if self._indexer is not None:
+            self.amended = orjson.dumps(self._indexer.complete(body))
         if kind == "response.output_text.delta":
             self._length += len(body["delta"])
             yield TextDelta(body["delta"])
@@ -293,25 +295,25 @@ class ResponsesReader(StreamReader):
         elif kind == "response.created":
             response = body["response"]
             created_at = int(response.get("created_at") or 0)
-            yield Started(str(response["id"]), str(response.get("model") or ""), created_at)
+            yield StreamStarted(str(response["id"]), str(response.get("model") or ""), created_at)
         elif kind in ("error", "response.failed"):
             raise failure_from_body(_normalize_error(body))
         else:
-            yield from self._other_events(kind, body)
+            yield from self._parse_other_event(kind, body)
 
-    def _other_events(self, kind: str, body: Json) -> Iterator[Event]:
+    def _parse_other_event(self, kind: str, body: Json) -> Iterator[Event]:
         if kind == "response.output_item.added":
             yield from self._on_item_added(body)
         elif kind == "response.output_item.done":
             if not _is_streamed(body["item"]):
-                yield Unknown(OPENAI_RESPONSES, body["item"])
+                yield UnknownEvent(OPENAI_RESPONSES, body["item"])
         elif kind == "response.content_part.added":
-            self._part_starts = self._length
+            self._part_offset = self._length
         elif kind == "response.output_text.annotation.added":
-            yield Unknown(OPENAI_RESPONSES, body)
+            yield UnknownEvent(OPENAI_RESPONSES, body)
             part_citations = parse_citations({"annotations": [body["annotation"]]}, self._length)
-            if citations := tuple(citation.after(self._part_starts) for citation in part_citations):
-                yield Cited(citations)
+            if citations := tuple(citation.after(self._part_offset) for citation in part_citations):
+                yield CitationEvent(citations)
         elif kind == "response.refusal.delta":
             yield RefusalDelta(body["delta"])
         elif kind in ("response.reasoning_summary_text.delta", "response.reasoning_text.delta"):
@@ -330,31 +332,33 @@ class ResponsesReader(StreamReader):
     def _end(self, response: Json) -> Iterator[Event]:
         self.complete = True
         stop_reason, raw_reason = response_stop_reason(response)
-        yield Finished(
+        yield ChoiceFinished(
             "tools" if stop_reason == "stop" and self._tools else stop_reason, reason=raw_reason
         )
         if response.get("usage"):
-            yield UsageReported(openai_usage(response["usage"], RESPONSES))
+            yield UsageReported(parse_openai_usage(response["usage"], RESPONSES_USAGE_PATHS))
 
 
 class _EventIndexer:
     """Adds the event indexes that llama.cpp omits and OpenAI's clients rely on."""
 
     def __init__(self) -> None:
-        self._events = count()
-        self._items: dict[str, int] = {}
-        self._parts = Counter[str]()
+        self._sequence_numbers = count()
+        self._item_indexes: dict[str, int] = {}
+        self._part_counts = Counter[str]()
 
     def complete(self, body: Json) -> Json:
         """Returns the event with its sequence number, output index and content index."""
-        indexes: Json = {"sequence_number": next(self._events)}
+        indexes: Json = {"sequence_number": next(self._sequence_numbers)}
         if "response" in body:
             return {**indexes, **body, "response": {"output": [], **body["response"]}}
         if item_id := _item_id(body):
-            indexes["output_index"] = self._items.setdefault(item_id, len(self._items))
-            self._parts[item_id] += body["type"] == "response.content_part.added"
+            indexes["output_index"] = self._item_indexes.setdefault(
+                item_id, len(self._item_indexes)
+            )
+            self._part_counts[item_id] += body["type"] == "response.content_part.added"
         if "item_id" in body and "function_call" not in body["type"]:
-            indexes["content_index"] = max(self._parts[item_id] - 1, 0)
+            indexes["content_index"] = max(self._part_counts[item_id] - 1, 0)
         return {**indexes, **body}
 
 

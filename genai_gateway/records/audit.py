@@ -9,7 +9,7 @@ from collections import deque
 from pathlib import Path
 
 from tondo.genai_gateway.errors import Unavailable
-from tondo.genai_gateway.records.chain import Verdict, chained_line, last_line, verify_audit
+from tondo.genai_gateway.records.chain import Verdict, encode_chained_line, last_line, verify_audit
 from tondo.genai_gateway.records.record import ExchangeRecord, Recorder
 from tondo.genai_gateway.records.refusals import RejectionMerger
 
@@ -36,24 +36,24 @@ class AuditFile(Recorder):
         if not self._refusals.try_merge(record):
             self._append(record)
 
-    def write_due(self, now: int | None) -> None:
-        for record in self._refusals.due(now):
+    def flush_due_records(self, now: int | None) -> None:
+        for record in self._refusals.pop_due(now):
             self._append(record)
 
     def _append(self, record: ExchangeRecord) -> None:
-        self._hash, line = chained_line(self._hash, record.data())
+        self._hash, line = encode_chained_line(self._hash, record.data())
         self._waiting.append(line)
-        self._write()
+        self._write_pending()
 
     def check(self) -> None:
         if len(self._waiting) >= _MAX_PENDING:
-            self._write()
+            self._write_pending()
         if len(self._waiting) >= _MAX_PENDING:
             raise Unavailable(
                 "the audit log cannot be written", "Ask the operator to free disk space."
             )
 
-    def _write(self) -> None:
+    def _write_pending(self) -> None:
         """Writes pending lines. A partially written line is truncated and stays queued."""
         try:
             while self._waiting:
@@ -71,8 +71,8 @@ class AuditFile(Recorder):
 
     def close(self) -> None:
         """Flushes the file to disk, and closes it."""
-        self.write_due(None)
-        self._write()
+        self.flush_due_records(None)
+        self._write_pending()
         os.fsync(self._descriptor)
         os.close(self._descriptor)
 

@@ -12,11 +12,11 @@ from typing import Any
 import orjson
 
 _INITIAL_HASH = "0" * 64
-_LINE = re.compile(rb'\{"hash":"([0-9a-f]{64})","record":(.*)\}\n?')
+_LINE_PATTERN = re.compile(rb'\{"hash":"([0-9a-f]{64})","record":(.*)\}\n?')
 _TAIL_BYTES = 1 << 16
 
 
-def chained_line(previous_hash: str, record: Any) -> tuple[str, bytes]:
+def encode_chained_line(previous_hash: str, record: Any) -> tuple[str, bytes]:
     """Returns a record's hash and log line, given the previous record's hash."""
     body = orjson.dumps(record, option=orjson.OPT_SORT_KEYS).decode()
     digest = _chain_hash(previous_hash, body)
@@ -36,7 +36,7 @@ def last_line(descriptor: int, size: int | None = None) -> tuple[str, int]:
     if not complete_lines:
         return _INITIAL_HASH, 0
     end = size - (len(lines[-1]) if lines[-1] is not complete_lines[-1] else 0)
-    match = _LINE.fullmatch(complete_lines[-1])
+    match = _LINE_PATTERN.fullmatch(complete_lines[-1])
     return (match[1].decode() if match else _INITIAL_HASH), end
 
 
@@ -52,7 +52,7 @@ class Verdict:
     broken_at: int = 0
 
     @property
-    def whole(self) -> bool:
+    def is_intact(self) -> bool:
         """Whether the hash chain is intact."""
         return not self.broken_at
 
@@ -62,7 +62,7 @@ def verify_audit(path: Path) -> Verdict:
     previous_hash, count = _INITIAL_HASH, 0
     with path.open("rb") as file:
         for count, line in enumerate(file, start=1):
-            match = _LINE.fullmatch(line)
+            match = _LINE_PATTERN.fullmatch(line)
             digest, body = match.groups() if match else (b"", b"")
             if digest.decode() != _chain_hash(previous_hash, body.decode("utf-8", "replace")):
                 return Verdict(count - 1, count)

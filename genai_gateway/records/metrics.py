@@ -8,20 +8,20 @@ from typing import Protocol
 
 from tondo.genai_gateway.records.record import ANSWERED, ExchangeRecord, Recorder
 
-REQUESTS = "tondo_llm_requests_total"
-TOKENS = "tondo_llm_tokens_total"
-COST = "tondo_llm_cost_nano_usd_total"
-EXCESS = "tondo_llm_excess_nano_usd_total"
-FINDINGS = "tondo_llm_findings_total"
-RETRIES = "tondo_llm_retries_total"
-DURATION = "tondo_llm_duration_ms"
-FIRST_TOKEN = "tondo_llm_time_to_first_token_ms"
-INTER_TOKEN = "tondo_llm_inter_token_ms"
+REQUESTS_METRIC = "tondo_llm_requests_total"
+TOKENS_METRIC = "tondo_llm_tokens_total"
+COST_METRIC = "tondo_llm_cost_nano_usd_total"
+EXCESS_COST_METRIC = "tondo_llm_excess_nano_usd_total"
+FINDINGS_METRIC = "tondo_llm_findings_total"
+RETRIES_METRIC = "tondo_llm_retries_total"
+DURATION_METRIC = "tondo_llm_duration_ms"
+FIRST_TOKEN_METRIC = "tondo_llm_time_to_first_token_ms"
+INTER_TOKEN_METRIC = "tondo_llm_inter_token_ms"
 _MAX_SAMPLES = 1_000
 _SeriesKey = tuple[str, tuple[tuple[str, str], ...]]
 
 
-class Meters(Protocol):
+class MetricsSink(Protocol):
     """A sink for counters and histograms."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
@@ -39,7 +39,7 @@ class MetricsRecorder(Recorder):
     Counts are exact. Histograms keep at most 1,000 values per label set between flushes.
     """
 
-    def __init__(self, meters: Meters) -> None:
+    def __init__(self, meters: MetricsSink) -> None:
         self._meters = meters
         self._counts: Counter[_SeriesKey] = Counter()
         self._values: defaultdict[_SeriesKey, list[float]] = defaultdict(list)
@@ -54,7 +54,7 @@ class MetricsRecorder(Recorder):
             for value in values:
                 self._meters.observe(name, value, dict(labels))
 
-    def _count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
+    def _increment(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
         if amount:
             self._counts[name, tuple(labels.items())] += amount
 
@@ -71,24 +71,24 @@ class MetricsRecorder(Recorder):
             "outcome": record.outcome,
             "cache": record.cache,
         }
-        self._count(REQUESTS, 1, {**project_labels, **outcome_labels})
-        self._count(RETRIES, max(record.attempts - 1, 0), model_labels)
+        self._increment(REQUESTS_METRIC, 1, {**project_labels, **outcome_labels})
+        self._increment(RETRIES_METRIC, max(record.attempts - 1, 0), model_labels)
         for kind in ("input", "output", "cached", "reasoning"):
             if amount := getattr(record.usage, kind):
-                self._count(TOKENS, amount, {**project_labels, "kind": kind})
-        self._count(COST, record.cost_nano_usd, project_labels)
-        self._count(EXCESS, record.excess_nano_usd, project_labels)
+                self._increment(TOKENS_METRIC, amount, {**project_labels, "kind": kind})
+        self._increment(COST_METRIC, record.cost_nano_usd, project_labels)
+        self._increment(EXCESS_COST_METRIC, record.excess_nano_usd, project_labels)
         self._observe_latencies(record, model_labels)
         self._count_findings(record)
 
     def _observe_latencies(self, record: ExchangeRecord, labels: dict[str, str]) -> None:
         if record.outcome != ANSWERED:
             return
-        self._observe(DURATION, (record.finished - record.at) / 1_000, labels)
-        self._observe(FIRST_TOKEN, (record.first_token - record.at) / 1_000, labels)
+        self._observe(DURATION_METRIC, (record.finished - record.at) / 1_000, labels)
+        self._observe(FIRST_TOKEN_METRIC, (record.first_token - record.at) / 1_000, labels)
         if record.events > 1:
             interval_ms = (record.finished - record.first_token) / (record.events - 1) / 1_000
-            self._observe(INTER_TOKEN, interval_ms, labels)
+            self._observe(INTER_TOKEN_METRIC, interval_ms, labels)
 
     def _count_findings(self, record: ExchangeRecord) -> None:
         report = record.scanned or {}
@@ -97,4 +97,4 @@ class MetricsRecorder(Recorder):
             side, step, finding = name.split("/", 2)
             kind, _, action = finding.rpartition("/")
             labels = {"policy": report["policy"], "side": side, "step": step}
-            self._count(FINDINGS, count, {**labels, "kind": kind, "action": action})
+            self._increment(FINDINGS_METRIC, count, {**labels, "kind": kind, "action": action})

@@ -14,7 +14,7 @@ from typing import Protocol
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import Answer, Json, Usage
 from tondo.genai_gateway.errors import Blocked, Forbidden, GatewayError, Limited, OutOfBudget
-from tondo.genai_gateway.events import CONTENT, Native, Stream
+from tondo.genai_gateway.events import CONTENT_EVENT_TYPES, NativeEvent, Stream
 from tondo.genai_gateway.exchange import Exchange, Handler, Reply
 from tondo.genai_gateway.keys import Caller
 
@@ -114,7 +114,7 @@ class Recorder(Protocol):
         """Raises Unavailable if the recorder is full, so that no request goes unrecorded."""
         return
 
-    def write_due(self, now: int | None) -> None:
+    def flush_due_records(self, now: int | None) -> None:
         """Writes the buffered records that are due, or all of them if ``now`` is None."""
         return
 
@@ -127,25 +127,25 @@ class RecordingLayer:
         self._recorders = tuple(recorders)
         self._clock = clock
         self._pending_anonymous_record: ExchangeRecord | None = None
-        self._next = 0
+        self._next_write_at = 0
 
     async def __call__(self, exchange: Exchange) -> Reply:
         """Calls the inner handler and records the outcome."""
         try:
-            self._check()
+            self._check_capacity()
             reply = await self._inner(exchange)
         except BaseException as error:
-            self._write(exchange, error)
+            self._write_record(exchange, error)
             raise
         if isinstance(reply, Answer):
             exchange.first_token = self._clock.now()
-            self._write(exchange)
+            self._write_record(exchange)
             return reply
         return self._track_stream(exchange, reply)
 
-    def refused(self, exchange: Exchange, error: GatewayError) -> GatewayError:
+    def record_rejection(self, exchange: Exchange, error: GatewayError) -> GatewayError:
         """Records a request that was rejected before processing, and returns ``error``."""
-        self._write(exchange, error)
+        self._write_record(exchange, error)
         return error
 
     def record_rejected_request(
@@ -174,22 +174,24 @@ class RecordingLayer:
                 self._pending_anonymous_record.attempts if self._pending_anonymous_record else 0
             )
             self._pending_anonymous_record = replace(record, attempts=previous_count + 1)
-            self._write_anonymous(now)
+            self._flush_anonymous_record(now)
         else:
             for recorder in self._recorders:
                 recorder.record(record)
 
-    def write_due(self, *, is_final: bool = False) -> None:
+    def flush_due_records(self, *, is_final: bool = False) -> None:
         """Flushes the buffered rejection records that are due, or all of them if ``is_final``."""
         now = None if is_final else self._clock.now()
-        self._write_anonymous(now)
+        self._flush_anonymous_record(now)
         for recorder in self._recorders:
-            recorder.write_due(now)
+            recorder.flush_due_records(now)
 
-    def _write_anonymous(self, now: int | None) -> None:
-        if self._pending_anonymous_record is not None and (now is None or now >= self._next):
+    def _flush_anonymous_record(self, now: int | None) -> None:
+        if self._pending_anonymous_record is not None and (
+            now is None or now >= self._next_write_at
+        ):
             record, self._pending_anonymous_record = self._pending_anonymous_record, None
-            self._next = self._clock.now() + SECOND
+            self._next_write_at = self._clock.now() + SECOND
             for recorder in self._recorders:
                 recorder.record(record)
 
@@ -197,19 +199,21 @@ class RecordingLayer:
     def track(self, exchange: Exchange) -> Iterator[None]:
         """Records a request that bypasses the layers, such as an embedding or a token count."""
         try:
-            self._check()
+            self._check_capacity()
             yield
         except BaseException as error:
-            self._write(exchange, error)
+            self._write_record(exchange, error)
             raise
-        self._write(exchange)
+        self._write_record(exchange)
 
     async def _track_stream(self, exchange: Exchange, stream: Stream) -> Stream:
         count, error = 0, None
         try:
             async for events in stream:
                 for event in events:
-                    count += type(event) is not Native and isinstance(event, CONTENT)
+                    count += type(event) is not NativeEvent and isinstance(
+                        event, CONTENT_EVENT_TYPES
+                    )
                 if count and not exchange.first_token:
                     exchange.first_token = self._clock.now()
                 yield events
@@ -218,13 +222,13 @@ class RecordingLayer:
             raise
         finally:
             await stream.aclose()  # type: ignore[attr-defined]
-            self._write(exchange, error, count)
+            self._write_record(exchange, error, count)
 
-    def _check(self) -> None:
+    def _check_capacity(self) -> None:
         for recorder in self._recorders:
             recorder.check()
 
-    def _write(
+    def _write_record(
         self, exchange: Exchange, error: BaseException | None = None, event_count: int = 0
     ) -> None:
         name = type(error).__name__ if error is not None else ""

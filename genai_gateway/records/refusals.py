@@ -8,7 +8,7 @@ from dataclasses import replace
 from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.records.record import REFUSED, ExchangeRecord
 
-MAX_PER_DAY = 500
+MAX_REJECTIONS_PER_DAY = 500
 _MINUTE = 60 * SECOND
 _DAY = 24 * 60 * _MINUTE
 
@@ -16,13 +16,13 @@ _DAY = 24 * 60 * _MINUTE
 class RejectionMerger:
     """Rate-limits the audit records written for rejected requests.
 
-    After an API key reaches ``MAX_PER_DAY`` rejections in a day, only the first record of each
-    minute is written, with the number of rejections in ``attempts``.
+    After an API key reaches ``MAX_REJECTIONS_PER_DAY`` rejections in a day, only the first record
+    of each minute is written, with the number of rejections in ``attempts``.
     """
 
     def __init__(self) -> None:
         self._day, self._counts = 0, Counter[str]()
-        self._merged: dict[str, ExchangeRecord] = {}
+        self._merged_records: dict[str, ExchangeRecord] = {}
 
     def try_merge(self, record: ExchangeRecord) -> bool:
         """Merges a record if its API key is over the daily limit. Returns True if merged."""
@@ -30,18 +30,18 @@ class RejectionMerger:
             return False  # guardrail rejections are never merged, to preserve their findings
         if record.at // _DAY > self._day:
             self._day, self._counts = record.at // _DAY, Counter()
-        if self._counts[record.key] < MAX_PER_DAY:
+        if self._counts[record.key] < MAX_REJECTIONS_PER_DAY:
             self._counts[record.key] += 1
             return False
-        merged_record = self._merged.get(record.key) or replace(record, attempts=0)
+        merged_record = self._merged_records.get(record.key) or replace(record, attempts=0)
         attempts = merged_record.attempts + max(record.attempts, 1)
-        self._merged[record.key] = replace(
+        self._merged_records[record.key] = replace(
             merged_record, attempts=attempts, finished=record.finished
         )
         return True
 
-    def due(self, now: int | None) -> list[ExchangeRecord]:
+    def pop_due(self, now: int | None) -> list[ExchangeRecord]:
         """Removes and returns merged records at least a minute old, or all if ``now`` is None."""
-        entries = self._merged.items()
+        entries = self._merged_records.items()
         keys = [key for key, record in entries if now is None or now >= record.at + _MINUTE]
-        return [self._merged.pop(key) for key in keys]
+        return [self._merged_records.pop(key) for key in keys]

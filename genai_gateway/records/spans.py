@@ -17,8 +17,8 @@ from tondo.genai_gateway.config import ProviderConfig
 from tondo.genai_gateway.records.record import ANSWERED, ExchangeRecord, Recorder
 
 _NS_PER_US = 1_000
-OPERATION = "gen_ai.operation.name"
-PROVIDER = "gen_ai.provider.name"
+OPERATION_NAME = "gen_ai.operation.name"
+PROVIDER_NAME = "gen_ai.provider.name"
 REQUEST_MODEL = "gen_ai.request.model"
 RESPONSE_MODEL = "gen_ai.response.model"
 INPUT_TOKENS = "gen_ai.usage.input_tokens"
@@ -26,9 +26,9 @@ OUTPUT_TOKENS = "gen_ai.usage.output_tokens"
 CACHED_TOKENS = "gen_ai.usage.cache_read.input_tokens"
 CACHE_WRITTEN_TOKENS = "gen_ai.usage.cache_creation.input_tokens"
 REASONING_TOKENS = "gen_ai.usage.reasoning.output_tokens"
-STREAM = "gen_ai.request.stream"
-FIRST_CHUNK = "gen_ai.response.time_to_first_chunk"
-_OPERATIONS = {
+REQUEST_STREAM = "gen_ai.request.stream"
+TIME_TO_FIRST_CHUNK = "gen_ai.response.time_to_first_chunk"
+_OPERATIONS_BY_SURFACE = {
     "completions": "text_completion",
     "embeddings": "embeddings",
     "count": "count_tokens",
@@ -66,7 +66,7 @@ class SpanRecorder(Recorder):
         self._providers = providers or {}
 
     def record(self, record: ExchangeRecord) -> None:
-        operation = _OPERATIONS.get(record.surface, "chat")
+        operation = _OPERATIONS_BY_SURFACE.get(record.surface, "chat")
         span = self._tracer.start_span(
             f"{operation} {record.model}",
             context=_PROPAGATOR.extract({"traceparent": record.trace}) if record.trace else None,
@@ -77,8 +77,8 @@ class SpanRecorder(Recorder):
             provider, _, model = record.served.partition("/")
             span.set_attributes(
                 {
-                    OPERATION: operation,
-                    PROVIDER: self._providers.get(provider, provider),
+                    OPERATION_NAME: operation,
+                    PROVIDER_NAME: self._providers.get(provider, provider),
                     REQUEST_MODEL: record.model,
                     RESPONSE_MODEL: model,
                     INPUT_TOKENS: record.usage.input,
@@ -86,8 +86,8 @@ class SpanRecorder(Recorder):
                     CACHED_TOKENS: record.usage.cached,
                     CACHE_WRITTEN_TOKENS: record.usage.cache_written,
                     REASONING_TOKENS: record.usage.reasoning,
-                    STREAM: record.stream,
-                    FIRST_CHUNK: _first_token_ms(record) / 1_000,
+                    REQUEST_STREAM: record.stream,
+                    TIME_TO_FIRST_CHUNK: _first_token_ms(record) / 1_000,
                     "tondo.request_id": record.id,
                     "tondo.project": record.project,
                     "tondo.outcome": record.outcome,

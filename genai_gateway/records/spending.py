@@ -33,7 +33,7 @@ on conflict do update set {", ".join(f"{name} = {name} + excluded.{name}" for na
 """
 
 
-class Spending:
+class SpendingStore:
     """Spending totals, stored in SQLite and updated incrementally from the audit log.
 
     Only new records are read, so the log's size does not matter and old files can be deleted.
@@ -41,7 +41,7 @@ class Spending:
 
     def __init__(self, path: Path, audit_folder: Path) -> None:
         self._path = path
-        self._audit = audit_folder
+        self._audit_folder = audit_folder
 
     def totals(
         self, group_by: Sequence[str], since: int = 0, projects: Collection[str] | None = None
@@ -51,7 +51,7 @@ class Spending:
         Totals start on the day that contains ``since`` (UTC µs). Days are numbered from 1970 and
         sorted chronologically. ``projects`` restricts the result to those projects.
         """
-        if not self._audit.exists():
+        if not self._audit_folder.exists():
             return []
         names = ", ".join(name for name in GROUP_COLUMNS if name in group_by)
         sums = ", ".join(f"sum({name}) as {name}" for name in _SUM_COLUMNS)
@@ -68,7 +68,7 @@ class Spending:
 
     def _catch_up(self, db: sqlite3.Connection) -> None:
         """Adds new audit log records to the totals."""
-        for log_path in sorted(self._audit.glob("*.jsonl")):
+        for log_path in sorted(self._audit_folder.glob("*.jsonl")):
             size = log_path.stat().st_size
             # Reread the offset in the transaction, or two readers could add the same records.
             while self._read_offset(db, log_path) < size:
@@ -78,7 +78,7 @@ class Spending:
                     log_file.seek(offset)
                     lines = log_file.read(_CHUNK_BYTES)
                 complete_lines = lines[: lines.rfind(b"\n") + 1]
-                db.executemany(_UPSERT_SQL, _aggregate(complete_lines))
+                db.executemany(_UPSERT_SQL, _aggregate_records(complete_lines))
                 offset += len(complete_lines)
                 db.execute(
                     "insert or replace into read_until values (?, ?)", (log_path.name, offset)
@@ -92,7 +92,7 @@ class Spending:
         return int(row[0]) if row else 0
 
 
-def _aggregate(lines: bytes) -> Iterator[tuple[Any, ...]]:
+def _aggregate_records(lines: bytes) -> Iterator[tuple[Any, ...]]:
     sums: defaultdict[tuple[Any, ...], list[int]] = defaultdict(lambda: [0] * len(_SUM_COLUMNS))
     for line in lines.splitlines():
         try:

@@ -10,7 +10,7 @@ import orjson
 from tondo.genai_gateway.citations import WebCitation, parse_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_CHAT,
     Answer,
     ChatRequest,
@@ -32,23 +32,23 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
     ReasoningDelta,
     RefusalDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    Unknown,
+    UnknownEvent,
     UsageReported,
 )
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import data_event
+from tondo.genai_gateway.format_mappings import TOOL_MODES, openai_finish_reason, split_data_url
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.sse import encode_data_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
-from tondo.genai_gateway.usage_words import format_openai_usage
-from tondo.genai_gateway.words import TOOL_MODES, openai_finish_reason, split_data_url
+from tondo.genai_gateway.usage_fields import format_openai_usage
 
 MAX_CHOICES = 128
 _CHUNK_SUFFIX = b"]}\n\n"
@@ -62,7 +62,7 @@ class ChatSurface(Surface):
     schema = OPENAI_CHAT
 
     def read(self, body: Json) -> ChatRequest:
-        fields = Fields(body)
+        fields = FieldReader(body)
         model = fields.text("model")
         messages = tuple(map(_parse_message, fields.each("messages")))
         if not messages:
@@ -71,7 +71,9 @@ class ChatSurface(Surface):
         choice, extra_choice = _parse_tool_choice(fields.any("tool_choice"))
         output, extra_output = _parse_response_format(fields)
         stream_usage = bool(options.flag("include_usage"))
-        extra_options = {"stream_options": options.rest()} if options.rest() else {}
+        extra_options = (
+            {"stream_options": options.unread_fields()} if options.unread_fields() else {}
+        )
         return ChatRequest(
             schema=OPENAI_CHAT,
             model=model,
@@ -82,7 +84,7 @@ class ChatSurface(Surface):
             max_tokens=_parse_max_tokens(fields),
             temperature=fields.number("temperature"),
             top_p=fields.number("top_p", most=1.0),
-            stop=read_stop(fields),
+            stop=parse_stop_sequences(fields),
             seed=fields.integer("seed"),
             choices=fields.integer("n", least=1, most=MAX_CHOICES) or 1,
             output=output,
@@ -91,7 +93,7 @@ class ChatSurface(Surface):
             stream_usage=stream_usage,
             user=fields.text("user", ""),
             metadata=fields.mapping("metadata", {}),
-            extra=fields.rest() | extra_choice | extra_output | extra_options,
+            extra=fields.unread_fields() | extra_choice | extra_output | extra_options,
             document=body,
         )
 
@@ -111,7 +113,7 @@ class ChatSurface(Surface):
         return ChatWriter(request.stream_usage)
 
 
-def _parse_message(fields: Fields) -> Message:
+def _parse_message(fields: FieldReader) -> Message:
     role = fields.text("role")
     if role == "tool":
         call_id = fields.text("tool_call_id")
@@ -123,33 +125,39 @@ def _parse_message(fields: Fields) -> Message:
         parts = _parse_content(fields)
     elif role == "function":
         # The legacy tool result format, which only OpenAI-compatible servers support.
-        role, parts = "tool", (Opaque(OPENAI_CHAT, {"type": "role function", **fields.rest()}),)
+        role, parts = (
+            "tool",
+            (Opaque(OPENAI_CHAT, {"type": "role function", **fields.unread_fields()}),),
+        )
         return Message("tool", parts)
     else:
-        raise fields.wrong("role", "system, developer, user, assistant or tool", role)
-    return Message(role, parts, fields.rest() or NOTHING)  # type: ignore[arg-type]
+        raise fields.invalid_value_error("role", "system, developer, user, assistant or tool", role)
+    return Message(role, parts, fields.unread_fields() or EMPTY_MAPPING)  # type: ignore[arg-type]
 
 
-def _parse_content(fields: Fields) -> tuple[Part, ...]:
+def _parse_content(fields: FieldReader) -> tuple[Part, ...]:
     return read_content(fields, "content", _parse_part)
 
 
-def _parse_part(fields: Fields) -> Part:
+def _parse_part(fields: FieldReader) -> Part:
     kind = fields.text("type")
     if kind == "text":
-        return Text(fields.text("text"), fields.rest() or NOTHING)
+        return Text(fields.text("text"), fields.unread_fields() or EMPTY_MAPPING)
     if kind == "refusal":
         refusal = Refusal(fields.text("refusal"))
         fields.done()
         return refusal
     if kind == "image_url":
-        return _parse_image(fields.inner("image_url"), fields.rest())
+        return _parse_image(fields.inner("image_url"), fields.unread_fields())
     if kind == "input_audio":
         audio = fields.inner("input_audio")
         media_type, audio_data = f"audio/{audio.text('format')}", audio.text("data")
         audio.done()
         return Media(
-            "audio", media_type=media_type, data=audio_data, extra=fields.rest() or NOTHING
+            "audio",
+            media_type=media_type,
+            data=audio_data,
+            extra=fields.unread_fields() or EMPTY_MAPPING,
         )
     return (_parse_file(fields.data) if kind == "file" else None) or Opaque(
         OPENAI_CHAT, fields.data
@@ -170,22 +178,24 @@ def _parse_file(data: Json) -> Media | None:
     if url_parts[0].startswith("text/"):
         return None
     extra = {name: value for name, value in file.items() if name != "file_data"}
-    return Media("document", media_type=url_parts[0], data=url_parts[1], extra=extra or NOTHING)
+    return Media(
+        "document", media_type=url_parts[0], data=url_parts[1], extra=extra or EMPTY_MAPPING
+    )
 
 
-def _parse_image(fields: Fields, part_extra: Json) -> Media:
+def _parse_image(fields: FieldReader, part_extra: Json) -> Media:
     url, detail = fields.text("url"), fields.any("detail")
-    details = {"detail": detail, "image_url": fields.rest() or None}
+    details = {"detail": detail, "image_url": fields.unread_fields() or None}
     extra = {
         name: value for name, value in details.items() if value is not None
-    } | part_extra or NOTHING
+    } | part_extra or EMPTY_MAPPING
     url_parts = split_data_url(url)
     if url_parts is None:
         return Media("image", url=url, extra=extra)
     return Media("image", media_type=url_parts[0], data=url_parts[1], extra=extra)
 
 
-def _read_thinking_blocks(fields: Fields) -> list[Part]:
+def _read_thinking_blocks(fields: FieldReader) -> list[Part]:
     """Parses signed reasoning that the gateway returned to the client in an earlier turn."""
     blocks = fields.each(THINKING_BLOCKS, [])
     if blocks:
@@ -193,27 +203,27 @@ def _read_thinking_blocks(fields: Fields) -> list[Part]:
     return [_read_thinking_block(block) for block in blocks]
 
 
-def _read_thinking_block(fields: Fields) -> Part:
+def _read_thinking_block(fields: FieldReader) -> Part:
     if fields.text("type") == "thinking":
         return Reasoning(fields.text("thinking"), fields.text("signature", ""))
     return Opaque(ANTHROPIC, fields.data)
 
 
-def _parse_refusal(fields: Fields) -> list[Part]:
+def _parse_refusal(fields: FieldReader) -> list[Part]:
     text = fields.optional_text("refusal")
     return [Refusal(text)] if text else []
 
 
-def _parse_tool_call(fields: Fields) -> Part:
+def _parse_tool_call(fields: FieldReader) -> Part:
     if fields.text("type", "function") != "function":
         return Opaque(OPENAI_CHAT, fields.data)
     function = fields.inner("function")
     name, arguments = function.text("name"), function.text("arguments")
     function.done()
-    return ToolCall(fields.text("id"), name, arguments, fields.rest() or NOTHING)
+    return ToolCall(fields.text("id"), name, arguments, fields.unread_fields() or EMPTY_MAPPING)
 
 
-def _parse_tool(fields: Fields) -> Tool | Opaque:
+def _parse_tool(fields: FieldReader) -> Tool | Opaque:
     if fields.text("type") != "function":
         return Opaque(OPENAI_CHAT, fields.data)
     function = fields.inner("function")
@@ -222,7 +232,7 @@ def _parse_tool(fields: Fields) -> Tool | Opaque:
         function.text("description", ""),
         function.mapping("parameters", {}),
         function.flag("strict"),
-        function.rest() | fields.rest() or NOTHING,
+        function.unread_fields() | fields.unread_fields() or EMPTY_MAPPING,
     )
 
 
@@ -233,19 +243,21 @@ def _parse_tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     if isinstance(value, str) and value in TOOL_MODES:
         return ToolChoice(TOOL_MODES[value]), {}
     if isinstance(value, dict) and value.get("type") == "function":
-        choice = Fields(value, "tool_choice")
+        choice = FieldReader(value, "tool_choice")
         choice.any("type")
-        function = Fields(choice.any("function"), "tool_choice.function")
+        function = FieldReader(choice.any("function"), "tool_choice.function")
         name = function.text("name")
         choice.done()
         function.done()
         return ToolChoice("one", name), {}
     if isinstance(value, dict):
         return None, {"tool_choice": value}
-    raise Fields({}).wrong("tool_choice", "auto, none, required or an object", value)
+    raise FieldReader({}).invalid_value_error(
+        "tool_choice", "auto, none, required or an object", value
+    )
 
 
-def _parse_response_format(fields: Fields) -> tuple[OutputFormat | None, Json]:
+def _parse_response_format(fields: FieldReader) -> tuple[OutputFormat | None, Json]:
     data = fields.mapping("response_format", {})
     kind = data.get("type", "text")
     if kind == "text":
@@ -254,9 +266,9 @@ def _parse_response_format(fields: Fields) -> tuple[OutputFormat | None, Json]:
         return OutputFormat("json"), {}
     if kind != "json_schema":
         return None, {"response_format": data}
-    response_format = Fields(data, "response_format")
+    response_format = FieldReader(data, "response_format")
     response_format.any("type")
-    json_schema = Fields(response_format.any("json_schema"), "response_format.json_schema")
+    json_schema = FieldReader(response_format.any("json_schema"), "response_format.json_schema")
     output = OutputFormat(
         "schema",
         json_schema.text("name"),
@@ -269,7 +281,7 @@ def _parse_response_format(fields: Fields) -> tuple[OutputFormat | None, Json]:
     return output, {}
 
 
-def _parse_max_tokens(fields: Fields) -> int | None:
+def _parse_max_tokens(fields: FieldReader) -> int | None:
     legacy_limit = fields.integer("max_tokens", least=0)
     limit = fields.integer("max_completion_tokens", least=0)
     if legacy_limit is not None and limit is not None:
@@ -281,7 +293,7 @@ def _parse_max_tokens(fields: Fields) -> int | None:
     return limit if legacy_limit is None else legacy_limit
 
 
-def read_stop(fields: Fields) -> tuple[str, ...]:
+def parse_stop_sequences(fields: FieldReader) -> tuple[str, ...]:
     """Parses ``stop``. Raises BadRequest unless it is a string or a list of strings."""
     value = fields.any("stop")
     if value is None:
@@ -290,7 +302,7 @@ def read_stop(fields: Fields) -> tuple[str, ...]:
         return (value,)
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         return tuple(value)
-    raise fields.wrong("stop", "a string or a list of strings", value)
+    raise fields.invalid_value_error("stop", "a string or a list of strings", value)
 
 
 def _format_choice(index: int, choice: Choice) -> Json:
@@ -322,7 +334,7 @@ def _format_message(parts: tuple[Part, ...]) -> Json:
         data[THINKING_BLOCKS] = thinking_blocks
     if calls:
         data["tool_calls"] = calls
-    annotations = [citation.chat_annotation() for citation in _collect_citations(parts)]
+    annotations = [citation.to_chat_annotation() for citation in _collect_citations(parts)]
     if annotations:
         data["annotations"] = annotations
     return data
@@ -362,7 +374,7 @@ class ChatWriter(StreamWriter):
     """Encodes a streamed response as chat completion chunks."""
 
     def __init__(self, include_usage: bool) -> None:
-        self._with_usage = include_usage
+        self._include_usage = include_usage
         self._head: Json = {}
         self._prefix = b""
         self._usage: Usage | None = None
@@ -378,13 +390,13 @@ class ChatWriter(StreamWriter):
                 orjson.dumps(event.text),
                 _CHUNK_SUFFIX,
             )
-        if isinstance(event, Started):
-            return self._start(event)
+        if isinstance(event, StreamStarted):
+            return self._encode_start(event)
         if isinstance(event, UsageReported):
             self._usage = event.usage
             return b""
-        if isinstance(event, Unknown) and event.schema != OPENAI_CHAT:
-            return self._redacted_chunk(event)
+        if isinstance(event, UnknownEvent) and event.schema != OPENAI_CHAT:
+            return self._encode_redacted_chunk(event)
         signed_chunk = b""
         if isinstance(event, ReasoningDelta):
             reasoning_chunks = self._thoughts.setdefault(event.choice, [])
@@ -392,31 +404,37 @@ class ChatWriter(StreamWriter):
             if event.signature:
                 part = Reasoning("".join(reasoning_chunks), event.signature)
                 signed_chunk, self._thoughts[event.choice] = (
-                    self._thinking_chunk(part, event.choice),
+                    self._encode_thinking_chunk(part, event.choice),
                     [],
                 )
-        return self._chunk(event) + signed_chunk
+        return self._encode_chunk(event) + signed_chunk
 
     def end(self) -> bytes:
         usage_chunk = b""
-        if self._with_usage and self._usage is not None:
+        if self._include_usage and self._usage is not None:
             data = {**self._head, "choices": [], "usage": format_openai_usage(self._usage)}
-            usage_chunk = data_event(orjson.dumps(data))
+            usage_chunk = encode_data_event(orjson.dumps(data))
         return usage_chunk + b"data: [DONE]\n\n"
 
-    def _redacted_chunk(self, event: Unknown) -> bytes:
+    def _encode_redacted_chunk(self, event: UnknownEvent) -> bytes:
         """Encodes Anthropic's encrypted reasoning, and drops other schema-specific events."""
         block = event.data.get("content_block")
-        return self._thinking_chunk(Opaque(event.schema, block)) if isinstance(block, dict) else b""
+        return (
+            self._encode_thinking_chunk(Opaque(event.schema, block))
+            if isinstance(block, dict)
+            else b""
+        )
 
-    def _thinking_chunk(self, part: Part, choice: int = 0) -> bytes:
+    def _encode_thinking_chunk(self, part: Part, choice: int = 0) -> bytes:
         """Encodes signed or encrypted reasoning as one block, so clients need not assemble it."""
         block = _format_thinking_block(part)
         return (
-            self._chunk(Unknown(OPENAI_CHAT, {THINKING_BLOCKS: [block]}, choice)) if block else b""
+            self._encode_chunk(UnknownEvent(OPENAI_CHAT, {THINKING_BLOCKS: [block]}, choice))
+            if block
+            else b""
         )
 
-    def _start(self, event: Started) -> bytes:
+    def _encode_start(self, event: StreamStarted) -> bytes:
         self._head = {
             "id": event.id,
             "object": "chat.completion.chunk",
@@ -426,9 +444,9 @@ class ChatWriter(StreamWriter):
         self._prefix = b"data: " + orjson.dumps(self._head)[:-1] + b',"choices":['
         return b""
 
-    def _chunk(self, event: Event) -> bytes:
+    def _encode_chunk(self, event: Event) -> bytes:
         index, finish_reason = getattr(event, "choice", 0), None
-        if isinstance(event, Finished):
+        if isinstance(event, ChoiceFinished):
             finish_reason = openai_finish_reason(event.stop, event.reason)
         initial_fields: Json = {}
         if index not in self._started_choices:
@@ -456,6 +474,6 @@ def _format_delta(event: Event) -> dict[str, Any]:
     if isinstance(event, ToolDelta):
         function = {"arguments": event.arguments}
         return {"tool_calls": [{"index": event.index, "function": function}]}
-    if isinstance(event, Cited):
-        return {"annotations": [citation.chat_annotation() for citation in event.pages]}
-    return event.data if isinstance(event, Unknown) else {}
+    if isinstance(event, CitationEvent):
+        return {"annotations": [citation.to_chat_annotation() for citation in event.pages]}
+    return event.data if isinstance(event, UnknownEvent) else {}

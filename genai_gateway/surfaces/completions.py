@@ -17,13 +17,19 @@ from tondo.genai_gateway.conversation import (
     Part,
     Text,
 )
-from tondo.genai_gateway.events import Event, Finished, Started, TextDelta, UsageReported
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import data_event
-from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, read_stop
+from tondo.genai_gateway.events import (
+    ChoiceFinished,
+    Event,
+    StreamStarted,
+    TextDelta,
+    UsageReported,
+)
+from tondo.genai_gateway.format_mappings import openai_finish_reason
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.sse import encode_data_event
+from tondo.genai_gateway.surfaces.chat import MAX_CHOICES, ChatWriter, parse_stop_sequences
 from tondo.genai_gateway.surfaces.surface import Surface
-from tondo.genai_gateway.usage_words import format_openai_usage
-from tondo.genai_gateway.words import openai_finish_reason
+from tondo.genai_gateway.usage_fields import format_openai_usage
 
 _UNSUPPORTED_PROMPT = "a batched or tokenized prompt"
 
@@ -39,7 +45,7 @@ class CompletionsSurface(Surface):
     schema = OPENAI_COMPLETIONS
 
     def read(self, body: Json) -> ChatRequest:
-        fields = Fields(body)
+        fields = FieldReader(body)
         options = fields.inner("stream_options", {})
         prompts = _parse_prompts(fields)
         # Only a single string prompt can be translated to a chat request.
@@ -58,13 +64,13 @@ class CompletionsSurface(Surface):
             max_tokens=fields.integer("max_tokens", least=0),
             temperature=fields.number("temperature"),
             top_p=fields.number("top_p", most=1.0),
-            stop=read_stop(fields),
+            stop=parse_stop_sequences(fields),
             seed=fields.integer("seed"),
             choices=choice_count * len(prompts),
             stream=bool(fields.flag("stream")),
             stream_usage=bool(options.flag("include_usage")),
             user=fields.text("user", ""),
-            extra=_active_settings(fields.rest()) | options.rest() | extra,
+            extra=_drop_disabled_settings(fields.unread_fields()) | options.unread_fields() | extra,
             document=body,
         )
 
@@ -89,22 +95,22 @@ class CompletionsWriter(ChatWriter):
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
-            return self._encode(_format_choice(event.choice, event.text, None))
-        if isinstance(event, Finished):
-            return self._encode(
+            return self._encode_choice(_format_choice(event.choice, event.text, None))
+        if isinstance(event, ChoiceFinished):
+            return self._encode_choice(
                 _format_choice(event.choice, "", openai_finish_reason(event.stop, event.reason))
             )
-        if isinstance(event, Started):
+        if isinstance(event, StreamStarted):
             self._head = _response_metadata(event.id, event.created_s, event.model)
         elif isinstance(event, UsageReported):
             self._usage = event.usage
         return b""
 
-    def _encode(self, choice: Json) -> bytes:
-        return data_event(orjson.dumps({**self._head, "choices": [choice]}))
+    def _encode_choice(self, choice: Json) -> bytes:
+        return encode_data_event(orjson.dumps({**self._head, "choices": [choice]}))
 
 
-def _parse_prompts(fields: Fields) -> list[Part]:
+def _parse_prompts(fields: FieldReader) -> list[Part]:
     """Parses the prompts, which are strings or lists of token IDs."""
     prompt = fields.any("prompt")
     if prompt is None:
@@ -112,23 +118,23 @@ def _parse_prompts(fields: Fields) -> list[Part]:
     if isinstance(prompt, str) or _is_token_list(prompt):
         prompt = [prompt]
     if not isinstance(prompt, list) or not prompt:
-        raise fields.wrong("prompt", "a string or a list of strings", prompt)
+        raise fields.invalid_value_error("prompt", "a string or a list of strings", prompt)
     return [_read_prompt(item, fields) for item in prompt]
 
 
-def _read_prompt(prompt: Any, fields: Fields) -> Part:
+def _read_prompt(prompt: Any, fields: FieldReader) -> Part:
     if isinstance(prompt, str):
         return Text(prompt)
     if _is_token_list(prompt):
         return Opaque(OPENAI_COMPLETIONS, {"type": "token numbers", "tokens": prompt})
-    raise fields.wrong("prompt", "a string or a list of strings", prompt)
+    raise fields.invalid_value_error("prompt", "a string or a list of strings", prompt)
 
 
 def _is_token_list(prompt: Any) -> bool:
     return isinstance(prompt, list) and bool(prompt) and all(type(token) is int for token in prompt)
 
 
-def _active_settings(settings: Json) -> Json:
+def _drop_disabled_settings(settings: Json) -> Json:
     """Drops disabled settings, which clients send even though they have no effect."""
     return {name: value for name, value in settings.items() if value or name == "logprobs"}
 

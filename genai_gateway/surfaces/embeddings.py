@@ -8,24 +8,24 @@ from typing import Any
 
 from tondo.genai_gateway.conversation import EmbeddingAnswer, EmbeddingRequest, Json
 from tondo.genai_gateway.errors import BadRequest
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 
 _MAX_INPUTS = 2048
 
 
-def read_embedding(body: Json) -> EmbeddingRequest:
+def parse_embedding_request(body: Json) -> EmbeddingRequest:
     """Parses a ``POST /v1/embeddings`` request. Raises BadRequest."""
-    fields = Fields(body)
+    fields = FieldReader(body)
     encoding = fields.text("encoding_format", "float")
     if encoding not in ("float", "base64"):
-        raise fields.wrong("encoding_format", "float or base64", encoding)
+        raise fields.invalid_value_error("encoding_format", "float or base64", encoding)
     return EmbeddingRequest(
         model=fields.text("model"),
         inputs=_parse_inputs(fields),
         dimensions=fields.integer("dimensions", least=1),
         base64=encoding == "base64",
         user=fields.text("user", ""),
-        extra=fields.rest(),
+        extra=fields.unread_fields(),
     )
 
 
@@ -39,14 +39,14 @@ def format_embedding_response(response: EmbeddingAnswer, request: EmbeddingReque
     return {"object": "list", "data": rows, "model": response.model, "usage": usage}
 
 
-def _parse_inputs(fields: Fields) -> tuple[str | list[int], ...]:
+def _parse_inputs(fields: FieldReader) -> tuple[str | list[int], ...]:
     inputs = fields.any("input")
     if inputs is None:
         raise fields.missing("input")
     if isinstance(inputs, str):
         return (inputs,)
     if not isinstance(inputs, list) or not inputs:
-        raise fields.wrong("input", "a string or a non-empty list", inputs)
+        raise fields.invalid_value_error("input", "a string or a non-empty list", inputs)
     if len(inputs) > _MAX_INPUTS:
         raise BadRequest(
             f"too many inputs: got {len(inputs):,}, the limit is {_MAX_INPUTS:,}", "", "input"
@@ -55,7 +55,9 @@ def _parse_inputs(fields: Fields) -> tuple[str | list[int], ...]:
         return (inputs,)
     for n, value in enumerate(inputs):
         if not (isinstance(value, str) or _is_token_list(value)):
-            raise fields.wrong(f"input[{n}]", "a string or a list of token IDs", value)
+            raise fields.invalid_value_error(
+                f"input[{n}]", "a string or a list of token IDs", value
+            )
     return tuple(inputs)
 
 

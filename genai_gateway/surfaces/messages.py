@@ -10,7 +10,7 @@ import orjson
 from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
-    NOTHING,
+    EMPTY_MAPPING,
     Answer,
     ChatRequest,
     Json,
@@ -30,25 +30,25 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import BadRequest, GatewayError
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
     ReasoningDelta,
     RefusalDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
     UsageReported,
 )
-from tondo.genai_gateway.problems import anthropic_problem
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import named_event
+from tondo.genai_gateway.format_mappings import anthropic_stop_reason
+from tondo.genai_gateway.problems import anthropic_error_body
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.sse import encode_named_event
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content, read_tool
-from tondo.genai_gateway.usage_words import format_anthropic_usage
-from tondo.genai_gateway.words import anthropic_stop_reason
+from tondo.genai_gateway.usage_fields import format_anthropic_usage
 
-_MODES = {"auto": "auto", "any": "any", "none": "none", "tool": "one"}
+_TOOL_CHOICE_MODES = {"auto": "auto", "any": "any", "none": "none", "tool": "one"}
 
 
 class MessagesSurface(Surface):
@@ -58,7 +58,7 @@ class MessagesSurface(Surface):
 
     def read(self, body: Json, count: bool = False) -> ChatRequest:
         """Parses a request. With ``count``, ``max_tokens`` is optional. Raises BadRequest."""
-        fields = Fields(body)
+        fields = FieldReader(body)
         model = fields.text("model")
         system_parts = _parse_blocks(fields, "system")
         messages = tuple(map(_parse_message, fields.each("messages")))
@@ -91,7 +91,7 @@ class MessagesSurface(Surface):
             stream=bool(fields.flag("stream")),
             stream_usage=True,
             user=user,
-            extra=fields.rest() | extra_output | extra_thinking | extra_metadata,
+            extra=fields.unread_fields() | extra_output | extra_thinking | extra_metadata,
             document=body,
         )
 
@@ -114,7 +114,7 @@ class MessagesSurface(Surface):
         return MessagesWriter()
 
     def problem(self, error: GatewayError, request_id: str) -> Json:
-        return anthropic_problem(error, request_id)
+        return anthropic_error_body(error, request_id)
 
 
 def reject_removed_fields(body: Json) -> None:
@@ -128,30 +128,32 @@ def reject_removed_fields(body: Json) -> None:
             )
 
 
-def _parse_message(fields: Fields) -> Message:
+def _parse_message(fields: FieldReader) -> Message:
     role = fields.text("role")
     if role not in ("user", "assistant", "system"):
-        raise fields.wrong("role", "user, assistant or system", role)
-    return Message(role, _parse_blocks(fields, "content"), fields.rest() or NOTHING)  # type: ignore[arg-type]
+        raise fields.invalid_value_error("role", "user, assistant or system", role)
+    return Message(role, _parse_blocks(fields, "content"), fields.unread_fields() or EMPTY_MAPPING)  # type: ignore[arg-type]
 
 
-def _parse_blocks(fields: Fields, name: str) -> tuple[Part, ...]:
+def _parse_blocks(fields: FieldReader, name: str) -> tuple[Part, ...]:
     return read_content(fields, name, _parse_block, "blocks")
 
 
-def _parse_block(fields: Fields) -> Part:
+def _parse_block(fields: FieldReader) -> Part:
     kind = fields.text("type")
     if kind == "text":
-        return Text(fields.text("text"), fields.rest() or NOTHING)
+        return Text(fields.text("text"), fields.unread_fields() or EMPTY_MAPPING)
     if kind in ("image", "document"):
         return _parse_media(kind, fields)
     if kind == "tool_use":
         arguments = orjson.dumps(fields.mapping("input")).decode()
         tool_use_id, name = fields.text("id"), fields.text("name")
-        return ToolCall(tool_use_id, name, arguments, fields.rest() or NOTHING)
+        return ToolCall(tool_use_id, name, arguments, fields.unread_fields() or EMPTY_MAPPING)
     if kind == "tool_result":
         call_id, parts = fields.text("tool_use_id"), _parse_blocks(fields, "content")
-        return ToolResult(call_id, parts, bool(fields.flag("is_error")), fields.rest() or NOTHING)
+        return ToolResult(
+            call_id, parts, bool(fields.flag("is_error")), fields.unread_fields() or EMPTY_MAPPING
+        )
     if kind == "thinking":
         reasoning = Reasoning(fields.text("thinking"), fields.text("signature", ""))
         fields.done()
@@ -159,10 +161,10 @@ def _parse_block(fields: Fields) -> Part:
     return Opaque(ANTHROPIC, fields.data)
 
 
-def _parse_media(kind: Any, fields: Fields) -> Part:
+def _parse_media(kind: Any, fields: FieldReader) -> Part:
     source = fields.inner("source")
     source_type = source.text("type")
-    extra = fields.rest() or NOTHING
+    extra = fields.unread_fields() or EMPTY_MAPPING
     if source_type == "base64":
         media_type, encoded_data = source.text("media_type"), source.text("data")
         media = Media(kind, media_type=media_type, data=encoded_data, extra=extra)
@@ -174,55 +176,54 @@ def _parse_media(kind: Any, fields: Fields) -> Part:
     return media
 
 
-def _parse_tool(fields: Fields) -> Tool | Opaque:
+def _parse_tool(fields: FieldReader) -> Tool | Opaque:
     if fields.text("type", "custom") != "custom":
         return Opaque(ANTHROPIC, fields.data)
     return read_tool(fields, "input_schema")
 
 
-def _parse_tool_choice(fields: Fields) -> tuple[ToolChoice | None, bool | None]:
+def _parse_tool_choice(fields: FieldReader) -> tuple[ToolChoice | None, bool | None]:
     """Parses ``tool_choice``. Returns the choice and whether parallel calls are allowed."""
     choice = fields.inner("tool_choice", {})
     if not choice.data:
         return None, None
     kind = choice.text("type")
-    if kind not in _MODES:
-        raise choice.wrong("type", "auto, any, tool or none", kind)
+    if kind not in _TOOL_CHOICE_MODES:
+        raise choice.invalid_value_error("type", "auto, any, tool or none", kind)
     disable_parallel = choice.flag("disable_parallel_tool_use")
     name = choice.text("name") if kind == "tool" else ""
     choice.done()
-    return ToolChoice(
-        _MODES[kind], name
-    ), None if disable_parallel is None else not disable_parallel  # type: ignore[arg-type]
+    is_parallel = None if disable_parallel is None else not disable_parallel
+    return ToolChoice(_TOOL_CHOICE_MODES[kind], name), is_parallel  # type: ignore[arg-type]
 
 
-def _parse_output_config(fields: Fields) -> tuple[OutputFormat | None, str | None, Json]:
+def _parse_output_config(fields: FieldReader) -> tuple[OutputFormat | None, str | None, Json]:
     """Parses ``output_config`` into the output format, reasoning effort and extra fields."""
     config = fields.inner("output_config", {})
     format_data = config.mapping("format", {}) or fields.mapping("output_format", {})
     effort = config.optional_text("effort")
-    extra_output = config.rest()
+    extra_output = config.unread_fields()
     output = None
     if format_data:
-        format_fields = Fields(format_data, "output_config.format")
+        format_fields = FieldReader(format_data, "output_config.format")
         if format_fields.any("type") != "json_schema":
-            raise format_fields.wrong("type", "json_schema", format_data.get("type"))
+            raise format_fields.invalid_value_error("type", "json_schema", format_data.get("type"))
         output = OutputFormat("schema", schema=format_fields.mapping("schema"), strict=True)
         format_fields.done()
     return output, effort, {"output_config": extra_output} if extra_output else {}
 
 
-def _parse_thinking(fields: Fields) -> tuple[int | None, Json]:
+def _parse_thinking(fields: FieldReader) -> tuple[int | None, Json]:
     data = fields.mapping("thinking", {})
     if data.keys() == {"type", "budget_tokens"} and data["type"] == "enabled":
-        return Fields(data, "thinking").integer("budget_tokens", least=1), {}
+        return FieldReader(data, "thinking").integer("budget_tokens", least=1), {}
     return None, {"thinking": data} if data else {}
 
 
-def _parse_stop_sequences(fields: Fields) -> tuple[str, ...]:
+def _parse_stop_sequences(fields: FieldReader) -> tuple[str, ...]:
     sequences = fields.items("stop_sequences", [])
     if not all(isinstance(sequence, str) for sequence in sequences):
-        raise fields.wrong("stop_sequences", "a list of strings", sequences)
+        raise fields.invalid_value_error("stop_sequences", "a list of strings", sequences)
     return tuple(sequences)
 
 
@@ -263,7 +264,7 @@ class MessagesWriter(StreamWriter):
         self._text_block: tuple[str, int] | None = None
         self._tools: dict[int, int] = {}
         self._has_tool_calls = False
-        self._finished = Finished("stop")
+        self._finished = ChoiceFinished("stop")
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
@@ -271,9 +272,9 @@ class MessagesWriter(StreamWriter):
         if isinstance(event, ToolDelta):
             delta = {"type": "input_json_delta", "partial_json": event.arguments}
             return _encode_delta(self._tools[event.index], delta)
-        if isinstance(event, Started):
-            return self._start(event)
-        return self._write_other(event)
+        if isinstance(event, StreamStarted):
+            return self._start_message(event)
+        return self._write_other_event(event)
 
     def end(self) -> bytes:
         finish_event = self._finished
@@ -287,30 +288,34 @@ class MessagesWriter(StreamWriter):
             },
             "usage": format_anthropic_usage(self._usage),
         }
-        return self._close_all() + _encode_event(delta) + _encode_event({"type": "message_stop"})
+        return (
+            self._close_all_blocks()
+            + _encode_event(delta)
+            + _encode_event({"type": "message_stop"})
+        )
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
-        return named_event("error", orjson.dumps(anthropic_problem(error, request_id)))
+        return encode_named_event("error", orjson.dumps(anthropic_error_body(error, request_id)))
 
-    def _write_other(self, event: Event) -> bytes:
+    def _write_other_event(self, event: Event) -> bytes:
         if isinstance(event, RefusalDelta):
             return self._write_text("text", "text_delta", event.text)
         if isinstance(event, ReasoningDelta):
             return self._write_reasoning(event)
         if isinstance(event, ToolStarted):
             return self._start_tool(event)
-        if isinstance(event, Cited):
-            prefix, index = self._open_text("text")
+        if isinstance(event, CitationEvent):
+            prefix, index = self._open_text_block("text")
             deltas = [{"type": "citations_delta", "citation": p.citation()} for p in event.pages]
             return prefix + b"".join(_encode_delta(index, delta) for delta in deltas)
         if isinstance(event, UsageReported):
             self._usage = event.usage
-        elif isinstance(event, Finished):
+        elif isinstance(event, ChoiceFinished):
             self._finished = event
-            return self._close_all()
+            return self._close_all_blocks()
         return b""
 
-    def _start(self, event: Started) -> bytes:
+    def _start_message(self, event: StreamStarted) -> bytes:
         self._usage = event.usage or self._usage
         message: Json = {
             "id": event.id,
@@ -325,7 +330,7 @@ class MessagesWriter(StreamWriter):
         return _encode_event({"type": "message_start", "message": message})
 
     def _write_text(self, kind: str, delta_type: str, text: str) -> bytes:
-        prefix, index = self._open_text(kind)
+        prefix, index = self._open_text_block(kind)
         if not text:
             return prefix
         name = "thinking" if kind == "thinking" else "text"
@@ -335,44 +340,44 @@ class MessagesWriter(StreamWriter):
         text = self._write_text("thinking", "thinking_delta", event.text)
         if not event.signature:
             return text
-        _, index = self._open_text("thinking")
+        _, index = self._open_text_block("thinking")
         signature_event = _encode_delta(
             index, {"type": "signature_delta", "signature": event.signature}
         )
-        return text + signature_event + self._close_text()
+        return text + signature_event + self._close_text_block()
 
-    def _open_text(self, kind: str) -> tuple[bytes, int]:
+    def _open_text_block(self, kind: str) -> tuple[bytes, int]:
         """Opens a text or thinking block if needed. Returns the bytes to send and its index."""
         if self._text_block is not None and self._text_block[0] == kind:
             return b"", self._text_block[1]
-        stop_event = self._close_text()
+        stop_event = self._close_text_block()
         block: Json = {"type": "text", "text": ""}
         if kind == "thinking":
             block = {"type": "thinking", "thinking": "", "signature": ""}
-        start_event, index = self._open(block)
+        start_event, index = self._open_block(block)
         self._text_block = kind, index
         return stop_event + start_event, index
 
     def _start_tool(self, event: ToolStarted) -> bytes:
-        stop_event, self._has_tool_calls = self._close_text(), True
+        stop_event, self._has_tool_calls = self._close_text_block(), True
         block = {**event.extra, "type": "tool_use", "id": event.id, "name": event.name, "input": {}}
-        start_event, self._tools[event.index] = self._open(block)
+        start_event, self._tools[event.index] = self._open_block(block)
         return stop_event + start_event
 
-    def _open(self, block: Json) -> tuple[bytes, int]:
+    def _open_block(self, block: Json) -> tuple[bytes, int]:
         index = self._next
         self._next += 1
         event = {"type": "content_block_start", "index": index, "content_block": block}
         return _encode_event(event), index
 
-    def _close_text(self) -> bytes:
+    def _close_text_block(self) -> bytes:
         if self._text_block is None:
             return b""
         index, self._text_block = self._text_block[1], None
         return _encode_event({"type": "content_block_stop", "index": index})
 
-    def _close_all(self) -> bytes:
-        stop_events = self._close_text()
+    def _close_all_blocks(self) -> bytes:
+        stop_events = self._close_text_block()
         for index in self._tools.values():
             stop_events += _encode_event({"type": "content_block_stop", "index": index})
         self._tools = {}
@@ -384,4 +389,4 @@ def _encode_delta(index: int, delta: Json) -> bytes:
 
 
 def _encode_event(data: Json) -> bytes:
-    return named_event(str(data["type"]), orjson.dumps(data))
+    return encode_named_event(str(data["type"]), orjson.dumps(data))

@@ -6,17 +6,17 @@ from typing import Any
 
 from tondo.genai_gateway.conversation import Json, RerankAnswer, RerankRequest
 from tondo.genai_gateway.errors import BadRequest
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 
 _MAX_DOCUMENTS = 1000
 
 
-def read_rerank(body: Json) -> RerankRequest:
+def parse_rerank_request(body: Json) -> RerankRequest:
     """Parses a ``POST /v1/rerank`` request. Raises BadRequest."""
-    fields = Fields(body)
+    fields = FieldReader(body)
     query, documents = fields.text("query"), fields.items("documents")
     if not documents:
-        raise fields.wrong("documents", "a non-empty list", documents)
+        raise fields.invalid_value_error("documents", "a non-empty list", documents)
     if len(documents) > _MAX_DOCUMENTS:
         message = f"too many documents: got {len(documents):,}, the limit is {_MAX_DOCUMENTS:,}"
         raise BadRequest(message, "Split the documents across multiple requests.", "documents")
@@ -28,7 +28,7 @@ def read_rerank(body: Json) -> RerankRequest:
         inputs=(query, *document_texts),
         top=fields.integer("top_n", least=1),
         returns_documents=bool(fields.flag("return_documents")),
-        extra=fields.rest(),
+        extra=fields.unread_fields(),
     )
 
 
@@ -45,8 +45,8 @@ def format_rerank_response(
     return {"id": response_id, "model": response.model, "results": results, "usage": usage}
 
 
-def _document_text(fields: Fields, index: int, document: Any) -> str:
+def _document_text(fields: FieldReader, index: int, document: Any) -> str:
     text = document.get("text") if isinstance(document, dict) else document
     if not isinstance(text, str):
-        raise fields.wrong(f"documents[{index}]", "a string", document)
+        raise fields.invalid_value_error(f"documents[{index}]", "a string", document)
     return text

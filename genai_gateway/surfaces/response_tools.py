@@ -20,15 +20,15 @@ from tondo.genai_gateway.conversation import (
     Tool,
     ToolCall,
 )
-from tondo.genai_gateway.reading import Fields
+from tondo.genai_gateway.reading import FieldReader
 from tondo.genai_gateway.surfaces.surface import read_tool
 
 # The only argument of a custom tool.
-_INPUT = "input"
+_INPUT_FIELD = "input"
 _CUSTOM_TOOL_SCHEMA = {
     "type": "object",
-    "properties": {_INPUT: {"type": "string"}},
-    "required": [_INPUT],
+    "properties": {_INPUT_FIELD: {"type": "string"}},
+    "required": [_INPUT_FIELD],
 }
 
 
@@ -41,7 +41,7 @@ class _ToolDeclaration:
     takes_text: bool = False
 
 
-def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
+def read_tools(fields: FieldReader) -> Iterator[Tool | Opaque]:
     """Parses a request's tool definitions. Raises BadRequest if one is invalid."""
     for tool in fields.each("tools", []):
         kind = tool.text("type")
@@ -59,32 +59,32 @@ def read_tools(fields: Fields) -> Iterator[Tool | Opaque]:
             yield Opaque(OPENAI_RESPONSES, tool.data)
 
 
-def read_call(fields: Fields) -> ToolCall:
+def read_function_call(fields: FieldReader) -> ToolCall:
     """Parses a function call from an earlier turn. Raises BadRequest."""
     namespace = fields.text("namespace", "")
     call_id, name, arguments = map(fields.text, ("call_id", "name", "arguments"))
     return ToolCall(call_id, _qualified_name(namespace, name), arguments)
 
 
-def read_custom_tool_call(fields: Fields) -> ToolCall:
+def read_custom_tool_call(fields: FieldReader) -> ToolCall:
     """Parses a custom tool call from an earlier turn. Raises BadRequest."""
     call_id, name, text = map(fields.text, ("call_id", "name", "input"))
-    return ToolCall(call_id, name, orjson.dumps({_INPUT: text}).decode())
+    return ToolCall(call_id, name, orjson.dumps({_INPUT_FIELD: text}).decode())
 
 
 class ClientTools:
     """Maps plain functions back to the client's namespaced and custom tools."""
 
     def __init__(self, document: Extra) -> None:
-        self._declared = dict(_declarations(document))
+        self._declarations_by_name = dict(_parse_declarations(document))
 
-    def takes_text(self, name: str) -> bool:
+    def is_custom_tool(self, name: str) -> bool:
         """Checks whether a function represents a custom tool with free-text input."""
-        return name in self._declared and self._declared[name].takes_text
+        return name in self._declarations_by_name and self._declarations_by_name[name].takes_text
 
     def item(self, call: Json) -> Json:
         """Converts a function call to an output item of the tool type the client declared."""
-        declaration = self._declared.get(call.get("name", ""))
+        declaration = self._declarations_by_name.get(call.get("name", ""))
         if declaration is None:
             return call
         if not declaration.takes_text:
@@ -103,7 +103,7 @@ def extract_tool_input(arguments: str) -> str:
         data: Any = orjson.loads(arguments)
     except orjson.JSONDecodeError:
         return arguments
-    text = data.get(_INPUT) if isinstance(data, dict) else None
+    text = data.get(_INPUT_FIELD) if isinstance(data, dict) else None
     return text if isinstance(text, str) else arguments
 
 
@@ -112,16 +112,16 @@ def _qualified_name(namespace: str, name: str) -> str:
     return f"{namespace.rstrip('_')}__{name}"[-64:] if namespace else name
 
 
-def _custom_tool_to_function(tool: Fields) -> Tool:
+def _custom_tool_to_function(tool: FieldReader) -> Tool:
     """Converts a custom tool to a function, with its grammar in the description."""
     text, spec = tool.text("description", ""), tool.mapping("format", {})
     grammar = spec.get("definition")
     if grammar:
         text += f"\n\nThe input must follow this {spec.get('syntax', '')} grammar:\n{grammar}"
-    return Tool(tool.text("name"), text.strip(), _CUSTOM_TOOL_SCHEMA, extra=tool.rest())
+    return Tool(tool.text("name"), text.strip(), _CUSTOM_TOOL_SCHEMA, extra=tool.unread_fields())
 
 
-def _declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDeclaration]]:
+def _parse_declarations(document: Mapping[str, Any]) -> Iterator[tuple[str, _ToolDeclaration]]:
     for tool in document.get("tools") or ():
         if tool["type"] == "namespace":
             for nested_tool in tool["tools"]:

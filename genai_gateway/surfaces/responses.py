@@ -14,7 +14,7 @@ import orjson
 
 from tondo.genai_gateway.citations import parse_citations
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_RESPONSES,
     Answer,
     ChatRequest,
@@ -38,31 +38,31 @@ from tondo.genai_gateway.conversation import (
 )
 from tondo.genai_gateway.errors import BadRequest, GatewayError
 from tondo.genai_gateway.events import (
-    Cited,
+    ChoiceFinished,
+    CitationEvent,
     Event,
-    Finished,
-    Native,
+    NativeEvent,
     ReasoningDelta,
     RefusalDelta,
-    Started,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
     UsageReported,
 )
-from tondo.genai_gateway.problems import openai_problem
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import named_event
+from tondo.genai_gateway.format_mappings import TOOL_MODES, format_tool_choice, split_data_url
+from tondo.genai_gateway.problems import openai_error_body
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.sse import encode_named_event
 from tondo.genai_gateway.surfaces.response_tools import (
     ClientTools,
     extract_tool_input,
-    read_call,
     read_custom_tool_call,
+    read_function_call,
     read_tools,
 )
 from tondo.genai_gateway.surfaces.surface import StreamWriter, Surface, read_content
-from tondo.genai_gateway.usage_words import RESPONSES, format_openai_usage
-from tondo.genai_gateway.words import TOOL_MODES, format_tool_choice, split_data_url
+from tondo.genai_gateway.usage_fields import RESPONSES_USAGE_PATHS, format_openai_usage
 
 _STATEFUL_FIELDS = ("background", "conversation", "previous_response_id", "prompt")
 _INCOMPLETE_REASONS: dict[StopReason, str] = {
@@ -90,7 +90,7 @@ class ResponsesSurface(Surface):
     schema = OPENAI_RESPONSES
 
     def read(self, body: Json) -> ChatRequest:
-        fields = Fields(body)
+        fields = FieldReader(body)
         model = fields.text("model")
         _reject_stateful_fields(fields)
         instructions = fields.optional_text("instructions")
@@ -100,7 +100,10 @@ class ResponsesSurface(Surface):
         text_config, reasoning = fields.inner("text", {}), fields.inner("reasoning", {})
         choice, extra_choice = _parse_tool_choice(fields.any("tool_choice"))
         effort, output = reasoning.optional_text("effort"), _parse_output_format(text_config)
-        extra_settings = {"text": text_config.rest(), "reasoning": reasoning.rest()}
+        extra_settings = {
+            "text": text_config.unread_fields(),
+            "reasoning": reasoning.unread_fields(),
+        }
         return ChatRequest(
             schema=OPENAI_RESPONSES,
             model=model,
@@ -117,7 +120,9 @@ class ResponsesSurface(Surface):
             stream_usage=True,
             user=fields.text("user", ""),
             metadata=fields.mapping("metadata", {}),
-            extra=fields.rest() | extra_choice | {k: v for k, v in extra_settings.items() if v},
+            extra=fields.unread_fields()
+            | extra_choice
+            | {k: v for k, v in extra_settings.items() if v},
             document=body,
         )
 
@@ -133,7 +138,7 @@ class ResponsesSurface(Surface):
         return ResponsesWriter(request)
 
 
-def _reject_stateful_fields(fields: Fields) -> None:
+def _reject_stateful_fields(fields: FieldReader) -> None:
     for name in _STATEFUL_FIELDS:
         if fields.any(name):
             raise BadRequest(
@@ -143,17 +148,17 @@ def _reject_stateful_fields(fields: Fields) -> None:
             )
 
 
-def _parse_input(fields: Fields) -> list[Message]:
+def _parse_input(fields: FieldReader) -> list[Message]:
     items = fields.any("input")
     if isinstance(items, str):
         return [Message("user", (Text(items),))]
     if not items:
         raise fields.missing("input")
     if not isinstance(items, list):
-        raise fields.wrong("input", "a string or a list", items)
+        raise fields.invalid_value_error("input", "a string or a list", items)
     messages: list[Message] = []
     for n, data in enumerate(items):
-        message = _parse_item(Fields(data, f"input[{n}]"))
+        message = _parse_item(FieldReader(data, f"input[{n}]"))
         last_message = messages[-1] if messages else None
         # The assistant's text, reasoning and tool calls are separate items, but one turn.
         if (
@@ -167,12 +172,12 @@ def _parse_input(fields: Fields) -> list[Message]:
     return messages
 
 
-def _parse_item(fields: Fields) -> Message:
+def _parse_item(fields: FieldReader) -> Message:
     kind = fields.text("type", "message")
     if kind == "message":
         return _parse_message(fields)
     if kind == "function_call":
-        call = read_call(fields)
+        call = read_function_call(fields)
         return Message("assistant", (replace(call, extra=_extra_fields(fields)),))
     if kind == "custom_tool_call":
         return Message("assistant", (read_custom_tool_call(fields),))
@@ -184,45 +189,45 @@ def _parse_item(fields: Fields) -> Message:
     return Message("assistant", (Opaque(OPENAI_RESPONSES, fields.data),))
 
 
-def _parse_message(fields: Fields) -> Message:
+def _parse_message(fields: FieldReader) -> Message:
     role = fields.text("role")
     if role not in ("system", "developer", "user", "assistant"):
-        raise fields.wrong("role", "system, developer, user or assistant", role)
+        raise fields.invalid_value_error("role", "system, developer, user or assistant", role)
     return Message(role, _parse_content(fields, "content"), _extra_fields(fields))  # type: ignore[arg-type]
 
 
-def _extra_fields(fields: Fields) -> Extra:
+def _extra_fields(fields: FieldReader) -> Extra:
     """Returns an input item's unparsed fields, excluding ``id`` and ``status``."""
     fields.any("id"), fields.any("status")
-    return fields.rest() or NOTHING
+    return fields.unread_fields() or EMPTY_MAPPING
 
 
-def _parse_content(fields: Fields, name: str) -> tuple[Part, ...]:
+def _parse_content(fields: FieldReader, name: str) -> tuple[Part, ...]:
     if fields.data.get(name) is None:
-        raise fields.wrong(name, "a string or a list of parts", None)
+        raise fields.invalid_value_error(name, "a string or a list of parts", None)
     return read_content(fields, name, _parse_part)
 
 
-def _parse_part(fields: Fields) -> Part:
+def _parse_part(fields: FieldReader) -> Part:
     kind = fields.text("type")
     if kind in ("input_text", "output_text", "text"):
         text = fields.text("text")
         # Discard output-only fields that clients echo from earlier responses.
         fields.any("annotations"), fields.any("logprobs")
-        return Text(text, fields.rest() or NOTHING)
+        return Text(text, fields.unread_fields() or EMPTY_MAPPING)
     if kind == "refusal":
         refusal = Refusal(fields.text("refusal"))
         fields.done()
         return refusal
     if kind == "input_image" and isinstance(fields.data.get("image_url"), str):
-        return _parse_media("image", fields.text("image_url"), fields.rest())
+        return _parse_media("image", fields.text("image_url"), fields.unread_fields())
     if kind == "input_file" and isinstance(fields.data.get("file_data"), str):
-        return _parse_media("document", fields.text("file_data"), fields.rest())
+        return _parse_media("document", fields.text("file_data"), fields.unread_fields())
     return Opaque(OPENAI_RESPONSES, fields.data)
 
 
 def _parse_media(kind: Any, url: str, extra: Extra) -> Media:
-    extra = extra or NOTHING
+    extra = extra or EMPTY_MAPPING
     url_parts = split_data_url(url)
     if url_parts is None:
         return Media(kind, url=url, extra=extra)
@@ -235,8 +240,8 @@ def _parse_reasoning(data: Json) -> Part:
     if not encrypted_content:
         # Prefer the full reasoning to its summary.
         name = "content" if data.get("content") else "summary"
-        parts = Fields(data, "reasoning").items(name, [])
-        return Reasoning("".join(Fields(part, name).text("text", "") for part in parts))
+        parts = FieldReader(data, "reasoning").items(name, [])
+        return Reasoning("".join(FieldReader(part, name).text("text", "") for part in parts))
     if isinstance(encrypted_content, str) and encrypted_content.startswith("{"):
         try:
             payload = orjson.loads(encrypted_content)
@@ -252,14 +257,16 @@ def _parse_tool_choice(value: Any) -> tuple[ToolChoice | None, Json]:
     if isinstance(value, str) and value in TOOL_MODES:
         return ToolChoice(TOOL_MODES[value]), {}
     if isinstance(value, dict) and value.keys() == {"type", "name"} and value["type"] == "function":
-        return ToolChoice("one", Fields(value, "tool_choice").text("name")), {}
+        return ToolChoice("one", FieldReader(value, "tool_choice").text("name")), {}
     if isinstance(value, dict):
         return None, {"tool_choice": value}
-    raise Fields({}).wrong("tool_choice", "auto, none, required or an object", value)
+    raise FieldReader({}).invalid_value_error(
+        "tool_choice", "auto, none, required or an object", value
+    )
 
 
-def _parse_output_format(text_config: Fields) -> OutputFormat | None:
-    data = Fields(text_config.mapping("format", {"type": "text"}), "text.format")
+def _parse_output_format(text_config: FieldReader) -> OutputFormat | None:
+    data = FieldReader(text_config.mapping("format", {"type": "text"}), "text.format")
     kind = data.text("type")
     if kind == "text":
         return None
@@ -270,7 +277,7 @@ def _parse_output_format(text_config: Fields) -> OutputFormat | None:
         output = OutputFormat("schema", name, schema, strict, data.text("description", ""))
         data.done()
         return output
-    raise data.wrong("type", "text, json_object or json_schema", kind)
+    raise data.invalid_value_error("type", "text, json_object or json_schema", kind)
 
 
 def _initial_response(response_id: str, model: str, created_s: int, request: ChatRequest) -> Json:
@@ -314,7 +321,7 @@ def _final_fields(
         "status": "incomplete" if raw_reason else "completed",
         "incomplete_details": {"reason": raw_reason} if raw_reason else None,
         "output": list(output),
-        "usage": format_openai_usage(usage, RESPONSES) if usage is not None else None,
+        "usage": format_openai_usage(usage, RESPONSES_USAGE_PATHS) if usage is not None else None,
     }
 
 
@@ -341,7 +348,7 @@ def _content_part(part: Part) -> Json:
     """Formats text or a refusal as a message content part."""
     if isinstance(part, Refusal):
         return {"type": "refusal", "refusal": part.text}
-    text, extra = (part.text, part.extra) if isinstance(part, Text) else ("", NOTHING)
+    text, extra = (part.text, part.extra) if isinstance(part, Text) else ("", EMPTY_MAPPING)
     annotations = [citation.annotation() for citation in parse_citations(extra, len(text))]
     return {"type": "output_text", "text": text, "annotations": annotations, "logprobs": []}
 
@@ -424,7 +431,7 @@ class _OutputItem:
     call_id: str = ""
     name: str = ""
     signature: str = ""
-    extra: Extra = NOTHING
+    extra: Extra = EMPTY_MAPPING
     words: list[str] = field(default_factory=list)
     pages: list[Json] = field(default_factory=list)
 
@@ -465,24 +472,27 @@ class ResponsesWriter(StreamWriter):
         self._items: list[_OutputItem] = []
         self._text_item: _OutputItem | None = None
         self._calls: dict[int, _OutputItem] = {}
-        self._done: dict[int, Json] = {}
+        self._completed_items: dict[int, Json] = {}
         self._usage: Usage | None = None
-        self._finished = Finished("stop")
+        self._finished = ChoiceFinished("stop")
 
     def event(self, event: Event) -> bytes:
         if isinstance(event, TextDelta):
             return b"".join(self._write_text("text", event.text))
         if isinstance(event, ToolDelta):
             return self._write_delta(self._calls[event.index], event.arguments)
-        if isinstance(event, Native):
+        if isinstance(event, NativeEvent):
             # Continue from the provider's sequence number.
             self._number = orjson.loads(event.data).get("sequence_number", -1) + 1
             return b""
-        return b"".join(self._write_other(event))
+        return b"".join(self._write_other_event(event))
 
     def end(self) -> bytes:
-        closing_events = b"".join(self._close_all())
-        output, finish_event = [self._done[n] for n in sorted(self._done)], self._finished
+        closing_events = b"".join(self._close_all_items())
+        output, finish_event = (
+            [self._completed_items[n] for n in sorted(self._completed_items)],
+            self._finished,
+        )
         final_response = {
             **self._head,
             **_final_fields(finish_event.stop, finish_event.reason, output, self._usage),
@@ -491,34 +501,34 @@ class ResponsesWriter(StreamWriter):
         return closing_events + self._event(name, {"response": final_response})
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
-        body = openai_problem(error, request_id)["error"]
+        body = openai_error_body(error, request_id)["error"]
         data = {"code": body["code"], "message": body["message"], "param": body["param"]}
         return self._event("error", {**data, "error": body})
 
-    def _write_other(self, event: Event) -> Iterator[bytes]:
-        if isinstance(event, Started):
-            yield from self._start(event)
+    def _write_other_event(self, event: Event) -> Iterator[bytes]:
+        if isinstance(event, StreamStarted):
+            yield from self._start_response(event)
         elif isinstance(event, RefusalDelta):
             yield from self._write_text("refusal", event.text)
         elif isinstance(event, ReasoningDelta):
             yield from self._write_text("reasoning", event.text)
             if event.signature and self._text_item is not None:
                 self._text_item.signature += event.signature
-                yield from self._close_text()
+                yield from self._close_text_item()
         elif isinstance(event, ToolStarted):
-            yield from self._close_text()
+            yield from self._close_text_item()
             call = self._calls[event.index] = self._create_item("tool")
             call.call_id, call.name, call.extra = event.id, event.name, event.extra
             yield self._item_added_event(call)
-        elif isinstance(event, Cited):
+        elif isinstance(event, CitationEvent):
             yield from self._write_citations(event)
         elif isinstance(event, UsageReported):
             self._usage = event.usage
-        elif isinstance(event, Finished):
+        elif isinstance(event, ChoiceFinished):
             self._finished = event
-            yield from self._close_all()
+            yield from self._close_all_items()
 
-    def _start(self, event: Started) -> Iterator[bytes]:
+    def _start_response(self, event: StreamStarted) -> Iterator[bytes]:
         base_response = _initial_response(event.id, event.model, event.created_s, self._request)
         self._head = base_response
         yield self._event("response.created", {"response": base_response})
@@ -526,14 +536,14 @@ class ResponsesWriter(StreamWriter):
 
     def _write_text(self, kind: str, text: str) -> Iterator[bytes]:
         if self._text_item is None or self._text_item.kind != kind:
-            yield from self._close_text()
+            yield from self._close_text_item()
             self._text_item = self._create_item(kind)
             yield self._item_added_event(self._text_item)
-            yield self._part("added", self._text_item)
+            yield self._encode_part_event("added", self._text_item)
         if text:
             yield self._write_delta(self._text_item, text)
 
-    def _write_citations(self, event: Cited) -> Iterator[bytes]:
+    def _write_citations(self, event: CitationEvent) -> Iterator[bytes]:
         """Adds citations to the open text item, with offsets relative to that item."""
         yield from self._write_text("text", "")
         item = self._text_item
@@ -569,45 +579,45 @@ class ResponsesWriter(StreamWriter):
 
     def _write_delta(self, item: _OutputItem, text: str) -> bytes:
         item.words.append(text)
-        if item.kind == "tool" and self._tools.takes_text(item.name):
+        if item.kind == "tool" and self._tools.is_custom_tool(item.name):
             # The text cannot be extracted from partial JSON, so it is sent when the call ends.
             return b""
         return self._event(_DELTA_EVENT_TYPES[item.kind], {**item.location, "delta": text})
 
-    def _part(self, stage: str, item: _OutputItem) -> bytes:
+    def _encode_part_event(self, stage: str, item: _OutputItem) -> bytes:
         location = {name: value for name, value in item.location.items() if name != "logprobs"}
         kind = "reasoning_summary" if item.kind == "reasoning" else "content"
         return self._event(f"response.{kind}_part.{stage}", {**location, "part": item.part()})
 
-    def _close_text(self) -> Iterator[bytes]:
+    def _close_text_item(self) -> Iterator[bytes]:
         item, self._text_item = self._text_item, None
         if item is None:
             return
         content_field = "refusal" if item.kind == "refusal" else "text"
         name = _DELTA_EVENT_TYPES[item.kind].removesuffix("delta") + "done"
         yield self._event(name, {**item.location, content_field: item.text})
-        yield self._part("done", item)
-        yield self._finish(item)
+        yield self._encode_part_event("done", item)
+        yield self._finish_item(item)
 
-    def _close_all(self) -> Iterator[bytes]:
-        yield from self._close_text()
+    def _close_all_items(self) -> Iterator[bytes]:
+        yield from self._close_text_item()
         for call in self._calls.values():
-            if self._tools.takes_text(call.name):
+            if self._tools.is_custom_tool(call.name):
                 text, name = extract_tool_input(call.text), "response.custom_tool_call_input"
                 yield self._event(f"{name}.delta", {**call.location, "delta": text})
                 yield self._event(f"{name}.done", {**call.location, "input": text})
             else:
                 data = {**call.location, "name": call.name, "arguments": call.text}
                 yield self._event("response.function_call_arguments.done", data)
-            yield self._finish(call)
+            yield self._finish_item(call)
         self._calls = {}
 
-    def _finish(self, item: _OutputItem) -> bytes:
-        self._done[item.index] = self._tools.item(item.data())
-        data = {"output_index": item.index, "item": self._done[item.index]}
+    def _finish_item(self, item: _OutputItem) -> bytes:
+        self._completed_items[item.index] = self._tools.item(item.data())
+        data = {"output_index": item.index, "item": self._completed_items[item.index]}
         return self._event("response.output_item.done", data)
 
     def _event(self, name: str, data: Json) -> bytes:
         payload = {"type": name, "sequence_number": self._number, **data}
         self._number += 1
-        return named_event(name, orjson.dumps(payload))
+        return encode_named_event(name, orjson.dumps(payload))

@@ -9,7 +9,7 @@ import orjson
 
 from tondo.genai_gateway.conversation import (
     ANTHROPIC,
-    NOTHING,
+    EMPTY_MAPPING,
     OPENAI_CHAT,
     OPENAI_COMPLETIONS,
     OPENAI_RESPONSES,
@@ -21,22 +21,22 @@ from tondo.genai_gateway.conversation import (
     Tool,
 )
 from tondo.genai_gateway.errors import GatewayError
-from tondo.genai_gateway.events import Event, Native
-from tondo.genai_gateway.problems import openai_problem
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.sse import data_event, encode_raw_event, named_event
+from tondo.genai_gateway.events import Event, NativeEvent
+from tondo.genai_gateway.problems import openai_error_body
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.sse import encode_data_event, encode_named_event, encode_raw_event
 
 _TIMESTAMP_FIELDS = {
     OPENAI_CHAT: "created",
     OPENAI_COMPLETIONS: "created",
     OPENAI_RESPONSES: "created_at",
 }
-_DONE = b"[DONE]", data_event(b"[DONE]")
+_DONE_TERMINATOR = b"[DONE]", encode_data_event(b"[DONE]")
 # Each schema's end-of-stream marker and terminating event, which some servers omit.
 _TERMINATORS = {
-    OPENAI_CHAT: _DONE,
-    OPENAI_COMPLETIONS: _DONE,
-    ANTHROPIC: (b"message_stop", named_event("message_stop", b'{"type":"message_stop"}')),
+    OPENAI_CHAT: _DONE_TERMINATOR,
+    OPENAI_COMPLETIONS: _DONE_TERMINATOR,
+    ANTHROPIC: (b"message_stop", encode_named_event("message_stop", b'{"type":"message_stop"}')),
 }
 
 
@@ -53,7 +53,7 @@ class StreamWriter(Protocol):
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         """Encodes a final error event, which the official clients raise as an exception."""
-        return data_event(orjson.dumps(openai_problem(error, request_id)))
+        return encode_data_event(orjson.dumps(openai_error_body(error, request_id)))
 
 
 class Surface(Protocol):
@@ -75,10 +75,10 @@ class Surface(Protocol):
 
     def problem(self, error: GatewayError, request_id: str) -> Json:
         """Builds the JSON body of an error response."""
-        return openai_problem(error, request_id)
+        return openai_error_body(error, request_id)
 
 
-def read_tool(fields: Fields, schema_field: str, default: Json | None = None) -> Tool:
+def read_tool(fields: FieldReader, schema_field: str, default: Json | None = None) -> Tool:
     """Parses a function tool definition. Raises BadRequest if it is invalid.
 
     ``schema_field`` is the name of the field that contains the parameters' JSON schema.
@@ -88,12 +88,15 @@ def read_tool(fields: Fields, schema_field: str, default: Json | None = None) ->
         fields.text("description", ""),
         fields.mapping(schema_field, default),
         fields.flag("strict"),
-        fields.rest() or NOTHING,
+        fields.unread_fields() or EMPTY_MAPPING,
     )
 
 
 def read_content(
-    fields: Fields, name: str, read_part: Callable[[Fields], Part], item_label: str = "parts"
+    fields: FieldReader,
+    name: str,
+    read_part: Callable[[FieldReader], Part],
+    item_label: str = "parts",
 ) -> tuple[Part, ...]:
     """Parses an optional field that holds a string or a list of parts. Raises BadRequest."""
     content = fields.any(name)
@@ -102,9 +105,9 @@ def read_content(
     if isinstance(content, str):
         return (Text(content),)
     if not isinstance(content, list):
-        raise fields.wrong(name, f"a string or a list of {item_label}", content)
+        raise fields.invalid_value_error(name, f"a string or a list of {item_label}", content)
     path = fields.place(name)
-    return tuple(read_part(Fields(data, f"{path}[{n}]")) for n, data in enumerate(content))
+    return tuple(read_part(FieldReader(data, f"{path}[{n}]")) for n, data in enumerate(content))
 
 
 def passthrough_response(response: Answer, schema: str) -> Json | None:
@@ -129,26 +132,26 @@ class NativeWriter:
     """Forwards a provider's stream unchanged, using ``writer`` only for errors."""
 
     def __init__(self, schema: str, writer: StreamWriter) -> None:
-        self._mark, self._end = _TERMINATORS.get(schema, (b"", b""))
-        self._numbered = schema == OPENAI_RESPONSES
+        self._end_marker, self._end_event = _TERMINATORS.get(schema, (b"", b""))
+        self._has_sequence_numbers = schema == OPENAI_RESPONSES
         self._writer = writer
-        self._latest = b""
+        self._last_event_data = b""
 
     def event(self, event: Event) -> bytes:
         """Encodes a native event. Parsed events produce no output."""
-        if type(event) is not Native:
+        if type(event) is not NativeEvent:
             return b""
-        data = self._latest = event.data
+        data = self._last_event_data = event.data
         if event.name or b"\n" in data:
             return encode_raw_event(event.name, data)
         return b"data: %b\n\n" % data
 
     def end(self) -> bytes:
         """Returns the terminating event if the provider omitted it."""
-        return b"" if self._mark in self._latest else self._end
+        return b"" if self._end_marker in self._last_event_data else self._end_event
 
     def problem(self, error: GatewayError, request_id: str) -> bytes:
         """Encodes the error event that terminates a failed stream."""
-        if self._numbered:
-            self._writer.event(Native(b"", self._latest))
+        if self._has_sequence_numbers:
+            self._writer.event(NativeEvent(b"", self._last_event_data))
         return self._writer.problem(error, request_id)

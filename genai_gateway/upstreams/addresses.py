@@ -15,7 +15,7 @@ _METADATA_ADDRESSES = frozenset(
 )
 
 
-async def resolve(host: str, port: int, private: bool) -> list[str]:
+async def resolve_host(host: str, port: int, private: bool) -> list[str]:
     """Resolves a hostname to its allowed IP addresses. Raises UpstreamFailed if none remain."""
     loop = asyncio.get_running_loop()
     try:
@@ -23,13 +23,13 @@ async def resolve(host: str, port: int, private: bool) -> list[str]:
     except (OSError, UnicodeError):
         raise UpstreamFailed("the upstream's hostname could not be resolved") from None
     addresses = list(dict.fromkeys(str(entry[4][0]) for entry in entries))
-    allowed_addresses = [address for address in addresses if may_connect(address, private)]
+    allowed_addresses = [address for address in addresses if is_address_allowed(address, private)]
     if not allowed_addresses:
         raise UpstreamFailed("the upstream resolves only to blocked IP addresses")
     return allowed_addresses
 
 
-def may_connect(address: str, private: bool) -> bool:
+def is_address_allowed(address: str, private: bool) -> bool:
     """Returns whether an IP address is allowed. Set ``private`` to allow private networks.
 
     Link-local addresses and cloud metadata services are always blocked.
@@ -55,7 +55,7 @@ def validate_base_url(url: str, private: bool) -> str:
             f"the base URL for {parts.hostname} may contain only a scheme, host, port and path",
             "Remove any credentials, query and fragment. Pass secrets as env:NAME or file:PATH.",
         )
-    if not _host_allowed(parts.hostname, private):
+    if not _is_host_allowed(parts.hostname, private):
         raise ConfigurationError(
             f"{parts.hostname} is a private network address",
             "Set private: true for this provider to allow it.",
@@ -63,8 +63,8 @@ def validate_base_url(url: str, private: bool) -> str:
     return url.rstrip("/")
 
 
-def _host_allowed(host: str, allow_private: bool) -> bool:
+def _is_host_allowed(host: str, allow_private: bool) -> bool:
     try:
-        return may_connect(host, allow_private)
+        return is_address_allowed(host, allow_private)
     except ValueError:
         return allow_private or host != "localhost"

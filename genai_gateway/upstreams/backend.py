@@ -13,7 +13,7 @@ import orjson
 
 from tondo.genai_gateway.clock import SECOND, Clock
 from tondo.genai_gateway.conversation import (
-    NOTHING,
+    EMPTY_MAPPING,
     Answer,
     ChatRequest,
     EmbeddingAnswer,
@@ -30,24 +30,24 @@ from tondo.genai_gateway.errors import (
 )
 from tondo.genai_gateway.events import (
     Event,
-    Native,
-    Started,
+    NativeEvent,
     Stream,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     UsageReported,
 )
-from tondo.genai_gateway.money.tokens import text_of
+from tondo.genai_gateway.money.tokens import part_text
 from tondo.genai_gateway.providers.adapter import Adapter, Call, StreamReader
 from tondo.genai_gateway.providers.failures import (
+    extract_rate_limit_headers,
     failure_from_body,
     failure_from_status,
-    rate_limit_headers,
 )
 from tondo.genai_gateway.providers.foreign import adapt_to_schema
 from tondo.genai_gateway.upstreams.connection import HttpResponse, HttpUpstream
 from tondo.genai_gateway.upstreams.credentials import Authentication, Secret
-from tondo.genai_gateway.usage_words import extract_usage
+from tondo.genai_gateway.usage_fields import extract_usage
 
 _Parsed = TypeVar("_Parsed")
 _DRAIN_TIMEOUT_S = 1.0
@@ -63,7 +63,7 @@ _ENVELOPE_FIELDS = frozenset(
 _PARSE_ERRORS = (KeyError, TypeError, ValueError, AttributeError, IndexError)
 
 
-class Turn(Protocol):
+class PreparedChat(Protocol):
     """A chat request that has been translated for a provider and is ready to send.
 
     ``ignored`` lists the optional fields that were dropped. ``limits`` contains the provider's rate
@@ -71,7 +71,7 @@ class Turn(Protocol):
     """
 
     ignored: tuple[str, ...] = ()
-    limits: Mapping[str, str] = NOTHING
+    limits: Mapping[str, str] = EMPTY_MAPPING
 
     async def answer(self) -> Answer:
         """Sends the request and returns the complete response. Raises UpstreamFailed."""
@@ -85,7 +85,7 @@ class Turn(Protocol):
 class Backend(Protocol):
     """The interface for sending requests to a provider."""
 
-    def turn(self, request: ChatRequest, model: str) -> Turn:
+    def prepare_chat(self, request: ChatRequest, model: str) -> PreparedChat:
         """Prepares a chat request for the provider. Raises CannotTranslate if unsupported."""
         ...
 
@@ -130,19 +130,19 @@ class RemoteBackend(Backend):
             "content-type": "application/json",
         }
 
-    def turn(self, request: ChatRequest, model: str) -> RemoteTurn:
+    def prepare_chat(self, request: ChatRequest, model: str) -> RemoteChat:
         dropped_tools: tuple[str, ...] = ()
         if request.schema != self._adapter.schema:
             adapter = self._adapter
             request, dropped_tools = adapt_to_schema(request, adapter.schema, adapter.name)
         call = self._adapter.chat(request, model)
-        return RemoteTurn(self, self._adapter, request, call, (*dropped_tools, *call.ignored))
+        return RemoteChat(self, self._adapter, request, call, (*dropped_tools, *call.ignored))
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         call = self._adapter.embed(request, model)
         with self.redact_errors():
-            body, _ = await self.whole(call)
-            response = _parse(lambda: self._adapter.embedding(body))
+            body, _ = await self.fetch_json(call)
+            response = _parse_or_raise(lambda: self._adapter.embedding(body))
         if len(response.vectors) != len(request.inputs):
             raise UnreadableAnswer(
                 f"the upstream sent {len(response.vectors)} vectors "
@@ -154,8 +154,8 @@ class RemoteBackend(Backend):
     async def rerank(self, request: RerankRequest, model: str) -> RerankAnswer:
         call = self._adapter.rerank(request, model)
         with self.redact_errors():
-            body, _ = await self.whole(call)
-            response = _parse(lambda: self._adapter.ranking(body))
+            body, _ = await self.fetch_json(call)
+            response = _parse_or_raise(lambda: self._adapter.ranking(body))
         if len(response.scores) != len(request.inputs) - 1:
             raise UnreadableAnswer(
                 f"the upstream ranked {len(response.scores)} "
@@ -169,8 +169,8 @@ class RemoteBackend(Backend):
         if call is None:
             return None
         with self.redact_errors():
-            body, _ = await self.whole(call)
-        return _parse(lambda: int(body[self._adapter.count_field]))
+            body, _ = await self.fetch_json(call)
+        return _parse_or_raise(lambda: int(body[self._adapter.count_field]))
 
     @contextmanager
     def redact_errors(self) -> Iterator[None]:
@@ -187,10 +187,10 @@ class RemoteBackend(Backend):
 
     def _redact(self, text: str) -> str:
         for secret in self._secrets:
-            text = secret.hide(text)
-        return self._authentication.hide(text) if self._authentication else text
+            text = secret.redact(text)
+        return self._authentication.redact(text) if self._authentication else text
 
-    async def whole(self, call: Call) -> tuple[Json, Mapping[str, str]]:
+    async def fetch_json(self, call: Call) -> tuple[Json, Mapping[str, str]]:
         """Sends a non-streaming request and returns the response's JSON body and headers."""
         response = await self._post(call)
         try:
@@ -220,11 +220,11 @@ class RemoteBackend(Backend):
         if response.status == 200:
             return response
         try:
-            raise await self._failure(response)
+            raise await self._read_error(response)
         finally:
             response.close()
 
-    async def _failure(self, response: HttpResponse) -> UpstreamFailed:
+    async def _read_error(self, response: HttpResponse) -> UpstreamFailed:
         try:
             body = _parse_json_object(await response.read())
         except UpstreamFailed:
@@ -243,7 +243,7 @@ class RemoteBackend(Backend):
         )
 
 
-class RemoteTurn(Turn):
+class RemoteChat(PreparedChat):
     """A chat request to an HTTP provider."""
 
     def __init__(
@@ -262,10 +262,12 @@ class RemoteTurn(Turn):
 
     async def answer(self) -> Answer:
         with self._backend.redact_errors():
-            body, headers = await self._send(self._backend.whole)
-            self.limits = rate_limit_headers(headers)
+            body, headers = await self._send(self._backend.fetch_json)
+            self.limits = extract_rate_limit_headers(headers)
             try:
-                return _parse(lambda: _validate_response(self._adapter.answer(body, self._request)))
+                return _parse_or_raise(
+                    lambda: _validate_response(self._adapter.answer(body, self._request))
+                )
             except UnreadableAnswer as failure:
                 details = UpstreamDetails(usage=extract_usage(self._adapter.schema, body))
                 raise UnreadableAnswer(failure.what, details=details) from None
@@ -273,7 +275,7 @@ class RemoteTurn(Turn):
     async def events(self) -> Stream:
         with self._backend.redact_errors():
             response = await self._send(self._backend.open)
-            self.limits = rate_limit_headers(response.headers)
+            self.limits = extract_rate_limit_headers(response.headers)
             reader, parser = self._adapter.reader(self._request), self._adapter.parser()
             same_schema = self._request.schema == (self._call.schema or self._adapter.schema)
             omit_usage = not self._request.stream_usage
@@ -289,9 +291,9 @@ class RemoteTurn(Turn):
                             if omit_usage and any(
                                 type(event) is UsageReported for event in parsed_events
                             ):
-                                native_data = _without_usage(native_data)
+                                native_data = _strip_usage(native_data)
                             if same_schema and native_data:
-                                events.append(Native(name, native_data))
+                                events.append(NativeEvent(name, native_data))
                     except UpstreamFailed:
                         # The client still gets what arrived before the failure.
                         if events:
@@ -320,7 +322,7 @@ class RemoteTurn(Turn):
         return await send(self._call)
 
 
-def _without_usage(data: bytes) -> bytes:
+def _strip_usage(data: bytes) -> bytes:
     """Removes usage from a chunk. Returns empty bytes if no other content remains."""
     chunk = orjson.loads(data)
     chunk.pop("usage", None)
@@ -372,7 +374,7 @@ def _validate_event(event: Event) -> None:
     if type(event) is TextDelta:
         text, choice = event.text, event.choice
     else:
-        if isinstance(event, Started):
+        if isinstance(event, StreamStarted):
             _validate_timestamp(event.created_s)
         text = event.arguments if isinstance(event, ToolDelta) else getattr(event, "text", "")
         choice = getattr(event, "choice", 0)
@@ -389,12 +391,12 @@ def _validate_timestamp(seconds: int) -> None:
 def _validate_response(response: Answer) -> Answer:
     """Validates a complete response's timestamp and text types, and returns the response."""
     _validate_timestamp(response.created_s)
-    if not all(isinstance(text_of(part), str) for c in response.choices for part in c.parts):
+    if not all(isinstance(part_text(part), str) for c in response.choices for part in c.parts):
         raise TypeError("response text must be a string")
     return response
 
 
-def _parse(read: Callable[[], _Parsed]) -> _Parsed:
+def _parse_or_raise(read: Callable[[], _Parsed]) -> _Parsed:
     try:
         return read()
     except _PARSE_ERRORS as error:

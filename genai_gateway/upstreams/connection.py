@@ -17,7 +17,7 @@ from urllib.parse import SplitResult, urlsplit
 import httptools
 
 from tondo.genai_gateway.errors import UpstreamFailed
-from tondo.genai_gateway.upstreams.addresses import resolve
+from tondo.genai_gateway.upstreams.addresses import resolve_host
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
 # Shorter than the default first-token timeout, so that an unreachable target is not mistaken for
@@ -28,7 +28,7 @@ _HIGH_WATER_BYTES = 1024 * 1024
 
 # TCP keepalive settings: idle time (s), probe interval (s) and probe count. Some platforms do not
 # support all of these options.
-_KEEP_ALIVE = [
+_KEEP_ALIVE_OPTIONS = [
     (getattr(socket, name), value)
     for name, value in (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3))
     if hasattr(socket, name)
@@ -41,20 +41,20 @@ class HttpUpstream:
     """An HTTP client with connection pooling. Set ``private`` to allow private networks."""
 
     def __init__(self, private: bool = False) -> None:
-        self._private = private
-        self._idle: dict[_Origin, list[_Connection]] = {}
-        self._split: dict[str, SplitResult] = {}
-        self._tls: ssl.SSLContext | None = None
+        self._allow_private = private
+        self._idle_connections: dict[_Origin, list[_Connection]] = {}
+        self._parsed_urls: dict[str, SplitResult] = {}
+        self._ssl_context: ssl.SSLContext | None = None
         self._closed = False
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> HttpResponse:
         """Sends a POST request and waits for the response headers. Raises UpstreamFailed."""
-        parts = self._split.get(url)
+        parts = self._parsed_urls.get(url)
         if parts is None:
-            parts = self._split[url] = urlsplit(url)
+            parts = self._parsed_urls[url] = urlsplit(url)
         is_https = parts.scheme == "https"
         origin = parts.scheme, parts.hostname or "", parts.port or (443 if is_https else 80)
-        connection = self._take_idle(origin) or await self._connect(origin)
+        connection = self._pop_idle_connection(origin) or await self._connect(origin)
         try:
             connection.send(_encode_request_head(parts, headers, len(body)) + body)
             await connection.head
@@ -66,14 +66,14 @@ class HttpUpstream:
     async def close(self) -> None:
         """Closes idle connections. Active connections close when their responses finish."""
         self._closed = True
-        for connections in self._idle.values():
+        for connections in self._idle_connections.values():
             for connection in connections:
                 connection.abort()
-        self._idle = {}
+        self._idle_connections = {}
 
-    def _take_idle(self, origin: _Origin) -> _Connection | None:
+    def _pop_idle_connection(self, origin: _Origin) -> _Connection | None:
         """Takes the most recently used open connection from the pool, or returns None."""
-        pool = self._idle.get(origin)
+        pool = self._idle_connections.get(origin)
         while pool:
             connection = pool.pop()
             if connection.is_usable():
@@ -89,7 +89,7 @@ class HttpUpstream:
         failure: Exception = OSError("no IP address found for the host")
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                for address in await resolve(host, port, self._private):
+                for address in await resolve_host(host, port, self._allow_private):
                     try:
                         _, connection = await loop.create_connection(
                             lambda: _Connection(self._return_to_pool, origin),
@@ -109,15 +109,15 @@ class HttpUpstream:
         raise UpstreamFailed(f"no connection to the upstream: {reason}")
 
     def _get_ssl_context(self) -> ssl.SSLContext:
-        if self._tls is None:
-            self._tls = ssl.create_default_context()
-        return self._tls
+        if self._ssl_context is None:
+            self._ssl_context = ssl.create_default_context()
+        return self._ssl_context
 
     def _return_to_pool(self, connection: _Connection) -> None:
         if self._closed:
             connection.abort()
             return
-        pool = self._idle.setdefault(connection.origin, [])
+        pool = self._idle_connections.setdefault(connection.origin, [])
         # The first one has been idle longest. Dropping it shrinks the pool after a burst.
         if pool and not pool[0].is_usable():
             pool.pop(0).abort()
@@ -174,7 +174,7 @@ class _Connection(asyncio.Protocol):
         self._parser = httptools.HttpResponseParser(self)
         self._body: list[bytes] = []
         self._size = 0
-        self._complete = False
+        self._is_complete = False
         self._keep = False
         self._released = False
         self._failure: UpstreamFailed | None = None
@@ -193,7 +193,7 @@ class _Connection(asyncio.Protocol):
     async def chunk(self) -> bytes | None:
         """Returns the next body chunk, or None at the end. Raises UpstreamFailed if truncated."""
         while not self._body:
-            if self._complete:
+            if self._is_complete:
                 self.release()
                 return None
             if self._failure is not None:
@@ -211,7 +211,7 @@ class _Connection(asyncio.Protocol):
         if self._released:
             return
         self._released = True
-        if self._complete and self._keep and self._is_open():
+        if self._is_complete and self._keep and self._is_open():
             self._idle_since = self._loop.time()
             self._return_to_pool(self)
         else:
@@ -233,12 +233,12 @@ class _Connection(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]
         sock = transport.get_extra_info("socket")
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        for option, value in _KEEP_ALIVE:
+        for option, value in _KEEP_ALIVE_OPTIONS:
             sock.setsockopt(socket.IPPROTO_TCP, option, value)
 
     def data_received(self, data: bytes) -> None:
         """Parses incoming bytes. Closes the connection if no request is in flight."""
-        if self._complete or (self._released and self.head.done()):
+        if self._is_complete or (self._released and self.head.done()):
             self.abort()
             return
         try:
@@ -249,7 +249,7 @@ class _Connection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         """Completes a close-delimited response, and fails any other unfinished response."""
-        if self._complete:
+        if self._is_complete:
             return
         has_framing = "content-length" in self.headers or "transfer-encoding" in self.headers
         if self.head.done() and not has_framing and error is None:
@@ -275,14 +275,14 @@ class _Connection(asyncio.Protocol):
         self._size += len(data)
         if self._size > _HIGH_WATER_BYTES and self._transport is not None:
             self._transport.pause_reading()
-        self._wake()
+        self._wake_reader()
 
     def on_message_complete(self) -> None:
         """Marks the response as complete, unless it is an interim (1xx) response."""
         if self.status >= 200:
-            self._complete = True
+            self._is_complete = True
             self._keep = self._parser.should_keep_alive()
-            self._wake()
+            self._wake_reader()
         else:
             self.headers = {}
 
@@ -290,9 +290,9 @@ class _Connection(asyncio.Protocol):
         self._failure = UpstreamFailed(message)
         if not self.head.done():
             self.head.set_exception(self._failure)
-        self._wake()
+        self._wake_reader()
 
-    def _wake(self) -> None:
+    def _wake_reader(self) -> None:
         waiter, self._waiter = self._waiter, None
         if waiter is not None and not waiter.done():
             waiter.set_result(None)

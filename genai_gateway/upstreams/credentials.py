@@ -17,7 +17,7 @@ class Secret:
 
     value: str = field(default="", repr=False)
 
-    def hide(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """Redacts the secret from a string, because some providers quote keys in errors."""
         return text.replace(self.value, "[secret]") if self.value else text
 
@@ -29,12 +29,12 @@ class Authentication(Protocol):
         """Returns a request's auth headers. Raises UpstreamFailed if credentials are missing."""
         ...
 
-    def hide(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """Redacts the credentials from a string, because some providers quote them in errors."""
         ...
 
 
-def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> Secret:
+def load_secret(reference: str, environment: Mapping[str, str] = os.environ) -> Secret:
     """Loads a secret from an ``env:NAME`` or ``file:PATH`` reference.
 
     Returns an empty secret if ``reference`` is empty. Raises ConfigurationError if the reference is
@@ -44,7 +44,7 @@ def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> 
         return Secret()
     kind, _, location = reference.partition(":")
     if kind == "env" and location:
-        return Secret(_read_variable(location, environment))
+        return Secret(_read_env_variable(location, environment))
     if kind == "file" and location:
         return Secret(_read_file(Path(location)))
     raise ConfigurationError(
@@ -53,7 +53,7 @@ def open_secret(reference: str, environment: Mapping[str, str] = os.environ) -> 
     )
 
 
-def _read_variable(name: str, environment: Mapping[str, str]) -> str:
+def _read_env_variable(name: str, environment: Mapping[str, str]) -> str:
     value = environment.get(name, "").strip()
     if not value:
         raise ConfigurationError(

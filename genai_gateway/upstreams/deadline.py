@@ -12,7 +12,7 @@ from tondo.genai_gateway.events import Event, Stream
 _T = TypeVar("_T")
 
 
-class Deadline:
+class UpstreamDeadline:
     """The overall deadline for a request, including retries."""
 
     def __init__(self, total_s: float) -> None:
@@ -21,13 +21,13 @@ class Deadline:
         self._total_s = total_s
 
     @property
-    def left_s(self) -> float:
+    def remaining_s(self) -> float:
         """Seconds until the deadline."""
         return self.end - self._loop.time()
 
-    async def within(self, call: Awaitable[_T], seconds: float, description: str) -> _T:
+    async def wait_for(self, call: Awaitable[_T], seconds: float, description: str) -> _T:
         """Awaits ``call``. Raises UpstreamTimedOut if ``seconds`` or the deadline is exceeded."""
-        remaining_s = self.left_s
+        remaining_s = self.remaining_s
         try:
             async with asyncio.timeout(min(seconds, remaining_s)):
                 return await call
@@ -54,13 +54,13 @@ class IdleTimeout:
     lasted. A timer per token would cost as much as reading the token.
     """
 
-    def __init__(self, seconds: float, deadline: Deadline, description: str) -> None:
-        self._seconds = seconds
-        self._what = description
-        self._limit = deadline
+    def __init__(self, seconds: float, deadline: UpstreamDeadline, description: str) -> None:
+        self._timeout_s = seconds
+        self._description = description
+        self._deadline = deadline
         self._loop = asyncio.get_running_loop()
-        self._waiting: asyncio.Task[object] | None = None
-        self._since = 0.0
+        self._waiting_task: asyncio.Task[object] | None = None
+        self._wait_started_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._timeout_error: UpstreamTimedOut | None = None
 
@@ -72,7 +72,7 @@ class IdleTimeout:
         task = asyncio.current_task()
         assert task is not None
         prior_cancellations = task.cancelling()
-        self._since, self._waiting = self._loop.time(), task
+        self._wait_started_at, self._waiting_task = self._loop.time(), task
         if self._timer is None:
             self._timer = self._loop.call_at(self._due(), self._on_timer)
         try:
@@ -83,7 +83,7 @@ class IdleTimeout:
                 raise self._timeout_error from None
             raise
         finally:
-            self._waiting = None
+            self._waiting_task = None
 
     def close(self) -> None:
         """Cancels the timer."""
@@ -91,16 +91,16 @@ class IdleTimeout:
             self._timer.cancel()
 
     def _due(self) -> float:
-        return min(self._since + self._seconds, self._limit.end)
+        return min(self._wait_started_at + self._timeout_s, self._deadline.end)
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._waiting is None:
+        if self._waiting_task is None:
             return
         expires_at = self._due()
         if self._loop.time() < expires_at:
             self._timer = self._loop.call_at(expires_at, self._on_timer)
             return
-        remaining_s = self._limit.end - self._since
-        self._timeout_error = self._limit.late(self._seconds, remaining_s, self._what)
-        self._waiting.cancel()
+        remaining_s = self._deadline.end - self._wait_started_at
+        self._timeout_error = self._deadline.late(self._timeout_s, remaining_s, self._description)
+        self._waiting_task.cancel()

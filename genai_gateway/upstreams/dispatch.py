@@ -28,13 +28,19 @@ from tondo.genai_gateway.errors import (
     UpstreamFailed,
     UpstreamTimedOut,
 )
-from tondo.genai_gateway.events import CONTENT, Event, Finished, Started, Stream
+from tondo.genai_gateway.events import (
+    CONTENT_EVENT_TYPES,
+    ChoiceFinished,
+    Event,
+    Stream,
+    StreamStarted,
+)
 from tondo.genai_gateway.exchange import Exchange, Reply
-from tondo.genai_gateway.money.tokens import estimated_tokens, text_of
-from tondo.genai_gateway.providers.failures import TOO_LONG
-from tondo.genai_gateway.upstreams.backend import Backend, Turn
-from tondo.genai_gateway.upstreams.deadline import Deadline, IdleTimeout
-from tondo.genai_gateway.upstreams.emptiness import (
+from tondo.genai_gateway.money.tokens import estimate_input_tokens, part_text
+from tondo.genai_gateway.providers.failures import CONTEXT_LENGTH_EXCEEDED
+from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat
+from tondo.genai_gateway.upstreams.deadline import IdleTimeout, UpstreamDeadline
+from tondo.genai_gateway.upstreams.empty_responses import (
     EMPTY_RESPONSE_MESSAGE,
     check_response_not_empty,
     check_stream_start,
@@ -54,7 +60,7 @@ _BAD_REQUEST_STATUSES = frozenset({400, 413, 422})
 RELAY_AFTER_S = 5.0
 
 _T = TypeVar("_T")
-_Start = TypeVar("_Start", Answer, Started)
+_Start = TypeVar("_Start", Answer, StreamStarted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +68,11 @@ class _TargetReply:
     """A complete response or an open stream from a target."""
 
     target: Target
-    turn: Turn
+    turn: PreparedChat
     reply: Reply
 
 
-class Dispatch:
+class Dispatcher:
     """Sends each exchange to its route's targets, with retries and failover.
 
     If a target fails before the first token, the next target is tried. After the first token, or a
@@ -86,13 +92,13 @@ class Dispatch:
             targets = await asyncio.to_thread(eligible_targets, route, exchange.request)
         else:
             targets = eligible_targets(route, exchange.request)
-        deadline = Deadline(route.timeouts.total(exchange.request.stream))
+        deadline = UpstreamDeadline(route.timeouts.total(exchange.request.stream))
         rng = _conversation_rng(exchange.request) or self._rng
 
         async def attempt(target: Target, timeout_s: float) -> _TargetReply:
             exchange.attempts += 1
-            with _track_unpaid(exchange, target):
-                return await self._attempt(exchange, target, deadline, timeout_s)
+            with _track_billable_failure(exchange, target):
+                return await self._call_target(exchange, target, deadline, timeout_s)
 
         hedged_attempt = self._add_hedging(targets, route.hedge_after_s, attempt)
         result = await self._try_targets(route, targets, hedged_attempt, deadline, rng)
@@ -118,13 +124,13 @@ class Dispatch:
         self, exchange: Exchange, call_backend: Callable[[Backend, str], Awaitable[_T]]
     ) -> _T:
         route = exchange.route
-        deadline = Deadline(route.timeouts.total())
+        deadline = UpstreamDeadline(route.timeouts.total())
 
         async def attempt(target: Target, timeout_s: float) -> tuple[Target, _T]:
             exchange.attempts += 1
             call = call_backend(self._backends[target.provider], target.model)
-            with _track_unpaid(exchange, target):
-                return target, await deadline.within(call, timeout_s, "for the full response")
+            with _track_billable_failure(exchange, target):
+                return target, await deadline.wait_for(call, timeout_s, "for the full response")
 
         exchange.served, response = await self._try_targets(route, route.targets, attempt, deadline)
         return response
@@ -132,11 +138,14 @@ class Dispatch:
     async def count(self, route: Route, request: ChatRequest) -> int:
         """Counts tokens with the first target's provider or tokenizer, or estimates them."""
         target = route.targets[0]
-        backend, deadline = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
+        backend, deadline = (
+            self._backends[target.provider],
+            UpstreamDeadline(route.timeouts.first_token_s),
+        )
         count_call = backend.count(request, target.model)
-        token_count = await deadline.within(count_call, deadline.left_s, "for a token count")
+        token_count = await deadline.wait_for(count_call, deadline.remaining_s, "for a token count")
         if token_count is None:
-            return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
+            return await asyncio.to_thread(estimate_input_tokens, request, target.tokenizer)
         return token_count
 
     async def _try_targets(
@@ -144,7 +153,7 @@ class Dispatch:
         route: Route,
         targets: tuple[Target, ...],
         attempt: Callable[[Target, float], Awaitable[_T]],
-        deadline: Deadline,
+        deadline: UpstreamDeadline,
         rng: random.Random | None = None,
     ) -> _T:
         """Tries the targets and returns the first successful result.
@@ -198,13 +207,13 @@ class Dispatch:
             _discard_reply,
         )
 
-    async def _attempt(
-        self, exchange: Exchange, target: Target, deadline: Deadline, timeout_s: float
+    async def _call_target(
+        self, exchange: Exchange, target: Target, deadline: UpstreamDeadline, timeout_s: float
     ) -> _TargetReply:
-        chat = self._backends[target.provider].turn(exchange.request, target.model)
+        chat = self._backends[target.provider].prepare_chat(exchange.request, target.model)
         timeouts = exchange.route.timeouts
         if not exchange.request.stream:
-            response = await deadline.within(chat.answer(), timeout_s, "for the full response")
+            response = await deadline.wait_for(chat.answer(), timeout_s, "for the full response")
             check_response_not_empty(response, exchange.request)
             return _TargetReply(
                 target, chat, _fill_metadata(response, target, exchange, self._clock)
@@ -221,7 +230,7 @@ class Dispatch:
             check_stream_start(buffered_events, exchange.request)
         except BaseException:
             first_token_timeout.close()
-            await _close(stream)
+            await _close_stream(stream)
             raise
         fill_metadata = partial(_fill_metadata, target=target, exchange=exchange, clock=self._clock)
         check_start = partial(check_stream_start, request=exchange.request)
@@ -245,7 +254,7 @@ class _RetryState:
 
     clock: Clock
     route: Route
-    limit: Deadline
+    limit: UpstreamDeadline
     calls: Counter[str] = field(default_factory=Counter)
     not_before: dict[str, int] = field(default_factory=dict)
     never: set[str] = field(default_factory=set)
@@ -260,11 +269,11 @@ class _RetryState:
         candidates = [
             t for t in targets if t.name not in self.never and self.calls[t.name] < rounds
         ]
-        if not candidates or self.limit.left_s <= 0:
+        if not candidates or self.limit.remaining_s <= 0:
             return []
         next_retry_at = min(self.not_before.get(target.name, 0) for target in candidates)
         wait_s = (next_retry_at - self.clock.now()) / SECOND
-        if wait_s > min(self.route.retries.longest_wait_s, self.limit.left_s):
+        if wait_s > min(self.route.retries.longest_wait_s, self.limit.remaining_s):
             return []
         if wait_s > 0:
             await self.clock.wait(wait_s)
@@ -280,7 +289,7 @@ class _RetryState:
         Progress cannot be observed without a stream, so the remaining time is split equally among
         the ready targets.
         """
-        return self.limit.left_s / len(ready_targets)
+        return self.limit.remaining_s / len(ready_targets)
 
     def exclude(self, target: Target, error: CannotTranslate) -> None:
         """Excludes a target whose API does not support the request."""
@@ -297,7 +306,7 @@ class _RetryState:
         self.calls[target.name] += 1
         self.last = failure
         is_bad_request = failure.upstream_status in _BAD_REQUEST_STATUSES and not failure.retryable
-        if is_bad_request and failure.details.error.get("code") != TOO_LONG:
+        if is_bad_request and failure.details.error.get("code") != CONTEXT_LENGTH_EXCEEDED:
             raise failure
         # Do not retry after a timeout: the target may still be generating, and would bill twice.
         if not failure.retryable or isinstance(failure, UpstreamTimedOut):
@@ -327,11 +336,11 @@ def _conversation_rng(request: ChatRequest) -> random.Random | None:
     if "assistant" not in roles:
         return None
     prefix = request.messages[: roles.index("assistant")]
-    return random.Random("\n".join(text_of(part) for message in prefix for part in message.parts))
+    return random.Random("\n".join(part_text(part) for message in prefix for part in message.parts))
 
 
 @contextmanager
-def _track_unpaid(exchange: Exchange, target: Target) -> Iterator[None]:
+def _track_billable_failure(exchange: Exchange, target: Target) -> Iterator[None]:
     """Records a target that may bill for the request but returned no usable response."""
     try:
         yield
@@ -362,7 +371,7 @@ async def _read_until_first_token(
 
 def _is_content_or_finish(event: Event) -> bool:
     """Checks whether an event contains content or finishes a choice."""
-    return isinstance(event, (*CONTENT, Finished))
+    return isinstance(event, (*CONTENT_EVENT_TYPES, ChoiceFinished))
 
 
 class _RelayStream:
@@ -378,15 +387,15 @@ class _RelayStream:
         stream: Stream,
         first_token_timeout: IdleTimeout,
         next_token_timeout: IdleTimeout,
-        fill_metadata: Callable[[Started], Started],
+        fill_metadata: Callable[[StreamStarted], StreamStarted],
         check_start: Callable[[list[Event]], None],
     ) -> None:
-        self._head: list[Event] | None = buffered_events
+        self._buffered_events: list[Event] | None = buffered_events
         self._stream = stream
-        self._first = first_token_timeout
+        self._first_token_timeout = first_token_timeout
         self._next_token_timeout = next_token_timeout
         self._name = fill_metadata
-        self._check = check_start
+        self._check_start = check_start
         self._start_sent = False
         self._has_content = False
 
@@ -400,33 +409,33 @@ class _RelayStream:
 
     async def _next_initial_events(self) -> list[Event]:
         """Returns the buffered events, or reads more using the first-token timeout."""
-        if self._head is not None:
-            buffered_events, self._head = self._head, None
+        if self._buffered_events is not None:
+            buffered_events, self._buffered_events = self._buffered_events, None
             return buffered_events
         try:
-            return await self._first.next(self._stream)
+            return await self._first_token_timeout.next(self._stream)
         except StopAsyncIteration:
             raise UpstreamFailed(EMPTY_RESPONSE_MESSAGE) from None
 
     def _handle_start(self, events: list[Event]) -> list[Event]:
         if any(map(_is_content_or_finish, events)):
-            self._check(events)
+            self._check_start(events)
             self._has_content = True
-            self._first.close()
+            self._first_token_timeout.close()
         if not events or self._start_sent:
             return events
         self._start_sent = True
         # Some servers begin with text, but clients need a start event.
-        start, other_events = Started("", "", 0), events
-        if isinstance(events[0], Started):
+        start, other_events = StreamStarted("", "", 0), events
+        if isinstance(events[0], StreamStarted):
             start, other_events = events[0], events[1:]
         return [self._name(start), *other_events]
 
     async def aclose(self) -> None:
         """Closes the upstream's stream."""
-        self._first.close()
+        self._first_token_timeout.close()
         self._next_token_timeout.close()
-        await _close(self._stream)
+        await _close_stream(self._stream)
 
 
 def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clock) -> _Start:
@@ -443,10 +452,10 @@ def _fill_metadata(start: _Start, target: Target, exchange: Exchange, clock: Clo
 
 async def _discard_reply(result: _TargetReply) -> None:
     if not isinstance(result.reply, Answer):
-        await _close(result.reply)
+        await _close_stream(result.reply)
 
 
-async def _close(stream: Stream) -> None:
+async def _close_stream(stream: Stream) -> None:
     close = getattr(stream, "aclose", None)
     if close is not None:
         await close()

@@ -22,11 +22,11 @@ from tondo.genai_gateway.conversation import (
     Usage,
 )
 from tondo.genai_gateway.errors import CannotTranslate
-from tondo.genai_gateway.events import Event, Stream, TextDelta, ToolDelta, unfold
-from tondo.genai_gateway.money.tokens import estimated_tokens, text_of
-from tondo.genai_gateway.upstreams.backend import Backend, Turn
+from tondo.genai_gateway.events import Event, Stream, TextDelta, ToolDelta, response_to_events
+from tondo.genai_gateway.money.tokens import estimate_input_tokens, part_text
+from tondo.genai_gateway.upstreams.backend import Backend, PreparedChat
 
-PREFACE = "This is the echo model; it understands nothing. You said: "
+RESPONSE_PREFIX = "This is the echo model; it understands nothing. You said: "
 
 
 class EchoBackend(Backend):
@@ -39,8 +39,8 @@ class EchoBackend(Backend):
         self._clock = clock
         self._delay_s = delay_s
 
-    def turn(self, request: ChatRequest, model: str) -> EchoTurn:
-        return EchoTurn(request, model, self._clock, self._delay_s)
+    def prepare_chat(self, request: ChatRequest, model: str) -> EchoChat:
+        return EchoChat(request, model, self._clock, self._delay_s)
 
     async def embed(self, request: EmbeddingRequest, model: str) -> EmbeddingAnswer:
         raise CannotTranslate(
@@ -48,7 +48,7 @@ class EchoBackend(Backend):
         )
 
 
-class EchoTurn(Turn):
+class EchoChat(PreparedChat):
     """A request to the echo model. ``delay_s`` is the delay per word."""
 
     def __init__(self, request: ChatRequest, model: str, clock: Clock, delay_s: float) -> None:
@@ -68,15 +68,15 @@ class EchoTurn(Turn):
             "tools" if is_tool_call else "length" if limit < len(words) else "stop"
         )
         return Answer(
-            id=f"echo-{_digest(_last_text(request))}",
+            id=f"echo-{_digest(_last_message_text(request))}",
             model=self._model,
             created_s=self._clock.now() // SECOND,
             choices=(Choice((part,), stop_reason),) * request.choices,
-            usage=Usage(estimated_tokens(request), min(len(words), limit or len(words))),
+            usage=Usage(estimate_input_tokens(request), min(len(words), limit or len(words))),
         )
 
     async def events(self) -> Stream:
-        for event in unfold(await self.answer()):
+        for event in response_to_events(await self.answer()):
             for chunk in _split_event(event):
                 if self._delay_s:
                     await self._clock.wait(self._delay_s)
@@ -86,13 +86,13 @@ class EchoTurn(Turn):
 def _build_response_part(request: ChatRequest) -> tuple[Part, bool]:
     """Returns the response part and whether it is a tool call."""
     tool = _forced_tool(request)
-    text = _last_text(request)
+    text = _last_message_text(request)
     if tool is not None:
         arguments = orjson.dumps({"echo": text}).decode()
         return ToolCall(f"call_{_digest(text)}", tool.name, arguments), True
     if request.output is not None:
         return Text(orjson.dumps({"echo": text}).decode()), False
-    return Text(PREFACE + text), False
+    return Text(RESPONSE_PREFIX + text), False
 
 
 def _forced_tool(request: ChatRequest) -> Tool | None:
@@ -104,12 +104,12 @@ def _forced_tool(request: ChatRequest) -> Tool | None:
     return matches[0] if matches else None
 
 
-def _last_text(request: ChatRequest) -> str:
+def _last_message_text(request: ChatRequest) -> str:
     parts = request.messages[-1].parts
     flat_parts = [
         p for part in parts for p in (part.parts if isinstance(part, ToolResult) else (part,))
     ]
-    return " ".join(text_of(part) for part in flat_parts if text_of(part))
+    return " ".join(part_text(part) for part in flat_parts if part_text(part))
 
 
 def _split_event(event: Event) -> list[Event]:

@@ -36,7 +36,7 @@ class Timeouts:
 
 
 @dataclass(frozen=True, slots=True)
-class Retries:
+class RetryPolicy:
     """The retry policy for failed calls.
 
     Each target is called up to ``rounds`` times, but is not retried after a timeout. The delay
@@ -77,7 +77,7 @@ class Route:
     name: str
     targets: tuple[Target, ...]
     timeouts: Timeouts = Timeouts()
-    retries: Retries = Retries()
+    retries: RetryPolicy = RetryPolicy()
     hedge_after_s: float = 0.0
     policy: str = ""
     cache_s: int = 0

@@ -13,32 +13,38 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import Deadline, set_deadline
-from tondo.features.system.request_caller import CALLER
-from tondo.serving.admission.lane import Lane, Outcomes
-from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, priority_rank
-from tondo.serving.capacity.busy import BUSY
+from tondo.features.system.request_caller import CURRENT_CALLER
+from tondo.serving.admission.lane import Lane, OutcomeCounters
+from tondo.serving.admission.shedding import (
+    RANK_COUNT,
+    TARGET_DELAY,
+    LoopLag,
+    Shedding,
+    priority_rank,
+)
+from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import OverItsShare, Overloaded
 from tondo.serving.inputs.body import MAX_BODY, body_too_large_error
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.predictor import Predictor
-from tondo.serving.web.access import subject_of
+from tondo.serving.web.access import resource_from_path
 
 _MAX_IN_FLIGHT = 512
 _MAX_PER_MODEL = _MAX_IN_FLIGHT // 2
 _SOFT_LIMIT = _MAX_IN_FLIGHT // 2
 """The number of requests that may be in flight regardless of their rank."""
-_CHEAP_US = 1_000
+_CHEAP_REQUEST_US = 1_000
 """The duration (µs) up to which a request is too cheap to need a cost estimate."""
 _MAX_LANES = 20_000
 _RETRY_HINT = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
-DIRECT = b":direct"
+DIRECT_HEADER = b":direct"
 """Marks requests that the front door cannot count. No HTTP client can send this header."""
-_LENGTH = b"content-length"
+_LENGTH_HEADER = b"content-length"
 LONG = 32 * 1024 - 1
 """The body size (bytes) above which a request runs in a worker thread."""
-_LONG_SIZE = LONG.bit_length()
+_LONG_SIZE_BUCKET = LONG.bit_length()
 _LONG_REQUEST_POOL = ThreadPoolExecutor(
     2, thread_name_prefix="tondo:long", initializer=unpin_thread
 )
@@ -52,7 +58,7 @@ class Admitted(Deadline):
     clients may be slow.
     """
 
-    __slots__ = ("_admission", "_came", "_expected", "_lane", "_size", "_took")
+    __slots__ = ("_admission", "_arrived_at", "_elapsed_ns", "_expected", "_lane", "_size")
 
     def __init__(
         self,
@@ -65,28 +71,28 @@ class Admitted(Deadline):
         expected_us: float,
     ) -> None:
         self._clock = clock
-        self._came = arrived_at
+        self._arrived_at = arrived_at
         self.until = deadline
         self._admission = admission
         self._lane = lane
         self._size = size
         self._expected = expected_us
-        self._took = 0
+        self._elapsed_ns = 0
 
     def __enter__(self) -> Admitted:
         self._lane.busy += 1
         admission = self._admission
         admission.in_flight += 1
-        if self._size > _LONG_SIZE:
+        if self._size > _LONG_SIZE_BUCKET:
             admission.waiting_beside += self._expected
         else:
             admission.waiting += self._expected
         return self
 
     def __exit__(self, exc_type: object, *details: object) -> None:
-        self.end(self._took // 1_000)
+        self.end(self._elapsed_ns // 1_000)
         if exc_type is None:
-            outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._came
+            outcomes, latency_us = self._lane.outcomes, self._clock.now() - self._arrived_at
             outcomes.answered += 1
             outcomes.latencies[(latency_us * latency_us).bit_length()] += 1
             if latency_us > self._lane.late_us:
@@ -106,9 +112,9 @@ class Admitted(Deadline):
     @property
     def is_long(self) -> bool:
         """Whether the request is large enough to block the event loop."""
-        return self._size > _LONG_SIZE
+        return self._size > _LONG_SIZE_BUCKET
 
-    async def answered(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
+    async def run_when_loaded(self, predictor: Predictor, answer: Callable[[Predictor], T]) -> T:
         """Runs ``answer`` once the required models are in memory. Raises DeadlinePassed.
 
         Waiting for a model does not block other requests. Neither does a long request, which runs
@@ -127,9 +133,9 @@ class Admitted(Deadline):
             return answer(predictor)
         finally:
             end_ns = perf_counter_ns()
-            self._took += end_ns - start_ns
-            if self._size <= _LONG_SIZE:
-                BUSY.worked(start_ns, end_ns)
+            self._elapsed_ns += end_ns - start_ns
+            if self._size <= _LONG_SIZE_BUCKET:
+                BUSY_LOOP.record_work(start_ns, end_ns)
 
     def end(self, took_us: int) -> None:
         """Finishes the request, and updates the cost estimate if the request ran."""
@@ -137,11 +143,11 @@ class Admitted(Deadline):
         lane.busy -= 1
         lane.took += took_us
         admission.in_flight -= 1
-        if self._size > _LONG_SIZE:
+        if self._size > _LONG_SIZE_BUCKET:
             admission.waiting_beside -= expected_us
         else:
             admission.waiting -= expected_us
-        if took_us > _CHEAP_US or (expected_us and took_us):
+        if took_us > _CHEAP_REQUEST_US or (expected_us and took_us):
             lane.update_estimate(self._size, took_us)
         elif took_us:
             lane.short += 1
@@ -174,11 +180,11 @@ class Admission:
         self._clock = clock
         self._policies = predictor.policies
         self._lanes: dict[str, Lane] = {}
-        self._paths: dict[str, Lane] = {}
-        self._outcomes: dict[str, Outcomes] = {}
-        self._active: set[str] = set()
+        self._lanes_by_path: dict[str, Lane] = {}
+        self._outcomes: dict[str, OutcomeCounters] = {}
+        self._active_lanes: set[str] = set()
         self._lag = LoopLag(self._record_lag)
-        self._has_untimed = False
+        self._has_untimed_requests = False
         self.shedding, self.shedding_beside = Shedding(), Shedding()
         self.replica = token_hex(8)
         self.in_flight = 0
@@ -189,9 +195,9 @@ class Admission:
     ) -> Admitted:
         """Waits for any preceding long request's response to be sent, then calls ``enter``."""
         # Not in ``enter``: short requests that are answered at once never reach a model's process.
-        CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
-        if BUSY.is_stuck:
-            await BUSY.turn()
+        CURRENT_CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
+        if BUSY_LOOP.is_stuck:
+            await BUSY_LOOP.wait_until_unblocked()
         return self.enter(path, headers, arrival_ns)
 
     def enter(self, path: str, headers: Mapping[bytes, bytes], arrival_ns: int = 0) -> Admitted:
@@ -201,20 +207,20 @@ class Admission:
         """
         if self._policies is not self._predictor.policies:
             self._reset_lanes()
-        lane = self._paths.get(path) or self._lane(path)
+        lane = self._lanes_by_path.get(path) or self._lane(path)
         timeout, now = headers.get(TIMEOUT), self._clock.now()
         timeout_us = budget = lane.budget if timeout is None else _parse_timeout(timeout)
         if arrival_ns:
             budget -= (perf_counter_ns() - arrival_ns) // 1_000
         else:
-            self._has_untimed = True
-        length = int(headers.get(_LENGTH, 0))
+            self._has_untimed_requests = True
+        length = int(headers.get(_LENGTH_HEADER, 0))
         size = length.bit_length()
         expected_us = lane.costs[size] if length <= MAX_BODY else 0.0
         queued_us = self._queued_work(size)
         if (
             not self.shedding.is_calm
-            or size > _LONG_SIZE
+            or size > _LONG_SIZE_BUCKET
             or queued_us + expected_us > budget
             or self.in_flight >= _SOFT_LIMIT
             or length > MAX_BODY
@@ -222,13 +228,15 @@ class Admission:
             try:
                 self._check_capacity(lane, length, budget, queued_us, expected_us, now)
             except Overloaded:
-                BUSY.refused += int(lane.cost(size) * 1_000)  # another replica could have answered
+                BUSY_LOOP.refused += int(
+                    lane.cost(size) * 1_000
+                )  # another replica could have answered
                 raise
             budget -= 0 if arrival_ns else self.shedding.wait  # it has already waited
         if not self._lag.is_watching:
-            self._lag.watch()
+            self._lag.schedule_measurement()
         deadline = now + budget
-        kind = _DirectRequest if not arrival_ns and DIRECT in headers else Admitted
+        kind = _DirectRequest if not arrival_ns and DIRECT_HEADER in headers else Admitted
         request = kind(self, self._clock, deadline - timeout_us, deadline, lane, size, expected_us)
         set_deadline(request)
         return request
@@ -246,9 +254,9 @@ class Admission:
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
         """Records a failed request, unless the client caused the failure."""
         if self.is_at_fault(path, status, headers):
-            outcomes = (self._paths.get(path) or self._lane(path)).outcomes
+            outcomes = (self._lanes_by_path.get(path) or self._lane(path)).outcomes
             outcomes.failed += 1
-            outcomes.direct_failed += DIRECT in headers
+            outcomes.direct_failed += DIRECT_HEADER in headers
 
     def is_at_fault(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> bool:
         """Whether an error status counts as a server-side failure.
@@ -257,11 +265,13 @@ class Admission:
         """
         if status != 504 or (timeout := headers.get(TIMEOUT)) is None:
             return status == 429 or status >= 500
-        return _parse_timeout(timeout) >= (self._paths.get(path) or self._lane(path)).late_us
+        return (
+            _parse_timeout(timeout) >= (self._lanes_by_path.get(path) or self._lane(path)).late_us
+        )
 
     def outcomes(self, *, is_direct: bool = False) -> dict[str, tuple[int, int, int]]:
         """Returns the successful, failed and late request counts of each model."""
-        get_counts = Outcomes.direct_data if is_direct else Outcomes.data
+        get_counts = OutcomeCounters.direct_counts if is_direct else OutcomeCounters.data
         return {model: get_counts(outcomes) for model, outcomes in list(self._outcomes.items())}
 
     def traffic(self) -> dict[str, tuple[int, dict[int, int]]]:
@@ -275,12 +285,12 @@ class Admission:
 
     def spent(self, lane: Lane, cost: int) -> None:
         """Charges processing time to a model. The heaviest consumers are shed first."""
-        self._active.add(lane.name)
-        lane.spend(cost, 1 / len(self._active), self._clock.now())
+        self._active_lanes.add(lane.name)
+        lane.spend(cost, 1 / len(self._active_lanes), self._clock.now())
 
     def _queued_work(self, size: int) -> float:
         """Returns the queued work (µs) ahead of a request in the given size bucket."""
-        return self.waiting if size <= _LONG_SIZE else self.waiting_beside
+        return self.waiting if size <= _LONG_SIZE_BUCKET else self.waiting_beside
 
     def _check_capacity(
         self, lane: Lane, length: int, budget: int, queued_us: float, expected_us: float, now: int
@@ -291,13 +301,13 @@ class Admission:
         if lane.busy >= _MAX_PER_MODEL:
             message = f"{lane.busy} requests for {lane.name} are already in flight"
             raise _with_retry_after(OverItsShare(message, _RETRY_HINT), queued_us)
-        is_long = length.bit_length() > _LONG_SIZE
-        rank = self._open_rank(lane, now, is_long)
+        is_long = length.bit_length() > _LONG_SIZE_BUCKET
+        rank = self._check_rank(lane, now, is_long)
         delay_us = self.shedding.wait + queued_us
         if delay_us + expected_us <= budget:
             return
-        if expected_us > budget or delay_us < TARGET:
-            lane.doubt(length.bit_length())
+        if expected_us > budget or delay_us < TARGET_DELAY:
+            lane.decay_estimate(length.bit_length())
             raise DeadlinePassed(
                 f"the request would take {(delay_us + expected_us) / 1_000:.1f} ms, but has only "
                 f"{max(budget, 0) / 1_000:g} ms until its deadline",
@@ -310,11 +320,13 @@ class Admission:
         )
         raise _with_retry_after(Overloaded(message, _RETRY_HINT), delay_us)
 
-    def _open_rank(self, lane: Lane, now: int, is_long: bool) -> int:
+    def _check_rank(self, lane: Lane, now: int, is_long: bool) -> int:
         """Returns the next request's rank. Raises Overloaded if that rank is being shed."""
         shedding, long_shedding = self.shedding, self.shedding_beside
-        rank = priority_rank(lane.tier, lane.is_over(1 / max(len(self._active), 1), now))
-        is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANKS - rank) // RANKS
+        rank = priority_rank(
+            lane.tier, lane.is_over_share(1 / max(len(self._active_lanes), 1), now)
+        )
+        is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANK_COUNT - rank) // RANK_COUNT
         if is_full:
             shedding.close(rank, now)
         active_shedder = shedding if is_full or rank >= shedding.open(now) else None
@@ -326,7 +338,7 @@ class Admission:
                 Overloaded(message, _RETRY_HINT), active_shedder.time_until_open(rank, now)
             )
         if shedding.is_calm and long_shedding.is_calm:
-            self._active.clear()
+            self._active_lanes.clear()
         return rank
 
     def _record_lag(self, lag_us: int) -> bool:
@@ -335,40 +347,40 @@ class Admission:
         Lag indicates overload only if requests were waiting. Only HTTP requests have an arrival
         time, so other requests are assumed to have waited for the whole lag.
         """
-        max_wait_us = BUSY.waited() // 1_000
-        if not self._has_untimed:
+        max_wait_us = BUSY_LOOP.take_max_wait() // 1_000
+        if not self._has_untimed_requests:
             lag_us = min(lag_us, max_wait_us)
-        self._has_untimed = False
-        self.shedding.heard(lag_us, self._clock.now())
-        return lag_us > TARGET
+        self._has_untimed_requests = False
+        self.shedding.record_wait(lag_us, self._clock.now())
+        return lag_us > TARGET_DELAY
 
     def _reset_lanes(self) -> None:
         self._policies = self._predictor.policies
-        self._paths, self._lanes = {}, {}
+        self._lanes_by_path, self._lanes = {}, {}
 
     def _lane(self, path: str) -> Lane:
         """Returns the lane for a path's model or feature service, creating it if needed."""
-        if len(self._paths) >= _MAX_LANES:
+        if len(self._lanes_by_path) >= _MAX_LANES:
             self._reset_lanes()
-        subject = subject_of(path)
+        subject = resource_from_path(path)
         if subject not in self._lanes:
             kind, _, name = subject.partition("/")
             policy = self._policies.get(name) if kind == "models" else None
-            outcomes = self._outcomes_of(name) if kind == "models" else Outcomes()
+            outcomes = self._get_counters(name) if kind == "models" else OutcomeCounters()
             self._lanes[subject] = Lane(name, policy or ServingPolicy(name), outcomes)
-        self._paths[path] = self._lanes[subject]
+        self._lanes_by_path[path] = self._lanes[subject]
         return self._lanes[subject]
 
-    def _outcomes_of(self, model: str) -> Outcomes:
+    def _get_counters(self, model: str) -> OutcomeCounters:
         """Returns a model's request counters, evicting unused counters if there are too many."""
         if model not in self._outcomes and len(self._outcomes) >= _MAX_LANES:
             self._outcomes = {name: o for name, o in self._outcomes.items() if any(o.data())}
-        return self._outcomes.setdefault(model, Outcomes())
+        return self._outcomes.setdefault(model, OutcomeCounters())
 
 
 def headers_of(length: int, remaining_us: int | None = None) -> dict[bytes, bytes]:
     """Builds the equivalent HTTP headers for a gRPC or Ray handle request."""
-    headers = {_LENGTH: b"%d" % length, DIRECT: b""}
+    headers = {_LENGTH_HEADER: b"%d" % length, DIRECT_HEADER: b""}
     if remaining_us is not None:
         headers[TIMEOUT] = b"%f" % (min(max(remaining_us, 1), DAY) / SECOND)
     return headers

@@ -9,7 +9,7 @@ from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.policy import ServingPolicy
 
 
-class Outcomes:
+class OutcomeCounters:
     """Request counters since the replica started.
 
     ``answered`` counts successful requests, including ``late`` ones. ``failed`` counts server-side
@@ -29,13 +29,13 @@ class Outcomes:
         """Returns the successful, failed and late request counts."""
         return self.answered, self.failed, self.late
 
-    def direct_data(self) -> tuple[int, int, int]:
+    def direct_counts(self) -> tuple[int, int, int]:
         """Returns the counts that HAProxy cannot observe: direct requests and late responses."""
         return self.direct_answered, self.direct_failed, self.late
 
 
-_SIZES = MAX_BODY.bit_length() + 1
-_BURST = 100.0 * MILLISECOND
+_SIZE_BUCKETS = MAX_BODY.bit_length() + 1
+_BURST_US = 100.0 * MILLISECOND
 _SMOOTHING = 16
 
 
@@ -63,7 +63,7 @@ class Lane:
         "took",
     )
 
-    def __init__(self, name: str, policy: ServingPolicy, outcomes: Outcomes) -> None:
+    def __init__(self, name: str, policy: ServingPolicy, outcomes: OutcomeCounters) -> None:
         self.name = name
         self.outcomes = outcomes
         self.late_us = policy.late_us
@@ -71,9 +71,9 @@ class Lane:
         self.budget = policy.budget_us
         self.busy = 0
         self.took = 0
-        self.costs = [0.0] * _SIZES
+        self.costs = [0.0] * _SIZE_BUCKETS
         self.short = self.short_us = 0
-        self.tokens = _BURST
+        self.tokens = _BURST_US
         self.filled = 0
 
     def update_estimate(self, size: int, cost: int) -> None:
@@ -85,18 +85,18 @@ class Lane:
         """Returns the estimated cost (µs) of a request in the given size bucket."""
         return self.costs[size] or self.short_us / max(self.short, 1)
 
-    def doubt(self, size: int) -> None:
+    def decay_estimate(self, size: int) -> None:
         """Lowers a size bucket's cost estimate after a rejection, so that it is soon retested."""
         self.costs[size] -= self.costs[size] / _SMOOTHING
 
     def spend(self, cost: int, share: float, now: int) -> None:
         """Deducts ``cost`` from the model's token bucket, which refills at the rate ``share``."""
-        self.tokens = max(self._tokens_at(share, now) - cost, -_BURST)
+        self.tokens = max(self._tokens_at(share, now) - cost, -_BURST_US)
         self.filled = now
 
-    def is_over(self, share: float, now: int) -> bool:
+    def is_over_share(self, share: float, now: int) -> bool:
         """Whether the model has recently exceeded its fair share of processing time."""
         return self._tokens_at(share, now) < 0
 
     def _tokens_at(self, share: float, now: int) -> float:
-        return min(self.tokens + max(now - self.filled, 0) * share, _BURST)
+        return min(self.tokens + max(now - self.filled, 0) * share, _BURST_US)

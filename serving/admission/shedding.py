@@ -25,31 +25,31 @@ class LoopLag:
     even if no more requests arrive.
     """
 
-    __slots__ = ("_due", "_on_lag", "_used", "is_watching")
+    __slots__ = ("_cpu_start", "_due_at", "_on_lag", "is_watching")
 
     def __init__(self, on_lag: Callable[[int], bool]) -> None:
         self._on_lag = on_lag
-        self._due = self._used = 0.0
+        self._due_at = self._cpu_start = 0.0
         self.is_watching = False
 
-    def watch(self) -> None:
+    def schedule_measurement(self) -> None:
         """Schedules one lag measurement in 10 ms."""
-        self._arm(asyncio.get_running_loop())
+        self._start_timer(asyncio.get_running_loop())
 
-    def _arm(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _start_timer(self, loop: asyncio.AbstractEventLoop) -> None:
         self.is_watching = True
-        self._due, self._used = loop.time() + _PERIOD_S, time.thread_time()
-        loop.call_at(self._due, self._measure, loop)
+        self._due_at, self._cpu_start = loop.time() + _PERIOD_S, time.thread_time()
+        loop.call_at(self._due_at, self._measure, loop)
 
     def _measure(self, loop: asyncio.AbstractEventLoop) -> None:
         self.is_watching = False
-        lag_s, cpu_s = loop.time() - self._due, time.thread_time() - self._used
+        lag_s, cpu_s = loop.time() - self._due_at, time.thread_time() - self._cpu_start
         if self._on_lag(int(max(min(lag_s, cpu_s), 0.0) * SECOND)):
-            self._arm(loop)
+            self._start_timer(loop)
 
 
-RANKS = 2 * len(TIERS)
-TARGET = 20 * MILLISECOND
+RANK_COUNT = 2 * len(TIERS)
+TARGET_DELAY = 20 * MILLISECOND
 _INTERVAL = 100 * MILLISECOND
 _REOPEN_INTERVAL = 250 * MILLISECOND
 
@@ -70,37 +70,37 @@ class Shedding:
     def __init__(self) -> None:
         self.wait = 0
         self.is_calm = True
-        self._open = RANKS
-        self._since = 0
+        self._open_ranks = RANK_COUNT
+        self._closed_at = 0
         self._min_wait = 0
-        self._ends = 0
+        self._interval_end = 0
 
-    def heard(self, wait: int, now: int) -> None:
+    def record_wait(self, wait: int, now: int) -> None:
         """Records a request's queueing delay (µs)."""
         self.wait = wait
-        if not self._ends - _INTERVAL <= now < self._ends + _INTERVAL + wait:
-            self._min_wait, self._ends = wait, now + _INTERVAL
+        if not self._interval_end - _INTERVAL <= now < self._interval_end + _INTERVAL + wait:
+            self._min_wait, self._interval_end = wait, now + _INTERVAL
             return
         self._min_wait = min(self._min_wait, wait)
-        if now >= self._ends:
-            if self._min_wait > TARGET:
+        if now >= self._interval_end:
+            if self._min_wait > TARGET_DELAY:
                 self.close(self.open(now) - 1, now)
-            self._min_wait, self._ends = wait, now + _INTERVAL
+            self._min_wait, self._interval_end = wait, now + _INTERVAL
 
     def open(self, now: int) -> int:
         """Returns the number of ranks that are currently admitted."""
         if self.is_calm:
-            return RANKS
-        self._since = min(self._since, now)  # the clock may have been set back
-        open_ranks = self._open + (now - self._since) // _REOPEN_INTERVAL
-        self.is_calm = open_ranks >= RANKS
-        return min(open_ranks, RANKS)
+            return RANK_COUNT
+        self._closed_at = min(self._closed_at, now)  # the clock may have been set back
+        open_ranks = self._open_ranks + (now - self._closed_at) // _REOPEN_INTERVAL
+        self.is_calm = open_ranks >= RANK_COUNT
+        return min(open_ranks, RANK_COUNT)
 
     def close(self, rank: int, now: int) -> None:
         """Temporarily sheds this rank and all lower-priority ranks."""
-        self._open = max(min(rank, self.open(now)), 1)
-        self._since, self.is_calm = now, False
+        self._open_ranks = max(min(rank, self.open(now)), 1)
+        self._closed_at, self.is_calm = now, False
 
     def time_until_open(self, rank: int, now: int) -> int:
         """Returns the time (µs) until a rank is admitted again, assuming no further overload."""
-        return max(self._since + (rank + 1 - self._open) * _REOPEN_INTERVAL - now, 0)
+        return max(self._closed_at + (rank + 1 - self._open_ranks) * _REOPEN_INTERVAL - now, 0)

@@ -10,7 +10,7 @@ from math import isfinite
 from time import perf_counter_ns
 from typing import Any
 
-JsonAnswer = dict[str, Any]
+JsonResponse = dict[str, Any]
 _MAX_SCORES = 1_000
 """The number of recent scores that a replica retains per arm."""
 _COUNTERS = ("requests", "failed", "degraded", "late")
@@ -63,7 +63,7 @@ class Evidence:
         self._tallies = defaultdict[str, Tally](Tally)
         self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_MAX_SCORES))
 
-    def observe(self, arm: str, predict: Callable[[], JsonAnswer]) -> JsonAnswer:
+    def observe(self, arm: str, predict: Callable[[], JsonResponse]) -> JsonResponse:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
         start_ns = perf_counter_ns()
         response = predict()
@@ -86,7 +86,9 @@ class Evidence:
             _log.error("a version in a rollout or experiment failed", exc_info=error, extra=context)
         tally.fail(getattr(error, "what", f"{type(error).__name__}: {error}"))
 
-    def compare(self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]) -> None:
+    def record_score_pairs(
+        self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]
+    ) -> None:
         """Records two arms' predictions for the same rows, where both are finite numbers."""
         pairs = [p for p in zip(first[1], second[1], strict=True) if all(map(_is_number, p))]
         for index, (arm, _) in enumerate((first, second)):
@@ -104,7 +106,7 @@ def _is_number(score: object) -> bool:
     return isinstance(score, float) and isfinite(score)
 
 
-def has_finite_predictions(response: JsonAnswer) -> bool:
+def has_finite_predictions(response: JsonResponse) -> bool:
     """Whether all scalar predictions in a response are finite."""
     return all(isfinite(value) for value in response["predictions"] if isinstance(value, float))
 

@@ -10,8 +10,8 @@ from time import perf_counter_ns
 from typing import Any
 
 from tondo.features.errors import DeadlinePassed
-from tondo.serving.arms.evidence import Evidence, JsonAnswer, has_finite_predictions
-from tondo.serving.arms.split import CURRENT, SHADOW, Assignment, Split, serving_name
+from tondo.serving.arms.evidence import Evidence, JsonResponse, has_finite_predictions
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
@@ -27,70 +27,70 @@ class ShadowWorker:
 
     def __init__(self) -> None:
         self.count = 1
-        self._thread: ThreadPoolExecutor | None = None
+        self._executor: ThreadPoolExecutor | None = None
 
     def submit(self, work: Callable[[], object]) -> None:
         """Queues work on the shadow thread."""
-        self._thread = self._thread or ThreadPoolExecutor(
+        self._executor = self._executor or ThreadPoolExecutor(
             1, "tondo:shadow", initializer=unpin_thread
         )
-        self._thread.submit(work)
+        self._executor.submit(work)
 
 
 class ShadowThrottle:
     """Rate-limits one shadow. Multiple shadows split the time budget equally."""
 
     def __init__(self, worker: ShadowWorker) -> None:
-        self._shadows = worker
+        self._worker = worker
         self._is_busy = False
         self._free_at = 0
 
-    def offer(self, work: Callable[[], object]) -> None:
+    def try_submit(self, work: Callable[[], object]) -> None:
         """Queues work unless the shadow is busy or pausing. Errors are ignored."""
         if self._is_busy or perf_counter_ns() < self._free_at:
             return
         self._is_busy = True
-        self._shadows.submit(lambda: self._run(work))
+        self._worker.submit(lambda: self._run(work))
 
     def _run(self, work: Callable[[], object]) -> None:
         start_ns = perf_counter_ns()
         with suppress(Exception):
             work()
         end_ns = perf_counter_ns()
-        self._free_at = end_ns + _PAUSE_FACTOR * self._shadows.count * (end_ns - start_ns)
+        self._free_at = end_ns + _PAUSE_FACTOR * self._worker.count * (end_ns - start_ns)
         self._is_busy = False
 
 
 _MAX_SHADOW_ROWS = 32
 """The maximum number of rows that a shadow scores per request. More would hold the GIL."""
-PredictFn = Callable[[str, int | None], JsonAnswer]
+PredictFn = Callable[[str, int | None], JsonResponse]
 """Predicts with the named model, optionally limited to the first N rows."""
-Load = Callable[[DesiredModel], object]
+ModelLoader = Callable[[DesiredModel], object]
 """Starts loading a model."""
 
 
-class Trial:
+class ActiveSplit:
     """A traffic split that has been active since ``since`` (UTC µs)."""
 
-    def __init__(self, split: Split, shadows: ShadowWorker, load: Load, since: int) -> None:
+    def __init__(self, split: Split, shadows: ShadowWorker, load: ModelLoader, since: int) -> None:
         self.split = split
-        self._since = since
+        self._started_at = since
         self._load = load
         self._assignment = Assignment(split)
         self._evidence = Evidence(split.late_us, split.model)
-        self._turns = ShadowThrottle(shadows)
+        self._throttle = ShadowThrottle(shadows)
 
     def answer(
         self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: PredictFn
-    ) -> JsonAnswer:
+    ) -> JsonResponse:
         """Routes a request to its assigned arm, falling back to the current version.
 
         A failure counts against the arm only if the current version succeeds. Otherwise, one
         client's invalid requests could abort a rollout.
         """
-        arm, failure = self._assignment.arm_of(rows, keys), None
+        arm, failure = self._assignment.assign_arm(rows, keys), None
         start_ns = perf_counter_ns()
-        if arm != CURRENT:
+        if arm != CURRENT_ARM:
             try:
                 response = self._call_arm(arm, ask)
                 if has_finite_predictions(response):
@@ -105,7 +105,7 @@ class Trial:
                 failure = error
         baseline: Sequence[Any] = ()
         try:
-            response = self._call_arm(CURRENT, ask)
+            response = self._call_arm(CURRENT_ARM, ask)
             baseline = response["predictions"][:_MAX_SHADOW_ROWS]
             if failure is not None:
                 self._evidence.fail(arm, failure)
@@ -113,18 +113,18 @@ class Trial:
         except NotLoaded:
             raise  # no version was called yet
         except Exception as error:
-            if arm == CURRENT:
-                self._evidence.fail(CURRENT, error)
+            if arm == CURRENT_ARM:
+                self._evidence.fail(CURRENT_ARM, error)
             raise
         finally:
             if self.split.shadowed:  # also if the new version is meant to fix the current one
-                self._turns.offer(partial(self._score, ask, baseline))
+                self._throttle.try_submit(partial(self._score_shadow, ask, baseline))
 
     def data(self) -> dict[str, Any]:
         """Returns the current stage's statistics as JSON data."""
-        return {"stage": self.split.stage, "since": self._since, "arms": self._evidence.data()}
+        return {"stage": self.split.stage, "since": self._started_at, "arms": self._evidence.data()}
 
-    def _call_arm(self, arm: str, predict: PredictFn, max_rows: int | None = None) -> JsonAnswer:
+    def _call_arm(self, arm: str, predict: PredictFn, max_rows: int | None = None) -> JsonResponse:
         return self._evidence.observe(
             arm, partial(predict, serving_name(self.split.model, arm), max_rows)
         )
@@ -134,7 +134,7 @@ class Trial:
         if perf_counter_ns() - start_ns >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 
-    def _score(self, predict: PredictFn, baseline: Sequence[Any]) -> None:
+    def _score_shadow(self, predict: PredictFn, baseline: Sequence[Any]) -> None:
         try:
             response = self._call_arm(SHADOW, predict, _MAX_SHADOW_ROWS)
         except NotLoaded as not_loaded:
@@ -145,4 +145,6 @@ class Trial:
                 self._evidence.fail(SHADOW, error)
             return
         if baseline:
-            self._evidence.compare((SHADOW, response["predictions"]), (CURRENT, baseline))
+            self._evidence.record_score_pairs(
+                (SHADOW, response["predictions"]), (CURRENT_ARM, baseline)
+            )

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-METRIC = "tondo_busy_share"
+UTILIZATION_METRIC = "tondo_busy_share"
 """The metric that replicas report: the seconds of work that they receive per second."""
 IMPORTANT_MODEL_METRIC = "tondo_has_important_model"
 """The metric that is 1 if a replica serves a model of tier 1 or 2."""
@@ -66,12 +66,12 @@ class ByBusyTime:
     def __init__(self, up_s: float = 10.0, down_s: float = 300.0, redundant: int = 0) -> None:
         self._up_s = up_s
         self._down_s = down_s
-        self._redundant = redundant
+        self._redundant_replicas = redundant
 
     def __call__(self, context: Any) -> tuple[int, dict[str, Any]]:
         """Returns the target replica count and the new policy state."""
         current_count, now = context.target_num_replicas, context.current_time
-        loads = context.aggregated_metrics.get(METRIC)
+        loads = context.aggregated_metrics.get(UTILIZATION_METRIC)
         if not loads:
             return current_count, context.policy_state  # no replica has reported yet
         minimum, maximum = (
@@ -79,7 +79,7 @@ class ByBusyTime:
             context.capacity_adjusted_max_replicas,
         )
         if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
-            minimum = max(minimum, self._redundant)
+            minimum = max(minimum, self._redundant_replicas)
         # A restarted controller has no history, and assumes that the current number was needed.
         old_history = context.policy_state.get("wishes") or [(now, current_count)]
         count = required_replicas(sum(loads.values()), minimum, maximum)

@@ -15,9 +15,9 @@ from typing import Any
 
 ARRIVAL_KEY = "tondo.came"
 """The key in an ASGI scope for the arrival time of the request (``perf_counter_ns``)."""
-_LONG_NS = 1_000_000
+_LONG_REQUEST_NS = 1_000_000
 _RECENT_NS = 5_000_000
-_INFO_BYTES, _LAST_DATA_RECEIVED = 56, 52
+_TCP_INFO_BYTES, _LAST_DATA_RECV_OFFSET = 56, 52
 
 
 class BusyLoop:
@@ -28,20 +28,20 @@ class BusyLoop:
     """
 
     def __init__(self) -> None:
-        self._busy_until = self._longest = 0
+        self._busy_until = self._max_wait_ns = 0
         self.answering = self.refused = 0
         self.is_stuck = False
 
-    def worked(self, start_ns: int, end_ns: int) -> None:
+    def record_work(self, start_ns: int, end_ns: int) -> None:
         """Records the start and end time (ns) of a request that the loop processed."""
         self.answering += end_ns - start_ns
-        if end_ns - start_ns > _LONG_NS:
+        if end_ns - start_ns > _LONG_REQUEST_NS:
             self._busy_until = end_ns
             if not self.is_stuck:
                 self.is_stuck = True
                 asyncio.get_running_loop().call_soon(self._resume)
 
-    async def turn(self) -> None:
+    async def wait_until_unblocked(self) -> None:
         """Waits until the response to a long request has been sent."""
         while self.is_stuck:
             await asyncio.sleep(0)
@@ -55,27 +55,27 @@ class BusyLoop:
         if now - self._busy_until > _RECENT_NS:
             return now
         wait_ns = _socket_wait_ms(connection) * 1_000_000
-        self._longest = max(self._longest, wait_ns)
+        self._max_wait_ns = max(self._max_wait_ns, wait_ns)
         return now - wait_ns
 
-    def waited(self) -> int:
+    def take_max_wait(self) -> int:
         """Returns and resets the longest time (ns) that a request waited in its socket."""
-        max_wait_ns, self._longest = self._longest, 0
+        max_wait_ns, self._max_wait_ns = self._max_wait_ns, 0
         return max_wait_ns
 
     def _resume(self) -> None:
         self.is_stuck = False
 
 
-BUSY = BusyLoop()
+BUSY_LOOP = BusyLoop()
 """The event loop of this process."""
 
 
 def _socket_wait_ms(connection: Any) -> int:
     """Returns the approximate time (ms) since a socket last received data, or 0 if unknown."""
     try:
-        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _INFO_BYTES)
-        (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECEIVED)
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
+        (idle_ms,) = struct.unpack_from("=I", info, _LAST_DATA_RECV_OFFSET)
     except (AttributeError, OSError, struct.error):  # no TCP, or not Linux
         return 0
     return int(idle_ms)
@@ -99,17 +99,17 @@ def utilization(before: LoadSample, after: LoadSample) -> float:
 
 def sample_load() -> LoadSample:
     """Returns a load sample for this process."""
-    return perf_counter_ns(), process_time_ns(), BUSY.answering, BUSY.refused
+    return perf_counter_ns(), process_time_ns(), BUSY_LOOP.answering, BUSY_LOOP.refused
 
 
 class UtilizationMeter:
     """Measures process utilization between calls. Each caller needs its own instance."""
 
     def __init__(self, take_sample: Callable[[], LoadSample] = sample_load) -> None:
-        self._now = take_sample
-        self._before = take_sample()
+        self._take_sample = take_sample
+        self._last_sample = take_sample()
 
     def __call__(self) -> float:
         """Returns the utilization as a fraction of one core."""
-        previous_sample, self._before = self._before, self._now()
-        return utilization(previous_sample, self._before)
+        previous_sample, self._last_sample = self._last_sample, self._take_sample()
+        return utilization(previous_sample, self._last_sample)

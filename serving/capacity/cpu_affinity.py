@@ -19,12 +19,12 @@ import threading
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-_CHECK_S = 10.0
+_CHECK_INTERVAL_S = 10.0
 _MAX_WAIT_FRACTION = 0.25
 """The fraction of time spent in the run queue above which a loop moves to another core."""
 _MOVE_PROBABILITY = 0.5
-_SIBLINGS = "/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list"
-_TIMES = Path("/proc/thread-self/schedstat")
+_SIBLINGS_PATH = "/sys/devices/system/cpu/cpu{}/topology/thread_siblings_list"
+_SCHEDSTAT_PATH = Path("/proc/thread-self/schedstat")
 _everywhere: set[int] = set()
 
 
@@ -37,7 +37,7 @@ def pin_event_loop() -> None:
     if sys.platform != "linux":
         return
     _everywhere.update(os.sched_getaffinity(0))
-    Seat(_everywhere).look()
+    CorePinner(_everywhere).rebalance()
 
 
 def unpin_thread() -> None:
@@ -49,12 +49,12 @@ def unpin_thread() -> None:
 def run_queue_wait_ns() -> int:
     """Returns the calling thread's total run queue wait (ns), or 0 if unavailable."""
     try:
-        return int(_TIMES.read_text().split()[1])
+        return int(_SCHEDSTAT_PATH.read_text().split()[1])
     except (OSError, IndexError):
         return 0
 
 
-class Seat:
+class CorePinner:
     """Pins the calling thread to a core, and moves it if that core is contended.
 
     An abstract socket, which disappears with its process, marks a core as taken. Containers do not
@@ -70,24 +70,24 @@ class Seat:
         draw_random: Callable[[], float] = random.random,
     ) -> None:
         self._cores, self._name = frozenset(cores), name
-        self._waited = read_wait_ns
-        self._chance = draw_random
-        self._before = 0
+        self._read_wait_ns = read_wait_ns
+        self._random = draw_random
+        self._last_wait_ns = 0
         self._claim: socket.socket | None = None
         self.core: int | None = None
 
-    def look(self) -> None:
+    def rebalance(self) -> None:
         """Claims a core, or moves off a contended one, and checks again after 10 s."""
-        wait_ns, previous_ns = self._waited(), self._before
-        self._before = wait_ns
-        is_contended = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_S * 1e9
+        wait_ns, previous_ns = self._read_wait_ns(), self._last_wait_ns
+        self._last_wait_ns = wait_ns
+        is_contended = wait_ns - previous_ns > _MAX_WAIT_FRACTION * _CHECK_INTERVAL_S * 1e9
         if self.core is not None:
             self._unpin_threads()
-        if self.core is None or (is_contended and self._chance() < _MOVE_PROBABILITY):
-            self._move()
-        asyncio.get_running_loop().call_later(_CHECK_S, self.look)
+        if self.core is None or (is_contended and self._random() < _MOVE_PROBABILITY):
+            self._move_to_free_core()
+        asyncio.get_running_loop().call_later(_CHECK_INTERVAL_S, self.rebalance)
 
-    def _move(self) -> None:
+    def _move_to_free_core(self) -> None:
         for core in _shuffle_cores(self._cores - {self.core}):
             claim = _try_claim(f"{self._name}-{core}")
             if claim is not None:
@@ -118,13 +118,13 @@ def _try_claim(name: str) -> socket.socket | None:
 
 def _shuffle_cores(cores: Iterable[int]) -> list[int]:
     """Shuffles cores, with second hyperthreads last because they share a core's caches."""
-    return sorted(cores, key=lambda core: (_siblings(core).index(core), random.random()))
+    return sorted(cores, key=lambda core: (_read_siblings(core).index(core), random.random()))
 
 
-def _siblings(core: int) -> list[int]:
+def _read_siblings(core: int) -> list[int]:
     """Returns a core's hyperthread siblings, or ``[core]`` if the topology is unknown."""
     try:
-        cpu_list = Path(_SIBLINGS.format(core)).read_text().strip()
+        cpu_list = Path(_SIBLINGS_PATH.format(core)).read_text().strip()
     except OSError:
         return [core]
     siblings: list[int] = []

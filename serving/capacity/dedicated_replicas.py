@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
-from tondo.serving.arms.split import model_of
+from tondo.serving.arms.split import strip_arm_suffix
 
-SHARED = 0
+SHARED_GROUP = 0
 ReplicaGroup = int | str
-"""Identifies a replica group: a tier number, a model name or ``SHARED``."""
+"""Identifies a replica group: a tier number, a model name or ``SHARED_GROUP``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,15 +21,17 @@ class ReplicaPlacement:
     """The tiers with dedicated replicas (``apart``) and this replica's group (``mine``)."""
 
     apart: frozenset[int] = frozenset()
-    mine: ReplicaGroup = SHARED
+    mine: ReplicaGroup = SHARED_GROUP
 
-    def has(self, model: str, tier: int) -> bool:
+    def serves_model(self, model: str, tier: int) -> bool:
         """Whether this replica serves the given model or arm, based on its name and tier."""
-        return self.mine == (model_of(model) if isinstance(self.mine, str) else self.of(tier))
+        return self.mine == (
+            strip_arm_suffix(model) if isinstance(self.mine, str) else self.group_for_tier(tier)
+        )
 
-    def of(self, tier: int) -> int:
+    def group_for_tier(self, tier: int) -> int:
         """Returns the replica group that serves a tier."""
-        return tier if tier in self.apart else SHARED
+        return tier if tier in self.apart else SHARED_GROUP
 
 
 SHARED_PLACEMENT = ReplicaPlacement()
@@ -44,9 +46,9 @@ def tier_path_prefix(group: ReplicaGroup) -> str:
 DEDICATED_PREFIX = "tondo-own-"
 """The prefix of the names of Serve applications for one model."""
 DELETING = "DELETING"
-_READY = "RUNNING"
-_FAILED = ("DEPLOY_FAILED", "UNHEALTHY")
-_SAFE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_READY_STATE = "RUNNING"
+_FAILED_STATES = ("DEPLOY_FAILED", "UNHEALTHY")
+_SAFE_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,17 +82,17 @@ class DedicatedAppStatus:
     @property
     def is_ready(self) -> bool:
         """Whether all replicas have loaded the model."""
-        return self.state == _READY
+        return self.state == _READY_STATE
 
     @property
     def has_failed(self) -> bool:
         """Whether all replicas have died or failed to start."""
-        return self.state in _FAILED and not self.running
+        return self.state in _FAILED_STATES and not self.running
 
 
 def supports_dedicated_replicas(model: str) -> bool:
     """Whether a model name is safe to use unescaped in URLs and HAProxy's configuration."""
-    return _SAFE_NAME.fullmatch(model) is not None
+    return _SAFE_NAME_PATTERN.fullmatch(model) is not None
 
 
 def dedicated_route_prefix(model: str) -> str:

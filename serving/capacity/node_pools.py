@@ -1,8 +1,8 @@
 """Selects the nodes that may run replicas and their supporting actors."""
 
-POOL = "tondo-pool"
-FOR_SERVING = {
-    POOL: "!in(training,batch)",
+POOL_LABEL = "tondo-pool"
+SERVING_NODE_SELECTOR = {
+    POOL_LABEL: "!in(training,batch)",
     "tondo-spot": "!true",
     "ray.io/market-type": "!spot",
 }

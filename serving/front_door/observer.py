@@ -20,13 +20,13 @@ from secrets import token_hex
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.front_door.report import Report
-from tondo.serving.front_door.request_counts import Deployed, RequestCounts
+from tondo.serving.front_door.request_counts import DeployedModels, RequestCounts
 
 _PIPE_BYTES = 1024 * 1024
 """The log pipe's capacity, enough for about 20,000 requests."""
-_READ_S = 0.05
+_READ_INTERVAL_S = 0.05
 """The log polling interval. Polling is cheaper than waking up for each line."""
-_PROBE_S, _RETRY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
+_PROBE_INTERVAL_S, _RETRY_DELAY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
 _SUSPEND_GAP = 30 * SECOND
 """A gap this long between two probes means that the machine was suspended."""
 _MAX_PERIODS = 1_000
@@ -36,13 +36,13 @@ _log = logging.getLogger("tondo.serving")
 class Observer:
     """Counts the requests that HAProxy logs to ``log_fd`` and probes its port until closed."""
 
-    def __init__(self, host: str, port: int, clock: Clock, deployed_models: Deployed) -> None:
+    def __init__(self, host: str, port: int, clock: Clock, deployed_models: DeployedModels) -> None:
         self._id = f"door-{token_hex(8)}"
         self._connection = HTTPConnection(host, port, timeout=_TIMEOUT_S)
         self._clock = clock
         self._counts = RequestCounts()
         self._counts.deploy(deployed_models)
-        self._up: deque[tuple[int, int]] = deque(maxlen=_MAX_PERIODS)
+        self._uptime_periods: deque[tuple[int, int]] = deque(maxlen=_MAX_PERIODS)
         self._is_up = False
         self._probed_at = clock.now()
         self._read_fd, self.log_fd = os.pipe()
@@ -57,7 +57,7 @@ class Observer:
         for thread in self._threads:
             thread.start()
 
-    def deploy(self, deployed: Deployed) -> None:
+    def deploy(self, deployed: DeployedModels) -> None:
         """Sets the models and chains whose failures are counted."""
         with self._lock:
             self._counts.deploy(deployed)
@@ -65,8 +65,10 @@ class Observer:
     def report(self) -> Report:
         """Returns the cumulative uptime and request counts."""
         with self._lock:
-            self._read()
-            return Report(self._id, self._probed_at, list(self._up), self._counts.totals())
+            self._read_log()
+            return Report(
+                self._id, self._probed_at, list(self._uptime_periods), self._counts.totals()
+            )
 
     def close(self) -> Report:
         """Stops observing, and returns the last report."""
@@ -79,11 +81,11 @@ class Observer:
         return report
 
     def _read_loop(self) -> None:
-        while not self._closed.wait(_READ_S):
+        while not self._closed.wait(_READ_INTERVAL_S):
             with self._lock:
-                self._read()
+                self._read_log()
 
-    def _read(self) -> None:
+    def _read_log(self) -> None:
         try:
             # Each line is written atomically, and this empties the pipe, so no line is split.
             log = os.read(self._read_fd, self._capacity)
@@ -102,8 +104,8 @@ class Observer:
                 self._record_probe(self._probe())
                 # The connection stays open until the next probe, to learn at once if HAProxy dies.
                 if connection.sock is None:
-                    self._closed.wait(_RETRY_S)
-                elif select.select([connection.sock], [], [], _PROBE_S)[0]:
+                    self._closed.wait(_RETRY_DELAY_S)
+                elif select.select([connection.sock], [], [], _PROBE_INTERVAL_S)[0]:
                     self._record_probe(
                         True
                     )  # until this moment, when HAProxy closed the connection
@@ -124,7 +126,9 @@ class Observer:
             now = max(self._clock.now(), self._probed_at)
             if is_up:
                 is_same_period = self._is_up and now - self._probed_at < _SUSPEND_GAP
-                self._up.append((self._up.pop()[0] if is_same_period else now, now))
+                self._uptime_periods.append(
+                    (self._uptime_periods.pop()[0] if is_same_period else now, now)
+                )
             self._is_up, self._probed_at = is_up, now
 
 

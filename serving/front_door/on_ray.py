@@ -14,11 +14,11 @@ from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import SharedValues, prepare_haproxy
 from tondo.serving.front_door.observer import Observer
 from tondo.serving.front_door.report import Report
-from tondo.serving.front_door.request_counts import Deployed
+from tondo.serving.front_door.request_counts import DeployedModels
 
-_SHARED = SharedValues(b"tondo-front-door")
-_DEPLOYED, _REPORTS = "deployed", "reports/"
-_PUBLISH_S = 0.5
+_SHARED_VALUES = SharedValues(b"tondo-front-door")
+_DEPLOYED_KEY, _REPORTS_PREFIX = "deployed", "reports/"
+_PUBLISH_INTERVAL_S = 0.5
 _log = logging.getLogger("tondo.serving")
 
 
@@ -27,28 +27,28 @@ def prepare() -> None:
     prepare_haproxy(PublishingObserver)
 
 
-def publish_deployed(deployed_models: Deployed) -> None:
+def publish_deployed(deployed_models: DeployedModels) -> None:
     """Publishes the deployed model and chain names to all proxies."""
-    _SHARED.put(_DEPLOYED, orjson.dumps(deployed_models))
+    _SHARED_VALUES.put(_DEPLOYED_KEY, orjson.dumps(deployed_models))
 
 
-def reports() -> list[Report]:
+def read_reports() -> list[Report]:
     """Returns each proxy's latest report, including those of stopped proxies."""
-    contents = (_SHARED.get(name) for name in _SHARED.names(_REPORTS))
+    contents = (_SHARED_VALUES.get(name) for name in _SHARED_VALUES.names(_REPORTS_PREFIX))
     return [Report.from_json_bytes(content) for content in contents if content]
 
 
-def remove(report: Report) -> None:
+def remove_report(report: Report) -> None:
     """Deletes a stopped proxy's report."""
-    _SHARED.remove(f"{_REPORTS}{report.id}")
+    _SHARED_VALUES.remove(f"{_REPORTS_PREFIX}{report.id}")
 
 
 class PublishingObserver:
     """Implements HAProxyObserver, and publishes a report twice a second."""
 
     def __init__(self, host: str, port: int) -> None:
-        self._deployed = _SHARED.get(_DEPLOYED) or b"{}"
-        self._observer = Observer(host, port, SystemClock(), orjson.loads(self._deployed))
+        self._models_json = _SHARED_VALUES.get(_DEPLOYED_KEY) or b"{}"
+        self._observer = Observer(host, port, SystemClock(), orjson.loads(self._models_json))
         self.log_fd = self._observer.log_fd
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name="tondo:front-door", daemon=True)
@@ -61,12 +61,12 @@ class PublishingObserver:
 
     def _run(self) -> None:
         last_warning = ""
-        while not self._closed.wait(_PUBLISH_S):
+        while not self._closed.wait(_PUBLISH_INTERVAL_S):
             try:
                 _publish(self._observer.report())
-                if (content := _SHARED.get(_DEPLOYED)) and content != self._deployed:
+                if (content := _SHARED_VALUES.get(_DEPLOYED_KEY)) and content != self._models_json:
                     self._observer.deploy(orjson.loads(content))
-                    self._deployed = content
+                    self._models_json = content
             except Exception as error:  # while Ray's head is down; the next report has everything
                 if last_warning != str(error):
                     last_warning = str(error)
@@ -75,4 +75,4 @@ class PublishingObserver:
 
 
 def _publish(report: Report) -> None:
-    _SHARED.put(f"{_REPORTS}{report.id}", report.to_json_bytes())
+    _SHARED_VALUES.put(f"{_REPORTS_PREFIX}{report.id}", report.to_json_bytes())

@@ -14,16 +14,16 @@ from numpy.typing import NDArray
 from tondo.features.errors import BadInput
 from tondo.training.package.columns import category_encoder
 
-Codes = Mapping[str, Mapping[str, int]]
+CategoryCodes = Mapping[str, Mapping[str, int]]
 """The code of each category, by column."""
-_HINT = "Copy the input's parameters from the model's metadata."
+_METADATA_HINT = "Copy the input's parameters from the model's metadata."
 
 
 def to_model_layout(
     values: NDArray[np.generic],
     parameters: Mapping[str, object],
     columns: Sequence[str],
-    codes: Codes,
+    codes: CategoryCodes,
 ) -> NDArray[np.float64]:
     """Reorders columns and remaps category codes for the model. Raises BadInput on a mismatch."""
     numbers = values.astype(np.float64)
@@ -35,7 +35,9 @@ def to_model_layout(
         isinstance(categories, dict) and categories.keys() == codes.keys()
     ):
         names = ", ".join(codes) or "none"
-        raise BadInput(f"categories must list the model's categorical columns ({names})", _HINT)
+        raise BadInput(
+            f"categories must list the model's categorical columns ({names})", _METADATA_HINT
+        )
     for name, model_codes in codes.items():
         column = numbers[:, columns.index(name)]
         if isinstance(categories, dict):
@@ -57,14 +59,14 @@ def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> li
     client_columns = _require_string_list(parameters["columns"], "columns")
     if sorted(client_columns) != sorted(columns):
         message = f"the input has the columns {', '.join(client_columns)}"
-        raise BadInput(f"{message}, but the model expects {', '.join(columns)}", _HINT)
+        raise BadInput(f"{message}, but the model expects {', '.join(columns)}", _METADATA_HINT)
     indexes = {name: index for index, name in enumerate(client_columns)}
     return [indexes[name] for name in columns]
 
 
 def _require_string_list(value: object, parameter: str) -> list[str]:
     if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
-        raise BadInput(f"the parameter {parameter} must be a list of strings", _HINT)
+        raise BadInput(f"the parameter {parameter} must be a list of strings", _METADATA_HINT)
     return value
 
 

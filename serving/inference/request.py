@@ -11,7 +11,7 @@ from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.tensors import RawBytes, Tensor, read_tensor
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION
 
-OUTPUTS = (PREDICTION, PREDICTED_CLASS)
+OUTPUT_NAMES = (PREDICTION, PREDICTED_CLASS)
 """The names of the outputs; only classifiers have the second."""
 _FORMAT_HINT = 'Send {"inputs": [{"name": …, "datatype": …, "shape": […], "data": […]}]}.'
 
@@ -41,7 +41,7 @@ class InferRequest:
         return row_counts.pop()
 
 
-def read_infer(body: bytes, json_size: bytes) -> InferRequest:
+def read_infer_request(body: bytes, json_size: bytes) -> InferRequest:
     """Parses an ``/infer`` body. ``json_size`` is the Inference-Header-Content-Length header.
 
     If the whole body is JSON, the header is ignored: ``tritonclient`` adds it to the caller's
@@ -49,14 +49,14 @@ def read_infer(body: bytes, json_size: bytes) -> InferRequest:
     invalid, and TooLarge if it has too many rows.
     """
     try:
-        return _read(body, _json_size(json_size, len(body)))
+        return _parse_body(body, _json_size(json_size, len(body)))
     except BadInput:
         if json_size and _is_json(body):
-            return _read(body, len(body))
+            return _parse_body(body, len(body))
         raise
 
 
-def _read(body: bytes, size: int) -> InferRequest:
+def _parse_body(body: bytes, size: int) -> InferRequest:
     return parse_infer_request(
         parse_json(body[:size], _FORMAT_HINT), RawBytes(memoryview(body)[size:])
     )
@@ -112,8 +112,8 @@ def _parse_outputs(body: Mapping[str, object], binary_default: bool) -> dict[str
     binary_flags = {}
     for output in outputs:
         name = output.get("name") if isinstance(output, dict) else output
-        if name not in OUTPUTS:
-            raise BadInput(f"unknown output {name!r}", suggest_names(str(name), [*OUTPUTS]))
+        if name not in OUTPUT_NAMES:
+            raise BadInput(f"unknown output {name!r}", suggest_names(str(name), [*OUTPUT_NAMES]))
         parameters = _parse_parameters(output)
         if parameters.get("classification"):
             raise BadInput(

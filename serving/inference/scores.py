@@ -10,37 +10,42 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.serving.inference.layout import Codes, column_order, to_model_layout
+from tondo.serving.inference.layout import CategoryCodes, column_order, to_model_layout
 from tondo.serving.inference.request import InferRequest
-from tondo.serving.inputs.degradation import NONE, Degradation
+from tondo.serving.inputs.degradation import NO_DEGRADATION, Degradation
 from tondo.serving.inputs.fields import suggest_names
-from tondo.serving.inputs.tensors import TEXT, Tensor, text_array
+from tondo.serving.inputs.tensors import STRING_DATATYPE, Tensor, text_array
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.predictor import Predictor
 from tondo.training.package import narrowed
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, PROBABILITY, Answer
-from tondo.training.package.columns import ReadTexts, category_encoder
+from tondo.training.package.columns import TextEncoder, category_encoder
 
-INPUT = "features"
+FEATURES_INPUT = "features"
 
 
 def build_feature_matrix(
-    tensors: Mapping[str, Tensor], columns: tuple[str, ...], codes: Codes
+    tensors: Mapping[str, Tensor], columns: tuple[str, ...], codes: CategoryCodes
 ) -> NDArray[np.float32]:
     """Builds a float32 matrix from a single ``features`` tensor or one tensor per column.
 
     Columns in ``codes`` are codes in the combined tensor, but strings in separate ones. Raises
     BadInput if columns are missing, unknown, of another type or of different lengths.
     """
-    tensor = tensors.get(INPUT)
-    if tensor is not None and len(tensors) == 1 and columns != (INPUT,):
+    tensor = tensors.get(FEATURES_INPUT)
+    if tensor is not None and len(tensors) == 1 and columns != (FEATURES_INPUT,):
         return _matrix_from_tensor(tensor, columns, codes)
-    hint = f"Send all {len(columns)} columns as one tensor {INPUT!r}, or one tensor per column."
-    return _stack_columns(_select_tensors(tensors, columns, [INPUT, *columns], hint), codes)
+    hint = (
+        f"Send all {len(columns)} columns as one tensor {FEATURES_INPUT!r}, or one "
+        "tensor per column."
+    )
+    return _stack_columns(
+        _select_tensors(tensors, columns, [FEATURES_INPUT, *columns], hint), codes
+    )
 
 
 def build_token_matrix(
-    tensors: Mapping[str, Tensor], tokenizers: Mapping[str, ReadTexts]
+    tensors: Mapping[str, Tensor], tokenizers: Mapping[str, TextEncoder]
 ) -> NDArray[np.float32]:
     """Builds a text model's token matrix from one tensor per text column.
 
@@ -50,9 +55,9 @@ def build_token_matrix(
     inputs = _select_tensors(tensors, names, names, "Send one tensor for each text column.")
     rows = len(inputs[0].values)
     for tensor in inputs:
-        if tensor.datatype != TEXT:
-            message = f"input {tensor.name!r} must contain strings ({TEXT}), not numbers"
-            raise BadInput(message, f"Send strings ({TEXT}).")
+        if tensor.datatype != STRING_DATATYPE:
+            message = f"input {tensor.name!r} must contain strings ({STRING_DATATYPE}), not numbers"
+            raise BadInput(message, f"Send strings ({STRING_DATATYPE}).")
         _check_shape(tensor, rows)
     return np.hstack([tokenizers[tensor.name](tensor.values.ravel().tolist()) for tensor in inputs])
 
@@ -110,23 +115,23 @@ def _check_lists(tensor: Tensor, row_count: int) -> None:
 
 
 def _matrix_from_tensor(
-    tensor: Tensor, columns: tuple[str, ...], codes: Codes
+    tensor: Tensor, columns: tuple[str, ...], codes: CategoryCodes
 ) -> NDArray[np.float32]:
     values = tensor.values
     if values.ndim != 2 or values.shape[1] != len(columns) or not len(values):
         raise BadInput(
-            f"input {INPUT!r} has invalid shape {list(values.shape)}",
+            f"input {FEATURES_INPUT!r} has invalid shape {list(values.shape)}",
             f"Send the shape [rows, {len(columns)}], with columns in the order of the metadata.",
         )
-    if tensor.datatype == TEXT:
+    if tensor.datatype == STRING_DATATYPE:
         raise BadInput(
-            f"input {INPUT!r} must contain numbers, not strings ({TEXT})",
+            f"input {FEATURES_INPUT!r} must contain numbers, not strings ({STRING_DATATYPE})",
             "Send one tensor for each column.",
         )
     return narrowed(to_model_layout(values, tensor.parameters, columns, codes))
 
 
-def _stack_columns(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
+def _stack_columns(tensors: list[Tensor], codes: CategoryCodes) -> NDArray[np.float32]:
     rows = len(tensors[0].values)
     matrix = np.empty((rows, len(tensors)), np.float64)
     for i, tensor in enumerate(tensors):
@@ -137,8 +142,8 @@ def _stack_columns(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
 
 def _typed_values(tensor: Tensor, is_text: bool) -> NDArray[Any]:
     """Returns a tensor's values. Raises BadInput if it has the wrong type."""
-    if (tensor.datatype == TEXT) != is_text:
-        number_type, string_type = "numbers", f"strings ({TEXT})"
+    if (tensor.datatype == STRING_DATATYPE) != is_text:
+        number_type, string_type = "numbers", f"strings ({STRING_DATATYPE})"
         actual, expected = (number_type, string_type) if is_text else (string_type, number_type)
         raise BadInput(
             f"input {tensor.name!r} must contain {expected}, not {actual}", f"Send {expected}."
@@ -163,7 +168,7 @@ class InferResult:
     name: str
     version: str
     scores: NDArray[np.float64]
-    degradation: Degradation = NONE
+    degradation: Degradation = NO_DEGRADATION
     answer: Answer = PROBABILITY
 
     def outputs(self) -> list[Tensor]:
@@ -173,7 +178,9 @@ class InferResult:
         if self.answer.kind == "classes":
             outputs.append(
                 Tensor(
-                    PREDICTED_CLASS, TEXT, text_array(self.answer.predicted_classes(self.scores))
+                    PREDICTED_CLASS,
+                    STRING_DATATYPE,
+                    text_array(self.answer.predicted_classes(self.scores)),
                 )
             )
         if not names:
@@ -209,7 +216,7 @@ def infer(
     """
     request = None
     try:
-        model = ready_model(predictor, name, version)
+        model = get_ready_model(predictor, name, version)
         request = read()
         tensors = request.tensors
         if model.kinds:
@@ -238,12 +245,12 @@ def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> Non
         if name in tensors and len(tensors) == len(model.columns):
             values = tensors[name].values
         else:
-            order = column_order(tensors[INPUT].parameters, model.columns)
-            values = tensors[INPUT].values[:, order[model.columns.index(name)]]
+            order = column_order(tensors[FEATURES_INPUT].parameters, model.columns)
+            values = tensors[FEATURES_INPUT].values[:, order[model.columns.index(name)]]
         conversion.check(name, values.tolist())
 
 
-def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
+def get_ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:
     """Returns a served model, optionally by version. Raises Unavailable or UnknownModel."""
     check_models_ready(predictor.loaded.refused & {name})
     return predictor.model(name, version)

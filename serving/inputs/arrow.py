@@ -17,11 +17,11 @@ from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import from_arrow, to_arrow
 from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.body import MAX_BODY, MAX_ROWS, Request, Row
-from tondo.serving.inputs.fields import Field, field, parse_time, suggest_names
+from tondo.serving.inputs.fields import Field, compile_field, parse_time, suggest_names
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.inputs.tensors import TEXT, Tensor, text_array
+from tondo.serving.inputs.tensors import STRING_DATATYPE, Tensor, text_array
 
-ARROW = b"application/vnd.apache.arrow.stream"
+ARROW_MEDIA_TYPE = b"application/vnd.apache.arrow.stream"
 
 
 def warm_up_arrow() -> None:
@@ -32,7 +32,7 @@ def warm_up_arrow() -> None:
 def read_table(body: bytes) -> pa.Table:
     """Parses and fully validates an Arrow stream. Raises BadInput or TooLarge."""
     try:
-        refuse_compressed(body)
+        reject_compressed(body)
         with pa.ipc.open_stream(body) as stream:
             table = stream.read_all()
         table.validate(full=True)
@@ -70,7 +70,9 @@ def table_to_request(shape: RequestShape, table: pa.Table) -> Request:
 def untyped_request(table: pa.Table) -> Request:
     """Builds a request without schema validation, for an unavailable model's fallback."""
     types = zip(table.column_names, table.columns, strict=True)
-    records = _to_records([field(name, from_arrow(column.type)) for name, column in types], table)
+    records = _to_records(
+        [compile_field(name, from_arrow(column.type)) for name, column in types], table
+    )
     return Request(tuple(map(Row, records, records)), _parse_request_time(table))
 
 
@@ -81,7 +83,7 @@ def table_to_tensors(table: pa.Table) -> dict[str, Tensor]:
     for name, column in zip(table.column_names, table.columns, strict=True):
         dtype = from_arrow(column.type)
         if dtype == "str":
-            tensors[name] = Tensor(name, TEXT, text_array(_read_strings(name, column)))
+            tensors[name] = Tensor(name, STRING_DATATYPE, text_array(_read_strings(name, column)))
             continue
         if dtype not in ("bool", "int", "float"):
             raise BadInput(
@@ -169,7 +171,7 @@ def _read_strings(name: str, column: pa.ChunkedArray) -> list[str | None]:
 def _check_string_size(name: str, column: pa.ChunkedArray) -> None:
     """Limits a column's total string size, since many rows can refer to one long string."""
     sizes = map(
-        _size_of_views if pa.types.is_string_view(column.type) else _decoded_dictionary_size,
+        _string_view_size if pa.types.is_string_view(column.type) else _decoded_dictionary_size,
         column.chunks,
     )
     size = sum(sizes)
@@ -184,7 +186,7 @@ def _decoded_dictionary_size(chunk: pa.DictionaryArray) -> int:
     return pc.sum(lengths.take(chunk.indices)).as_py() or 0
 
 
-def _size_of_views(chunk: pa.Array) -> int:
+def _string_view_size(chunk: pa.Array) -> int:
     """Sums a string view array's lengths, stored in the first 4 bytes of each 16-byte view."""
     valid_values = chunk.drop_null()
     views = np.frombuffer(valid_values.buffers()[1], "<i4").reshape(-1, 4)
@@ -193,14 +195,14 @@ def _size_of_views(chunk: pa.Array) -> int:
     )
 
 
-_VERSION, _HEADER_TYPE, _HEADER, _CUSTOM = 0, 1, 2, 4
-_V5 = 4
-_DICTIONARY, _BATCH = 2, 3
-_BATCH_OF_DICTIONARY = 1
-_COMPRESSION = 3
+_VERSION_FIELD, _HEADER_TYPE_FIELD, _HEADER_FIELD, _METADATA_FIELD = 0, 1, 2, 4
+_METADATA_V5 = 4
+_DICTIONARY_BATCH, _RECORD_BATCH = 2, 3
+_DICTIONARY_DATA_FIELD = 1
+_COMPRESSION_FIELD = 3
 
 
-def refuse_compressed(body: bytes) -> None:
+def reject_compressed(body: bytes) -> None:
     """Raises BadInput if a stream contains compressed batches, or an Arrow error if invalid.
 
     Arrow decompresses without a size limit, so a small body could exhaust memory. The message
@@ -214,16 +216,16 @@ def refuse_compressed(body: bytes) -> None:
 def _is_compressed(header: bytes) -> bool:
     """Whether a verified Arrow message header (``Message.fbs``) specifies compression."""
     message = _FlatbufferTable(header, 0)
-    kind = header[message.field_offset(_HEADER_TYPE)]
-    if kind not in (_DICTIONARY, _BATCH):
+    kind = header[message.field_offset(_HEADER_TYPE_FIELD)]
+    if kind not in (_DICTIONARY_BATCH, _RECORD_BATCH):
         return False
-    version = message.field_offset(_VERSION)
-    if message.field_offset(_CUSTOM) and not (version and header[version] >= _V5):
+    version = message.field_offset(_VERSION_FIELD)
+    if message.field_offset(_METADATA_FIELD) and not (version and header[version] >= _METADATA_V5):
         return True  # before version 5, custom metadata had the compression
-    batch = _FlatbufferTable(header, message.field_offset(_HEADER))
-    if kind == _DICTIONARY:
-        batch = _FlatbufferTable(header, batch.field_offset(_BATCH_OF_DICTIONARY))
-    return batch.field_offset(_COMPRESSION) != 0
+    batch = _FlatbufferTable(header, message.field_offset(_HEADER_FIELD))
+    if kind == _DICTIONARY_BATCH:
+        batch = _FlatbufferTable(header, batch.field_offset(_DICTIONARY_DATA_FIELD))
+    return batch.field_offset(_COMPRESSION_FIELD) != 0
 
 
 class _FlatbufferTable:
@@ -232,13 +234,13 @@ class _FlatbufferTable:
     def __init__(self, data: bytes, reference: int) -> None:
         self._data = data
         self._start = reference + struct.unpack_from("<I", data, reference)[0]
-        self._offsets = self._start - struct.unpack_from("<i", data, self._start)[0]
+        self._vtable_start = self._start - struct.unpack_from("<i", data, self._start)[0]
 
     def field_offset(self, number: int) -> int:
         """Returns a field's byte offset, or 0 if the field is absent."""
-        (size,) = struct.unpack_from("<H", self._data, self._offsets)
+        (size,) = struct.unpack_from("<H", self._data, self._vtable_start)
         position = 4 + 2 * number
         if position >= size:
             return 0
-        (offset,) = struct.unpack_from("<H", self._data, self._offsets + position)
+        (offset,) = struct.unpack_from("<H", self._data, self._vtable_start + position)
         return self._start + offset if offset else 0

@@ -16,7 +16,7 @@ MAX_BODY = 16 * 1024 * 1024
 MAX_ROWS = 10_000
 _TOP_LEVEL_KEYS = ("entities", "request", "rows", "at")
 _ROW_KEYS = ("entities", "request")
-_EMPTY: Mapping[str, object] = {}
+_EMPTY_OBJECT: Mapping[str, object] = {}
 _FORMAT_HINT = (
     'Send {"entities": {…}, "request": {…}} or {"rows": [{"entities": {…}, "request": {…}}, …]}.'
 )
@@ -95,7 +95,7 @@ def _parse_row(row: dict[str, object]) -> Row:
 
 
 def _read_object(row: dict[str, object], name: str) -> Mapping[str, object]:
-    value = row.get(name, _EMPTY)
+    value = row.get(name, _EMPTY_OBJECT)
     if not isinstance(value, dict):
         raise BadInput(f'"{name}" must be a JSON object', _FORMAT_HINT)
     return value

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 if TYPE_CHECKING:
     from tondo.serving.predictor import Predictor
 
-JSON = b"application/json"
+JSON_MEDIA_TYPE = b"application/json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,7 +26,7 @@ class ServedOperation:
     is_cheap: bool = False
 
 
-UNKNOWN = ServedOperation("other", is_cheap=True)
+UNKNOWN_OPERATION = ServedOperation("other", is_cheap=True)
 """The placeholder operation for unknown paths and methods."""
 
 
@@ -42,7 +42,7 @@ class Call:
     headers: Mapping[bytes, bytes]
     body: Any = b""
     query: bytes = b""
-    operation: ServedOperation = UNKNOWN
+    operation: ServedOperation = UNKNOWN_OPERATION
     id: str = ""
     came: int = 0
     more_scope: Sequence[tuple[str, object]] = ()
@@ -67,7 +67,7 @@ class Reply(NamedTuple):
     """A response: body, media type, and additional headers."""
 
     body: bytes
-    kind: bytes = JSON
+    kind: bytes = JSON_MEDIA_TYPE
     headers: tuple[tuple[bytes, bytes], ...] = ()
 
 

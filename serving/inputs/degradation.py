@@ -15,7 +15,7 @@ from tondo.features.online.served import ServedBatch
 from tondo.serving.inputs.plan import format_rfc3339
 from tondo.serving.results import PredictionDegradation
 
-_LEVEL = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
+_LEVEL_BY_PROBLEM = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,20 +42,20 @@ class Degradation:
         return data
 
 
-NONE = Degradation()
+NO_DEGRADATION = Degradation()
 
 
-def degradation_of(outputs: Sequence[str], rows: Sequence[Served]) -> Degradation:
+def compute_degradation(outputs: Sequence[str], rows: Sequence[Served]) -> Degradation:
     """Returns a response's degradation, using the worst row for each feature."""
     if isinstance(rows, ServedBatch):
-        return NONE
+        return NO_DEGRADATION
     degraded_rows = [row for row in rows if not row.is_plain and _is_degraded(row)]
     if not degraded_rows:
-        return NONE
+        return NO_DEGRADATION
     features: dict[str, str] = {}
     for row in degraded_rows:
         _collect_problems(outputs, row, features)
-    level = max(_LEVEL[problem] for problem in features.values())
+    level = max(_LEVEL_BY_PROBLEM[problem] for problem in features.values())
     return Degradation(
         level, features, snapshot=_oldest_snapshot_time(degraded_rows) if level == 3 else 0
     )
@@ -84,5 +84,7 @@ def _is_degraded(row: Served) -> bool:
 def _collect_problems(outputs: Sequence[str], row: Served, features: dict[str, str]) -> None:
     for name, state, substitute in zip(outputs, row.states, row.substitutes, strict=True):
         problem = substitute if substitute != "none" else "missing" if state == "error" else ""
-        if problem and _LEVEL[problem] >= _LEVEL.get(features.get(name, ""), 0):
+        if problem and _LEVEL_BY_PROBLEM[problem] >= _LEVEL_BY_PROBLEM.get(
+            features.get(name, ""), 0
+        ):
             features[name] = problem

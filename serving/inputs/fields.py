@@ -10,13 +10,13 @@ from operator import itemgetter
 
 from tondo.features.errors import BadInput
 
-INT64 = 1 << 63
+INT64_LIMIT = 1 << 63
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MICROSECOND = 1_000_000
+_MICROS_PER_SECOND = 1_000_000
 
-Convert = Callable[[object], object]
+ValueConverter = Callable[[object], object]
 
-_JSON_NAMES = {
+_JSON_TYPE_NAMES = {
     bool: "a boolean",
     int: "an integer",
     float: "a number",
@@ -44,10 +44,10 @@ class Field:
     name: str
     dtype: str
     kinds: frozenset[type]
-    convert: Convert | None
+    convert: ValueConverter | None
 
 
-def field(name: str, dtype: str) -> Field:
+def compile_field(name: str, dtype: str) -> Field:
     """Builds the validator for a field. ``null`` is valid for every type."""
     kinds, convert = _type_rule(dtype)
     return Field(name, dtype, frozenset({*kinds, type(None)}), convert)
@@ -86,16 +86,18 @@ def are_valid_as_is(fields: Sequence[Field], rows: Sequence[Mapping[str, object]
     if {*map(len, rows)} != {len(fields)}:
         return False
     try:
-        return all(_is_plain(field, [*map(itemgetter(field.name), rows)]) for field in fields)
+        return all(
+            _needs_no_conversion(field, [*map(itemgetter(field.name), rows)]) for field in fields
+        )
     except KeyError:
         return False
 
 
-def _is_plain(field: Field, values: Sequence[object]) -> bool:
+def _needs_no_conversion(field: Field, values: Sequence[object]) -> bool:
     kinds = {*map(type, values)}
     if field.dtype == "int":
-        return kinds == {int} and min(values) >= -INT64 and max(values) < INT64  # type: ignore[type-var, operator]
-    return kinds <= _PLAIN.get(field.dtype, set())
+        return kinds == {int} and min(values) >= -INT64_LIMIT and max(values) < INT64_LIMIT  # type: ignore[type-var, operator]
+    return kinds <= _PASSTHROUGH_TYPES.get(field.dtype, set())
 
 
 def parse_time(text: object, label: str = "time") -> int:
@@ -113,7 +115,7 @@ def parse_time(text: object, label: str = "time") -> int:
     since_epoch = timestamp - EPOCH
     return (
         since_epoch.days * 86_400 + since_epoch.seconds
-    ) * _MICROSECOND + since_epoch.microseconds
+    ) * _MICROS_PER_SECOND + since_epoch.microseconds
 
 
 _MAX_CANDIDATES = 200
@@ -141,50 +143,54 @@ def _parse_datetime(text: object, label: str) -> datetime:
         ) from None
 
 
-def _type_rule(dtype: str) -> tuple[tuple[type, ...], Convert | None]:
+def _type_rule(dtype: str) -> tuple[tuple[type, ...], ValueConverter | None]:
     if dtype.startswith("list<"):
         return (list,), _list_converter(dtype[5:-1])
     if dtype.startswith("map<"):
         return (dict,), _map_converter(dtype[4:-1].split(",", 1)[1].strip())
-    return _SCALARS[dtype]
+    return _SCALAR_RULES[dtype]
 
 
-def _list_converter(item_type: str) -> Convert:
-    spec = field("item", item_type)
+def _list_converter(item_type: str) -> ValueConverter:
+    spec = compile_field("item", item_type)
     return lambda values: [_convert_item(spec, value) for value in values]  # type: ignore[attr-defined]
 
 
-def _map_converter(item_type: str) -> Convert:
-    spec = field("entry", item_type)
+def _map_converter(item_type: str) -> ValueConverter:
+    spec = compile_field("entry", item_type)
     return lambda values: {k: _convert_item(spec, v) for k, v in values.items()}  # type: ignore[attr-defined]
 
 
 def _convert_item(spec: Field, value: object) -> object:
     if type(value) not in spec.kinds:
-        raise BadInput(f"invalid {spec.name}: got {_json_name(value)}")
+        raise BadInput(f"invalid {spec.name}: got {_json_type_name(value)}")
     return spec.convert(value) if spec.convert is not None and value is not None else value
 
 
 def _check_int64(value: object) -> object:
-    if not -INT64 <= value < INT64:  # type: ignore[operator]
+    if not -INT64_LIMIT <= value < INT64_LIMIT:  # type: ignore[operator]
         raise BadInput("the integer exceeds 64 bits")
     return value
 
 
-def _float64(value: object) -> object:
+def _to_float64(value: object) -> object:
     return float(value)  # type: ignore[arg-type]
 
 
-_SCALARS: dict[str, tuple[tuple[type, ...], Convert | None]] = {
+_SCALAR_RULES: dict[str, tuple[tuple[type, ...], ValueConverter | None]] = {
     "str": ((str,), None),
     "bool": ((bool,), None),
     "int": ((int,), _check_int64),
-    "float": ((float, int), _float64),
+    "float": ((float, int), _to_float64),
     "time": ((str,), parse_time),
 }
 
 
-_PLAIN = {"str": {str, type(None)}, "bool": {bool, type(None)}, "float": {float, type(None)}}
+_PASSTHROUGH_TYPES = {
+    "str": {str, type(None)},
+    "bool": {bool, type(None)},
+    "float": {float, type(None)},
+}
 """The JSON types of values that need no conversion."""
 
 
@@ -203,15 +209,15 @@ def _type_hint(spec: Field) -> str:
     return f"Send {example}: {spec.name} is of type {spec.dtype}."
 
 
-def _json_name(value: object) -> str:
-    return _JSON_NAMES.get(type(value), type(value).__name__)
+def _json_type_name(value: object) -> str:
+    return _JSON_TYPE_NAMES.get(type(value), type(value).__name__)
 
 
 def _wrong_type_error(spec: Field, value: object, label: str) -> BadInput:
-    if spec.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
+    if spec.dtype == "int" and isinstance(value, float) and abs(value) >= INT64_LIMIT:
         # The JSON parser turns such integers into floats.
         return BadInput(f"{label} {spec.name!r} exceeds 64 bits", _type_hint(spec))
-    return BadInput(f"{label} {spec.name!r} is {_json_name(value)}", _type_hint(spec))
+    return BadInput(f"{label} {spec.name!r} is {_json_type_name(value)}", _type_hint(spec))
 
 
 def _missing_field_error(spec: Field, row: Mapping[str, object], label: str) -> BadInput:

@@ -12,7 +12,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.inputs.body import Request, Row
-from tondo.serving.inputs.fields import EPOCH, Field, are_valid_as_is, field, read_fields
+from tondo.serving.inputs.fields import EPOCH, Field, are_valid_as_is, compile_field, read_fields
 from tondo.serving.results import ServedPosition, ServedProvenance
 
 _MIN_COLUMNAR_ROWS = 32
@@ -64,11 +64,11 @@ class RequestShape:
 
     def _validate_row(self, row: Row) -> dict[str, object]:
         merged_row = read_fields(self.keys, row.entities, "entity key")
-        request = self._without_shared(row.request, merged_row) if self.shared else row.request
+        request = self._drop_repeated_keys(row.request, merged_row) if self.shared else row.request
         merged_row.update(read_fields(self.fields, request, "request field"))
         return merged_row
 
-    def _without_shared(
+    def _drop_repeated_keys(
         self, request: Mapping[str, object], keys: Mapping[str, object]
     ) -> Mapping[str, object]:
         """Drops fields that repeat an entity key. Raises BadInput if the values conflict."""
@@ -103,7 +103,7 @@ def request_shape(plan: ServicePlan) -> RequestShape:
 
 
 def _compile_fields(types: Mapping[str, str]) -> tuple[Field, ...]:
-    return tuple(field(name, dtype) for name, dtype in types.items())
+    return tuple(compile_field(name, dtype) for name, dtype in types.items())
 
 
 def _format_if_time(value: object) -> object:
@@ -115,7 +115,7 @@ def format_rfc3339(timestamp: int) -> str:
     return (EPOCH + timedelta(microseconds=timestamp)).isoformat()
 
 
-_UNKNOWN = (None, None)
+_UNKNOWN_TIER = (None, None)
 
 
 def provenance(
@@ -127,7 +127,7 @@ def provenance(
     it was fetched from the store.
     """
     positions = {
-        role: position_data(position.version, position.cut, position.offsets)
+        role: serialize_position(position.version, position.cut, position.offsets)
         for role, position in feature_row.positions.items()
     }
     values = plan.named(feature_row.values)
@@ -139,8 +139,8 @@ def provenance(
             "substitute": substitute,
             "at": format_rfc3339(query_time),
             "position": positions.get(role),
-            "tier": tiers.get(role, _UNKNOWN)[0],
-            "age_s": tiers.get(role, _UNKNOWN)[1],
+            "tier": tiers.get(role, _UNKNOWN_TIER)[0],
+            "age_s": tiers.get(role, _UNKNOWN_TIER)[1],
         }
         for name, role, state, substitute in zip(
             plan.outputs, plan.roles, feature_row.states, feature_row.substitutes, strict=True
@@ -148,6 +148,6 @@ def provenance(
     }
 
 
-def position_data(version: int, cut: int, offsets: Sequence[int]) -> ServedPosition:
+def serialize_position(version: int, cut: int, offsets: Sequence[int]) -> ServedPosition:
     """Serializes a view's read position: its version, cut (UTC µs) and head offsets."""
     return {"version": version, "cut": cut, "offsets": list(offsets)}

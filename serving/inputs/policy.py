@@ -10,7 +10,7 @@ from tondo.features.durations import MILLISECOND, SECOND
 
 TIERS = (1, 2, 3, 4)
 DEFAULT_TIER = 3
-_BUDGETS = {1: SECOND, 2: 2 * SECOND, 3: 5 * SECOND, 4: 30 * SECOND}
+_TIMEOUT_BY_TIER = {1: SECOND, 2: 2 * SECOND, 3: 5 * SECOND, 4: 30 * SECOND}
 """The default deadlines. They are long enough for batches and for loading a model."""
 
 
@@ -35,7 +35,7 @@ class ServingPolicy:
     @property
     def budget_us(self) -> int:
         """The default request timeout in µs."""
-        return self.deadline_us or _BUDGETS[self.tier]
+        return self.deadline_us or _TIMEOUT_BY_TIER[self.tier]
 
     @property
     def is_default(self) -> bool:
@@ -52,6 +52,6 @@ Policies = Mapping[str, ServingPolicy]
 NO_POLICIES: Policies = {}
 
 
-def by_model(policies: Iterable[ServingPolicy]) -> Policies:
+def index_by_model(policies: Iterable[ServingPolicy]) -> Policies:
     """Indexes policies by model name."""
     return {policy.model: policy for policy in policies}

@@ -23,11 +23,11 @@ DATATYPES: Mapping[str, np.dtype[Any]] = {
     **{f"FP{8 * size}": np.dtype(f"<f{size}") for size in (2, 4, 8)},
 }
 """The numeric datatypes."""
-TEXT = "BYTES"
+STRING_DATATYPE = "BYTES"
 """The string datatype. In binary form, each UTF-8 string has a 4-byte length prefix."""
 _MAX_RANK = 8
-_LENGTH = struct.Struct("<I")
-_NUMBERS = {int, float, bool, type(None)}
+_LENGTH_PREFIX = struct.Struct("<I")
+_NUMERIC_TYPES = {int, float, bool, type(None)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,22 +48,22 @@ class RawBytes:
 
     def __init__(self, content: memoryview) -> None:
         self._content = content
-        self._at = 0
+        self._offset = 0
 
     def take(self, size: int, name: str) -> memoryview:
         """Consumes the next ``size`` bytes. Raises BadInput if the data is truncated."""
-        chunk = self._content[self._at : self._at + size]
+        chunk = self._content[self._offset : self._offset + size]
         if len(chunk) < size:
             raise BadInput(
                 f"input {name!r} needs {size:,} bytes, but only {len(chunk):,} are left",
                 "Set binary_data_size to the number of bytes after the JSON.",
             )
-        self._at += size
+        self._offset += size
         return chunk
 
     def end(self) -> None:
         """Raises BadInput if any bytes remain unread."""
-        unread_bytes = len(self._content) - self._at
+        unread_bytes = len(self._content) - self._offset
         if unread_bytes:
             raise BadInput(
                 f"{unread_bytes:,} unexpected bytes after the last tensor",
@@ -78,15 +78,15 @@ def read_tensor(tensor: object, cursor: RawBytes) -> Tensor:
             "each input must be an object with a name", 'Send {"name": …, "datatype": …}.'
         )
     name, datatype = tensor["name"], tensor.get("datatype")
-    if not isinstance(datatype, str) or (datatype not in DATATYPES and datatype != TEXT):
+    if not isinstance(datatype, str) or (datatype not in DATATYPES and datatype != STRING_DATATYPE):
         raise BadInput(
             f"input {name!r} has unknown datatype {datatype!r}",
-            suggest_names(str(datatype), [*DATATYPES, TEXT]),
+            suggest_names(str(datatype), [*DATATYPES, STRING_DATATYPE]),
         )
     shape = _parse_shape(name, tensor.get("shape"))
     parameters = tensor["parameters"] if isinstance(tensor.get("parameters"), dict) else {}
     size = parameters.get("binary_data_size")
-    if datatype == TEXT:
+    if datatype == STRING_DATATYPE:
         strings = (
             tensor.get("data") if size is None else _unpack_strings(name, shape[0], size, cursor)
         )
@@ -107,12 +107,14 @@ def text_array(strings: Sequence[object]) -> NDArray[np.object_]:
     return array
 
 
-def raw_bytes(tensor: Tensor) -> bytes:
+def tensor_to_bytes(tensor: Tensor) -> bytes:
     """Serializes a tensor's values. Null strings are encoded as empty strings."""
-    if tensor.datatype != TEXT:
+    if tensor.datatype != STRING_DATATYPE:
         return tensor.values.tobytes()
     byte_strings = ((text or "").encode() for text in tensor.values.ravel())
-    return b"".join(part for text in byte_strings for part in (_LENGTH.pack(len(text)), text))
+    return b"".join(
+        part for text in byte_strings for part in (_LENGTH_PREFIX.pack(len(text)), text)
+    )
 
 
 def _unpack_strings(name: str, rows: int, size: object, cursor: RawBytes) -> list[bytes]:
@@ -120,9 +122,9 @@ def _unpack_strings(name: str, rows: int, size: object, cursor: RawBytes) -> lis
         raise BadInput(f"input {name!r} has invalid binary_data_size {size!r}")
     content, offset = cursor.take(size, name), 0
     strings: list[bytes] = []
-    while offset + _LENGTH.size <= size and len(strings) < rows:
-        start = offset + _LENGTH.size
-        offset = start + _LENGTH.unpack_from(content, offset)[0]
+    while offset + _LENGTH_PREFIX.size <= size and len(strings) < rows:
+        start = offset + _LENGTH_PREFIX.size
+        offset = start + _LENGTH_PREFIX.unpack_from(content, offset)[0]
         strings.append(bytes(content[start:offset]))
     if offset != size:
         raise BadInput(
@@ -136,7 +138,7 @@ def _from_strings(name: str, shape: tuple[int, ...], data: object) -> NDArray[np
     """Converts data with one string per row to an object array."""
     if math.prod(shape) != shape[0]:
         raise BadInput(
-            f"input {name!r} has invalid shape {[*shape]} for strings ({TEXT})",
+            f"input {name!r} has invalid shape {[*shape]} for strings ({STRING_DATATYPE})",
             "Send one tensor of the shape [rows] for each string column.",
         )
     rows = data if isinstance(data, list) else [data]
@@ -185,7 +187,7 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
     """Converts nested or flat row-major data to an array. Null becomes NaN for float types."""
     if not isinstance(data, list):
         raise BadInput(f"input {name!r}: data must be a list")
-    _refuse_strings(name, data)
+    _reject_strings(name, data)
     try:
         values = np.array(data)
         if values.dtype == object:
@@ -206,7 +208,7 @@ def _from_json(name: str, datatype: str, shape: tuple[int, ...], data: object) -
     return _cast(name, datatype, values).reshape(shape)
 
 
-def _refuse_strings(name: str, data: list[Any]) -> None:
+def _reject_strings(name: str, data: list[Any]) -> None:
     """Rejects strings, which NumPy would pad to the length of the longest value.
 
     ``sum`` fails on non-numbers and is five times faster than checking each type.
@@ -215,7 +217,7 @@ def _refuse_strings(name: str, data: list[Any]) -> None:
         for row in data if data and type(data[0]) is list else (data,):
             sum(row)
     except (TypeError, OverflowError):
-        if not _collect_types(data, _MAX_RANK) <= _NUMBERS:
+        if not _collect_types(data, _MAX_RANK) <= _NUMERIC_TYPES:
             raise BadInput(f"input {name!r}: data must contain only numbers") from None
 
 
@@ -235,7 +237,7 @@ def _restore_exact_integers(data: list[object], values: NDArray[Any]) -> NDArray
 
 def _cast(name: str, datatype: str, values: NDArray[Any]) -> NDArray[Any]:
     dtype = DATATYPES[datatype]
-    if values.size and not _fits(values, dtype):
+    if values.size and not _fits_dtype(values, dtype):
         raise BadInput(
             f"input {name!r}: data contains values that do not fit in {datatype}",
             "Use a datatype that can represent all values.",
@@ -244,7 +246,7 @@ def _cast(name: str, datatype: str, values: NDArray[Any]) -> NDArray[Any]:
         return values.astype(dtype)
 
 
-def _fits(values: NDArray[Any], dtype: np.dtype[Any]) -> bool:
+def _fits_dtype(values: NDArray[Any], dtype: np.dtype[Any]) -> bool:
     if dtype.kind == "b" or values.dtype.kind == "b":
         return values.dtype.kind == dtype.kind
     if dtype.kind == "f":

@@ -56,7 +56,7 @@ class CacheCounts:
 
 
 @dataclass(slots=True, eq=False)
-class _Entry:
+class _CacheEntry:
     key: str
     model: LoadedModel
     bytes: int
@@ -70,7 +70,7 @@ class _Entry:
 
 
 @dataclass(frozen=True, slots=True)
-class _Failure:
+class _LoadFailure:
     error: BaseException
     pause: int
     until: int
@@ -99,20 +99,20 @@ class ModelCache:
         self._budget = budget
         self._clock = clock
         self._timeout_s = patience_s
-        self._released = released
+        self._on_release = released
         self._timer = timer
-        self._entries: dict[str, _Entry] = {}
-        self._queue: list[tuple[float, int, _Entry]] = []
-        self._number = itertools.count()
-        self._floor = 0.0
-        self._pinned: Collection[str] = ()
-        self._loading: dict[str, Future[LoadedModel]] = {}
-        self._failed: dict[str, _Failure] = {}
+        self._entries: dict[str, _CacheEntry] = {}
+        self._queue: list[tuple[float, int, _CacheEntry]] = []
+        self._sequence = itertools.count()
+        self._priority_floor = 0.0
+        self._pinned_keys: Collection[str] = ()
+        self._pending_loads: dict[str, Future[LoadedModel]] = {}
+        self._failures_by_key: dict[str, _LoadFailure] = {}
         self._hits = self._loads = self._failures = self._refusals = self._evictions = 0
         # _resident counts all bytes in memory, _cached only those of models that were not evicted.
-        self._resident = self._cached = self._dropped_bytes = 0
+        self._resident_bytes = self._cached_bytes = self._dropped_bytes = 0
         self._condition = threading.Condition(threading.RLock())
-        self._threads = ThreadPoolExecutor(threads, "tondo:load", initializer=unpin_thread)
+        self._executor = ThreadPoolExecutor(threads, "tondo:load", initializer=unpin_thread)
 
     def get(self, key: str) -> LoadedModel | None:
         """Returns a cached model and records the hit, or returns None on a miss."""
@@ -121,7 +121,7 @@ class ModelCache:
             return None
         # Without the lock, one of two simultaneous uses may not be counted. That is harmless.
         entry.uses += 1
-        entry.floor = self._floor
+        entry.floor = self._priority_floor
         return entry.model
 
     def peek(self, key: str) -> LoadedModel | None:
@@ -131,7 +131,7 @@ class ModelCache:
 
     def fits(self, spec: DesiredModel) -> bool:
         """Whether the model is in memory, or fits without evicting another."""
-        return spec.key in self._entries or self._resident + spec.bytes <= self._budget
+        return spec.key in self._entries or self._resident_bytes + spec.bytes <= self._budget
 
     def load(self, spec: DesiredModel) -> Future[LoadedModel]:
         """Loads a model if necessary. All callers share the future, so never cancel it.
@@ -143,13 +143,13 @@ class ModelCache:
             entry = self._entries.get(spec.key)
             if entry is not None:
                 return _completed_future(entry.model)
-            failure = self._failed.get(spec.key)
+            failure = self._failures_by_key.get(spec.key)
             # If the clock was set back, the remaining time can exceed the pause. Try again then.
             if failure and 0 < failure.until - self._clock.now() <= failure.pause:
                 return _failed_future(failure.error)
-            if spec.key not in self._loading:
-                self._loading[spec.key] = self._threads.submit(self._loaded, spec)
-            return self._loading[spec.key]
+            if spec.key not in self._pending_loads:
+                self._pending_loads[spec.key] = self._executor.submit(self._load_and_insert, spec)
+            return self._pending_loads[spec.key]
 
     async def loaded(self, desired: DesiredModel) -> LoadedModel:
         """Loads a model asynchronously. Canceling the call does not affect other callers."""
@@ -157,22 +157,22 @@ class ModelCache:
 
     def failure(self, key: str) -> BaseException | None:
         """Returns the error from a model's last load attempt, or None if it did not fail."""
-        failure = self._failed.get(key)
+        failure = self._failures_by_key.get(key)
         return None if failure is None else failure.error
 
     def keep(self, keys: Collection[str], pinned: Collection[str] = ()) -> None:
         """Removes all models except ``keys``, and protects ``pinned`` ones from eviction."""
         with self._condition:
-            self._pinned = frozenset(pinned)
+            self._pinned_keys = frozenset(pinned)
             obsolete_keys = self._entries.keys() - frozenset(keys)
             for key in obsolete_keys:
                 self._remove(key)
             self._queue = [item for item in self._queue if self._is_current(item[2])]
             heapq.heapify(self._queue)
-            for key in self._failed.keys() - frozenset(keys):
-                del self._failed[key]
+            for key in self._failures_by_key.keys() - frozenset(keys):
+                del self._failures_by_key[key]
         if obsolete_keys:
-            self._released()
+            self._on_release()
 
     def counts(self) -> CacheCounts:
         """Returns a snapshot of the cache statistics."""
@@ -184,19 +184,19 @@ class ModelCache:
                 refusals=self._refusals,
                 evictions=self._evictions,
                 models=len(self._entries),
-                bytes=self._resident,
+                bytes=self._resident_bytes,
             )
 
     def close(self) -> None:
         """Stops loading models."""
-        self._threads.shutdown(cancel_futures=True)
+        self._executor.shutdown(cancel_futures=True)
 
-    def _loaded(self, spec: DesiredModel) -> LoadedModel:
+    def _load_and_insert(self, spec: DesiredModel) -> LoadedModel:
         try:
             self._reserve(spec.bytes)
             if self._dropped_bytes * _RELEASES_PER_TURNOVER >= self._budget:
                 self._dropped_bytes = 0
-                self._released()
+                self._on_release()
             try:
                 start_ns = self._timer()
                 model = self._load(spec)
@@ -204,48 +204,50 @@ class ModelCache:
             except BaseException as error:
                 self._record_failure(spec, error)
                 raise
-            weakref.finalize(model, self._free, spec.bytes).atexit = False
+            weakref.finalize(model, self._release_bytes, spec.bytes).atexit = False
             self._insert(spec, model, cost)
             return model
         finally:
             with self._condition:
-                self._loading.pop(spec.key, None)
+                self._pending_loads.pop(spec.key, None)
 
     def _insert(self, spec: DesiredModel, model: LoadedModel, cost: float) -> None:
         with self._condition:
             self._loads += 1
-            self._failed.pop(spec.key, None)
+            self._failures_by_key.pop(spec.key, None)
             cost_per_byte = cost / spec.bytes
-            entry = _Entry(spec.key, model, spec.bytes, cost_per_byte, self._floor)
+            entry = _CacheEntry(spec.key, model, spec.bytes, cost_per_byte, self._priority_floor)
             self._entries[spec.key] = entry
-            heapq.heappush(self._queue, (entry.value, next(self._number), entry))
+            heapq.heappush(self._queue, (entry.value, next(self._sequence), entry))
             # A load that waits for room may evict this model.
             self._condition.notify_all()
 
     def _reserve(self, size: int) -> None:
         """Reserves memory for a model, evicting other models if necessary."""
         with self._condition:
-            pinned_bytes = sum(e.bytes for key in self._pinned if (e := self._entries.get(key)))
+            pinned_bytes = sum(
+                e.bytes for key in self._pinned_keys if (e := self._entries.get(key))
+            )
             # Nothing is evicted for a model that would not fit anyway.
             if pinned_bytes + size > self._budget or not self._make_room(size):
                 self._refusals += 1
                 raise Overloaded(
-                    f"not enough memory for a model of {size:,} bytes: {self._resident:,} of "
+                    f"not enough memory for a model of {size:,} bytes: {self._resident_bytes:,} of "
                     f"{self._budget:,} bytes are held by models that are pinned or in use",
                     "Increase serving.model_bytes, the memory for models in each replica.",
                 )
-            self._resident += size
-            self._cached += size
+            self._resident_bytes += size
+            self._cached_bytes += size
 
     def _make_room(self, size: int) -> bool:
         """Evicts models, waiting for in-use ones to be released before evicting more."""
 
         def has_room() -> bool:
-            self._evict_until(lambda: self._cached + size <= self._budget)
-            return self._resident + size <= self._budget
+            self._evict_until(lambda: self._cached_bytes + size <= self._budget)
+            return self._resident_bytes + size <= self._budget
 
         return self._condition.wait_for(has_room, self._timeout_s) or self._evict_until(
-            lambda: self._resident + size <= self._budget
+            lambda: self._resident_bytes + size <= self._budget
         )
 
     def _evict_until(self, has_room: Callable[[], bool]) -> bool:
@@ -256,7 +258,7 @@ class ModelCache:
 
     def _evict(self) -> bool:
         """Evicts the lowest-value model. Returns False if no model can be evicted."""
-        pinned_items: list[tuple[float, int, _Entry]] = []
+        pinned_items: list[tuple[float, int, _CacheEntry]] = []
         victim = self._pop_victim(pinned_items)
         for item in pinned_items:
             heapq.heappush(self._queue, item)
@@ -266,45 +268,45 @@ class ModelCache:
         self._evictions += 1
         return True
 
-    def _pop_victim(self, pinned_items: list[tuple[float, int, _Entry]]) -> str | None:
+    def _pop_victim(self, pinned_items: list[tuple[float, int, _CacheEntry]]) -> str | None:
         """Pops the lowest-value unpinned model and returns its key."""
         while self._queue:
             priority, sequence, entry = heapq.heappop(self._queue)
             if not self._is_current(entry):
                 continue
-            if entry.key in self._pinned:
+            if entry.key in self._pinned_keys:
                 pinned_items.append((priority, sequence, entry))
             elif entry.value > priority:  # used since it was queued
                 heapq.heappush(self._queue, (entry.value, sequence, entry))
             else:
-                self._floor = max(self._floor, priority)
+                self._priority_floor = max(self._priority_floor, priority)
                 return entry.key
         return None
 
-    def _is_current(self, entry: _Entry) -> bool:
+    def _is_current(self, entry: _CacheEntry) -> bool:
         return self._entries.get(entry.key) is entry
 
     def _remove(self, key: str) -> None:
         entry = self._entries.pop(key)
         self._hits += entry.uses - 1
-        self._cached -= entry.bytes
+        self._cached_bytes -= entry.bytes
         self._dropped_bytes += entry.bytes
 
-    def _free(self, size: int) -> None:
+    def _release_bytes(self, size: int) -> None:
         with self._condition:
-            self._resident -= size
+            self._resident_bytes -= size
             self._condition.notify_all()
 
     def _record_failure(self, spec: DesiredModel, error: BaseException) -> None:
         """Records a load failure and applies exponential backoff."""
         with self._condition:
             self._failures += 1
-            self._cached -= spec.bytes
-            self._free(spec.bytes)
-            last_failure = self._failed.get(spec.key)
+            self._cached_bytes -= spec.bytes
+            self._release_bytes(spec.bytes)
+            last_failure = self._failures_by_key.get(spec.key)
             backoff = min(last_failure.pause * 2, _MAX_BACKOFF) if last_failure else _MIN_BACKOFF
             retry_at = self._clock.now() + backoff
-            self._failed[spec.key] = _Failure(copy.copy(error), backoff, retry_at)
+            self._failures_by_key[spec.key] = _LoadFailure(copy.copy(error), backoff, retry_at)
 
 
 def _completed_future(model: LoadedModel) -> Future[LoadedModel]:
@@ -327,14 +329,14 @@ class ModelMemoryMetrics:
     """Exports the model cache's event counts, model count and memory usage."""
 
     def __init__(self, get_counts: Callable[[], CacheCounts], exporter: MetricsExporter) -> None:
-        self._counts = get_counts
+        self._get_counts = get_counts
         self._exporter = exporter
-        self._before = CacheCounts()
+        self._last_counts = CacheCounts()
 
     def flush(self) -> None:
         """Exports the events since the last flush, and the current size."""
-        counts, last_counts = self._counts(), self._before
-        self._before = counts
+        counts, last_counts = self._get_counts(), self._last_counts
+        self._last_counts = counts
         for event in _EVENTS:
             delta = getattr(counts, event) - getattr(last_counts, event)
             if delta:

@@ -16,12 +16,12 @@ from tondo.serving.results import AnsweringModel, PredictionDegradation
 
 CHAIN = "chain"
 """The arm reported for a chain's predictions."""
-FLAGS = {"yes": True, "on": True, "no": False, "off": False}
+BOOLEAN_WORDS = {"yes": True, "on": True, "no": False, "off": False}
 """Condition strings that also match a boolean, as in YAML 1.1."""
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class ChainPart:
     """One model in a chain, referenced by its public name.
 
     ``reads`` maps request fields to the earlier parts that supply them. The part runs for rows that
@@ -35,7 +35,7 @@ class Part:
     when: Mapping[str, Sequence[Any]] = field(default_factory=dict)
     unless: Mapping[str, Sequence[Any]] = field(default_factory=dict)
 
-    def is_asked(self, values: Mapping[str, Any]) -> bool:
+    def should_run(self, values: Mapping[str, Any]) -> bool:
         """Whether the part runs for a row with these request fields and earlier outputs."""
         return _all_match(self.when, values) and not (
             self.unless and _all_match(self.unless, values)
@@ -51,18 +51,18 @@ def is_range(condition: Sequence[Any]) -> bool:
     return len(condition) == 2 and all(isinstance(end, int | float) for end in condition)
 
 
-def _parse_part(part: Mapping[str, Any]) -> Part:
+def _parse_part(part: Mapping[str, Any]) -> ChainPart:
     """Builds a part, expanding strings such as "yes" so that they also match booleans."""
 
     def add_booleans(condition: Sequence[Any]) -> list[Any]:
         words = (value.lower() for value in condition if isinstance(value, str))
-        return [*condition, *(FLAGS[word] for word in words if word in FLAGS)]
+        return [*condition, *(BOOLEAN_WORDS[word] for word in words if word in BOOLEAN_WORDS)]
 
     conditions: dict[str, Any] = {
         word: {name: add_booleans(condition) for name, condition in part.get(word, {}).items()}
         for word in ("when", "unless")
     }
-    return Part(**{**part, **conditions})
+    return ChainPart(**{**part, **conditions})
 
 
 def _matches(value: Any, condition: Sequence[Any]) -> bool:
@@ -78,11 +78,11 @@ class Chain:
     With ``weights``, it is the weighted mean of these parts.
     """
 
-    parts: tuple[Part, ...]
+    parts: tuple[ChainPart, ...]
     weights: Mapping[str, float]
 
     @classmethod
-    def of(cls, data: Mapping[str, Any]) -> Chain:
+    def from_data(cls, data: Mapping[str, Any]) -> Chain:
         """Builds a chain from its serialized resource."""
         return cls(tuple(map(_parse_part, data["parts"])), data["weights"])
 
@@ -102,13 +102,13 @@ class ChainRun:
         self.answers = [{} for _ in self.request.rows]
         self._reject_unknown_fields()
 
-    def rows_for(self, part: Part) -> tuple[list[int], Request]:
+    def build_part_request(self, part: ChainPart) -> tuple[list[int], Request]:
         """Returns the row indexes that a part applies to, and the request to send to it."""
         indexes, rows, shape = list[int](), list[Row](), self.shapes[part.name]
         keys, fields = ({spec.name for spec in group} for group in (shape.keys, shape.fields))
         for index, (row, outputs) in enumerate(zip(self.request.rows, self.answers, strict=True)):
             values = {**row.entities, **row.request, **outputs}
-            if part.is_asked(values):
+            if part.should_run(values):
                 upstream_values = {name: outputs.get(source) for name, source in part.reads.items()}
                 inputs = {
                     **{n: v for n, v in row.request.items() if n in fields},
@@ -118,7 +118,7 @@ class ChainRun:
                 indexes.append(index)
         return indexes, self.request._replace(rows=tuple(rows))
 
-    def note(self, part: Part, indexes: Sequence[int], response: Mapping[str, Any]) -> None:
+    def note(self, part: ChainPart, indexes: Sequence[int], response: Mapping[str, Any]) -> None:
         """Records a part's response."""
         for index, prediction in zip(indexes, response["predictions"], strict=True):
             self.answers[index][part.name] = prediction

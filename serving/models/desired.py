@@ -14,8 +14,8 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.features.system.files import atomic_write, unique_temporary
-from tondo.serving.arms.split import CURRENT, Split
+from tondo.features.system.files import atomic_write, unique_temp_path
+from tondo.serving.arms.split import CURRENT_ARM, Split
 from tondo.serving.inputs.policy import ServingPolicy
 
 _MEMORY_PER_BYTE = 3
@@ -35,7 +35,7 @@ class DesiredModel:
     version: int
     path: str
     digest: str
-    arm: str = CURRENT
+    arm: str = CURRENT_ARM
     bytes: int = 0
     tier: int = 3
     key: str = field(init=False, repr=False, compare=False)
@@ -90,7 +90,7 @@ class DesiredState:
             generation=data["generation"],
             # States that old versions of Tondo wrote have no policies, splits and projects.
             policies=tuple(ServingPolicy(**policy) for policy in data.get("policies", ())),
-            splits=tuple(Split.of(split) for split in data.get("splits", ())),
+            splits=tuple(Split.from_data(split) for split in data.get("splits", ())),
             projects=data.get("projects", {}),
         )
 
@@ -104,8 +104,8 @@ def save_state(path: Path, state: DesiredState) -> None:
     """Writes the state durably and atomically."""
     data = state.data()
     path.parent.mkdir(parents=True, exist_ok=True)
-    with atomic_write(path, unique_temporary(path), sync=True) as temp_path:
-        temp_path.write_bytes(orjson.dumps({"digest": _digest(data), "state": data}))
+    with atomic_write(path, unique_temp_path(path), sync=True) as temp_path:
+        temp_path.write_bytes(orjson.dumps({"digest": _compute_digest(data), "state": data}))
 
 
 def load_state(path: Path) -> DesiredState | None:
@@ -116,7 +116,7 @@ def load_state(path: Path) -> DesiredState | None:
         return None
     try:
         file = orjson.loads(content)
-        if file["digest"] == _digest(file["state"]):
+        if file["digest"] == _compute_digest(file["state"]):
             return DesiredState.of(file["state"])
     except (ValueError, KeyError, TypeError):
         pass
@@ -126,7 +126,7 @@ def load_state(path: Path) -> DesiredState | None:
     )
 
 
-def _digest(data: dict[str, Any]) -> str:
+def _compute_digest(data: dict[str, Any]) -> str:
     return hashlib.sha256(orjson.dumps(data, option=orjson.OPT_SORT_KEYS)).hexdigest()
 
 

@@ -14,15 +14,17 @@ from tondo.serving.inputs.degradation import Degradation, has_no_features
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import NotLoaded
-from tondo.serving.models.model import Check, LoadedModel, ScoreResult, Version
+from tondo.serving.models.model import HealthProbe, LoadedModel, RespondingVersion, ScoreResult
 
-CONSTANT = "constant"
+CONSTANT_FALLBACK = "constant"
 NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, NotLoaded)
 """Errors that do not trigger a fallback."""
 _log = logging.getLogger("tondo.serving")
 FindModel = Callable[[str], LoadedModel]
 Rows = Sequence[dict[str, object]]
-Score = Callable[[str, Check | None, Callable[..., ScoreResult], Rows, int], ScoreResult]
+ScoreFunction = Callable[
+    [str, HealthProbe | None, Callable[..., ScoreResult], Rows, int], ScoreResult
+]
 """Calls a function of the named model, unless its check has suspended it."""
 
 
@@ -31,10 +33,10 @@ class NoFeatures(ServingError, Unavailable):
 
 
 @dataclass(frozen=True, slots=True)
-class FallbackAnswer:
+class FallbackPrediction:
     """A fallback's prediction. ``model`` is None if the fallback is a constant."""
 
-    version: Version
+    version: RespondingVersion
     scored: ScoreResult
     model: LoadedModel | None = None
     rows: Rows = ()
@@ -43,12 +45,12 @@ class FallbackAnswer:
 
 def predict_with_fallback(
     find_model: FindModel,
-    score: Score,
+    score: ScoreFunction,
     policy: ServingPolicy | None,
     body: object,
     error: Exception,
     now: int,
-) -> FallbackAnswer | None:
+) -> FallbackPrediction | None:
     """Predicts with the fallback of a model that raised ``error``, or returns None.
 
     Invalid and timed-out requests do not fall back, and fallbacks are not chained. Raises BadInput
@@ -76,12 +78,12 @@ def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreRe
 
 def _try_fallback_model(
     find_model: FindModel,
-    score: Score,
+    score: ScoreFunction,
     policy: ServingPolicy,
     request: Request,
     reason: str,
     now: int,
-) -> FallbackAnswer | None:
+) -> FallbackPrediction | None:
     try:
         model = find_model(policy.fallback)
         rows = model.plan.rows(restrict_request(request, model.plan))
@@ -98,18 +100,18 @@ def _try_fallback_model(
     if has_no_features(result.served):
         return None
     degradation = replace(result.degradation, level=4, fallback=policy.fallback, reason=reason)
-    return FallbackAnswer(
+    return FallbackPrediction(
         model.version, result._replace(degradation=degradation), model, rows, query_time
     )
 
 
 def _constant_prediction(
     policy: ServingPolicy, constant: float, row_count: int, reason: str
-) -> FallbackAnswer:
+) -> FallbackPrediction:
     """Returns the fallback constant for every row, labeled as version 0."""
-    degradation = Degradation(4, {}, CONSTANT, reason)
-    version = Version(policy.family or policy.model, 0, "fallback")
-    return FallbackAnswer(version, ScoreResult([constant] * row_count, [], degradation))
+    degradation = Degradation(4, {}, CONSTANT_FALLBACK, reason)
+    version = RespondingVersion(policy.family or policy.model, 0, "fallback")
+    return FallbackPrediction(version, ScoreResult([constant] * row_count, [], degradation))
 
 
 def _classify_failure(policy: ServingPolicy, error: Exception) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-FallbackUse = dict[str, tuple[int, int, str]]
+FallbackUsage = dict[str, tuple[int, int, str]]
 """Per model: its response count, its fallback's count and the latest fallback reason."""
 
 
@@ -14,18 +14,18 @@ class FallbackCounts:
 
     def __init__(self) -> None:
         self.by_model = Counter[str]()
-        self._by_fallback = Counter[str]()
+        self._fallback_counts = Counter[str]()
         self._reasons: dict[str, str] = {}
 
     def add_fallback(self, model: str, reason: str) -> None:
         """Counts one response served by a model's fallback."""
-        self._by_fallback[model] += 1
+        self._fallback_counts[model] += 1
         self._reasons[model] = reason
 
-    def take(self, has_fallback: Callable[[str], bool]) -> FallbackUse:
+    def take(self, has_fallback: Callable[[str], bool]) -> FallbackUsage:
         """Returns and resets the counts for models that have a fallback."""
-        responses, fallbacks, reasons = self.by_model, self._by_fallback, self._reasons
-        self.by_model, self._by_fallback, self._reasons = Counter(), Counter(), {}
+        responses, fallbacks, reasons = self.by_model, self._fallback_counts, self._reasons
+        self.by_model, self._fallback_counts, self._reasons = Counter(), Counter(), {}
         return {
             model: (responses[model], fallbacks[model], reasons.get(model, ""))
             for model in (*responses, *fallbacks)

@@ -14,21 +14,21 @@ from tondo.features.online import Served
 from tondo.features.online.served import ServedBatch
 from tondo.features.system.deadline import current_deadline
 from tondo.features.values.dtypes import DType
-from tondo.serving.arms.split import CURRENT
-from tondo.serving.inputs.degradation import Degradation, degradation_of
+from tondo.serving.arms.split import CURRENT_ARM
+from tondo.serving.inputs.degradation import Degradation, compute_degradation
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.monitoring.input_counts import InputObserver
 from tondo.serving.results import AnsweringModel
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.columns import ReadTexts
+from tondo.training.package.batch_inputs import PrepareBatch
+from tondo.training.package.columns import TextEncoder
 from tondo.training.package.conversions import Conversion
-from tondo.training.package.many_rows import PrepareMany
 from tondo.training.package.own_code.process import CodeFailed
 
 _SMALL_REQUEST_ROWS = 32
 """Requests with at most this many rows are fast enough to skip the deadline check."""
-Prepare = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
-Check = Callable[[], float]
+MatrixBuilder = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
+HealthProbe = Callable[[], float]
 """A health check that scores a known-good row and returns the duration in seconds."""
 
 
@@ -40,7 +40,7 @@ class FeatureRowReader(Protocol):
         ...
 
 
-class Runtime(Protocol):
+class MatrixScorer(Protocol):
     """Scores a float32 matrix of features."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
@@ -49,7 +49,7 @@ class Runtime(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Version:
+class RespondingVersion:
     """Identifies the model version and arm that produced a prediction.
 
     ``answers`` is the prediction's data type in the feature language.
@@ -57,7 +57,7 @@ class Version:
 
     family: str
     version: int
-    arm: str = CURRENT
+    arm: str = CURRENT_ARM
     answers: DType = "float"
 
     def data(self) -> AnsweringModel:
@@ -65,13 +65,13 @@ class Version:
         return {"family": self.family, "version": self.version, "arm": self.arm}
 
 
-def with_arm(version: Version, arm: str) -> Version:
+def with_arm(version: RespondingVersion, arm: str) -> RespondingVersion:
     """Returns the version labeled with an arm. Cached, since the log batches by identity."""
     return version if arm == version.arm else _copy_with_arm(version, arm)
 
 
 @lru_cache(1_024)
-def _copy_with_arm(version: Version, arm: str) -> Version:
+def _copy_with_arm(version: RespondingVersion, arm: str) -> RespondingVersion:
     return replace(version, arm=arm)
 
 
@@ -87,7 +87,7 @@ class ScoreResult(NamedTuple):
     classes: Sequence[str | None] = ()
 
 
-def _no_op_watch(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
+def _no_op_monitor(matrix: NDArray[np.float32], scores: NDArray[np.float64]) -> None:
     """A no-op callback for models that are not monitored."""
 
 
@@ -106,21 +106,21 @@ class LoadedModel:
         check: Distinguishes a broken model from bad requests.
     """
 
-    version: Version
+    version: RespondingVersion
     digest: str
     plan: RequestShape
     reader: FeatureRowReader
-    prepare: Prepare
-    runtime: Runtime
+    prepare: MatrixBuilder
+    runtime: MatrixScorer
     columns: tuple[str, ...] = ()
     answer: Answer = PROBABILITY
     codes: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
-    texts: Mapping[str, ReadTexts] = field(default_factory=dict)
-    watch: InputObserver = _no_op_watch
-    prepare_many: PrepareMany | None = None
+    texts: Mapping[str, TextEncoder] = field(default_factory=dict)
+    watch: InputObserver = _no_op_monitor
+    prepare_many: PrepareBatch | None = None
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
-    check: Check | None = None
+    check: HealthProbe | None = None
     checks_scores: bool = False
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
     conversions: Mapping[str, Conversion] = field(default_factory=dict)
@@ -148,13 +148,13 @@ class LoadedModel:
             matrix = self.prepare([row.values for row in feature_rows])
         scores, degradation = (
             self.predict(matrix),
-            degradation_of(self.plan.outputs, feature_rows),
+            compute_degradation(self.plan.outputs, feature_rows),
         )
         if scores.ndim == 1:
             return ScoreResult(scores.tolist(), feature_rows, degradation)
         output_spec = self.answer
         return ScoreResult(
-            output_spec.plain(scores),
+            output_spec.to_json(scores),
             feature_rows,
             degradation,
             output_spec.predicted_classes(scores),

@@ -17,15 +17,15 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features.errors import is_transient
-from tondo.serving.arms.split import CURRENT, SHADOW, Split, model_of
-from tondo.serving.arms.trial import ShadowWorker, Trial
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Split, strip_arm_suffix
+from tondo.serving.arms.trial import ActiveSplit, ShadowWorker
 from tondo.serving.capacity.dedicated_replicas import SHARED_PLACEMENT, ReplicaPlacement
-from tondo.serving.inputs.policy import by_model
+from tondo.serving.inputs.policy import index_by_model
 from tondo.serving.models.cache import ModelCache, format_error_reason
 from tondo.serving.models.desired import DesiredModel, DesiredState, estimated_bytes
 from tondo.serving.predictor import Loaded, OnlineFeatures, Predictor
 
-LoadService = Callable[[dict[str, Any]], OnlineFeatures]
+ServiceLoader = Callable[[dict[str, Any]], OnlineFeatures]
 
 PINNED_TIER = 1
 
@@ -84,34 +84,36 @@ class ModelSlots:
         self,
         predictor: Predictor,
         cache: ModelCache,
-        load_service: LoadService,
+        load_service: ServiceLoader,
         foresee: Callable[[DesiredModel], None] = lambda model: None,
         place: ReplicaPlacement = SHARED_PLACEMENT,
     ) -> None:
         self._predictor = predictor
         self._cache = cache
         self._load_service = load_service
-        self._foresee = foresee
-        self._place = place
-        self._applying = threading.Lock()
-        self._retrying = threading.Lock()
-        self._desired = DesiredState(generation=-1)
+        self._preload_runtime = foresee
+        self._placement = place
+        self._apply_lock = threading.Lock()
+        self._retry_lock = threading.Lock()
+        self._desired_state = DesiredState(generation=-1)
         self._slots: Mapping[str, _Slot] = {}
-        self._shadows = ShadowWorker()
+        self._shadow_worker = ShadowWorker()
 
     @property
     def desired(self) -> DesiredState:
         """The latest desired state that this replica has received."""
-        return self._desired
+        return self._desired_state
 
     def apply(self, desired: DesiredState) -> list[SlotStatus]:
         """Applies a desired state, unless it is outdated, and returns the model statuses."""
-        with self._applying:
-            if desired.generation >= self._desired.generation:
-                slots = self._next_slots([with_size(model) for model in desired.models])
-                self._predictor.swap(self._build_state(slots, desired), by_model(desired.policies))
+        with self._apply_lock:
+            if desired.generation >= self._desired_state.generation:
+                slots = self._next_slots([with_memory_estimate(model) for model in desired.models])
+                self._predictor.swap(
+                    self._build_state(slots, desired), index_by_model(desired.policies)
+                )
                 self._prune_cache(slots)
-                self._slots, self._desired = slots, desired
+                self._slots, self._desired_state = slots, desired
             return self._statuses()
 
     def status(self) -> list[SlotStatus]:
@@ -120,7 +122,7 @@ class ModelSlots:
         Nothing else would retry them, because the control loop does not send the same state twice.
         """
         statuses = self._statuses()
-        if any(status.needs_retry for status in statuses) and not self._retrying.locked():
+        if any(status.needs_retry for status in statuses) and not self._retry_lock.locked():
             threading.Thread(target=self.retry_loads, name="tondo:reload", daemon=True).start()
         return statuses
 
@@ -129,20 +131,25 @@ class ModelSlots:
 
         The cache applies backoff. A retry does not block new desired states.
         """
-        with self._retrying:
+        with self._retry_lock:
             failed_models = {status.name for status in self._statuses() if status.needs_retry}
             has_loaded = False
-            for model in (model for model in self._desired.models if model.name in failed_models):
+            for model in (
+                model for model in self._desired_state.models if model.name in failed_models
+            ):
                 try:
-                    self._cache.load(with_size(model)).result()
+                    self._cache.load(with_memory_estimate(model)).result()
                     has_loaded = True
                 except Exception as error:
                     _log.debug("model not reloaded: %s", error, extra={"model": model.name})
             if has_loaded:
-                self.apply(self._desired)
+                self.apply(self._desired_state)
 
     def _statuses(self) -> list[SlotStatus]:
-        return [self._status(model, self._slots[model.name]) for model in self._desired.models]
+        return [
+            self._slot_status(model, self._slots[model.name])
+            for model in self._desired_state.models
+        ]
 
     def close(self) -> None:
         """Stops loading models."""
@@ -157,7 +164,7 @@ class ModelSlots:
         return {model.name: slots[model.name] for model in models}
 
     def _advance_slot(self, slot: _Slot, desired_model: DesiredModel) -> _Slot:
-        if not self._place.has(desired_model.name, desired_model.tier):
+        if not self._placement.serves_model(desired_model.name, desired_model.tier):
             return _Slot(desired_model)
         old_version = slot.current
         is_same_version = old_version is not None and old_version.key == desired_model.key
@@ -166,9 +173,12 @@ class ModelSlots:
             desired_model.tier != PINNED_TIER or self._cache.peek(desired_model.key) is not None
         ):
             return _Slot(desired_model, slot.previous)
-        is_optional = desired_model.tier != PINNED_TIER and desired_model.arm in (CURRENT, SHADOW)
+        is_optional = desired_model.tier != PINNED_TIER and desired_model.arm in (
+            CURRENT_ARM,
+            SHADOW,
+        )
         if old_version is None and is_optional and not self._cache.fits(desired_model):
-            self._foresee(desired_model)
+            self._preload_runtime(desired_model)
             return _Slot(desired_model)
         try:
             self._cache.load(desired_model).result()
@@ -186,11 +196,15 @@ class ModelSlots:
         local_models = [
             model
             for model in (*current_models, *incoming_models)
-            if self._place.has(model.name, model.tier)
+            if self._placement.serves_model(model.name, model.tier)
         ]
-        split_models = {model_of(m.name) for m in local_models if m.arm not in (CURRENT, SHADOW)}
+        split_models = {
+            strip_arm_suffix(m.name) for m in local_models if m.arm not in (CURRENT_ARM, SHADOW)
+        }
         pinned_keys = {
-            m.key for m in local_models if m.tier == PINNED_TIER or model_of(m.name) in split_models
+            m.key
+            for m in local_models
+            if m.tier == PINNED_TIER or strip_arm_suffix(m.name) in split_models
         }
         self._cache.keep(
             {model.key for model in (*current_models, *previous_models, *incoming_models)},
@@ -207,25 +221,28 @@ class ModelSlots:
             service = self._load_service(data)
             # The current definition replaces that of a model which happens to be in memory.
             services[service.plan.service] = service
-        current_names = {model.name for model in desired_state.models if model.arm == CURRENT}
+        current_names = {model.name for model in desired_state.models if model.arm == CURRENT_ARM}
         failed_models = frozenset(current_names - models.keys())
         return Loaded(
             models, services, failed_models, self._build_trials(desired_state.splits, models)
         )
 
-    def _build_trials(self, splits: Collection[Split], models: Collection[str]) -> dict[str, Trial]:
+    def _build_trials(
+        self, splits: Collection[Split], models: Collection[str]
+    ) -> dict[str, ActiveSplit]:
         """Returns a trial for each split, reusing the trials of unchanged splits."""
         trials = self._predictor.loaded.trials
         unchanged_trials = {name: trial for name, trial in trials.items() if trial.split in splits}
-        self._shadows.count = max(sum(split.shadowed for split in splits), 1)
+        self._shadow_worker.count = max(sum(split.shadowed for split in splits), 1)
         now, load = self._predictor.clock.now(), self._cache.load
         return {
-            split.model: unchanged_trials.get(split.model) or Trial(split, self._shadows, load, now)
+            split.model: unchanged_trials.get(split.model)
+            or ActiveSplit(split, self._shadow_worker, load, now)
             for split in splits
             if split.model in models
         }
 
-    def _status(self, desired_model: DesiredModel, slot: _Slot) -> SlotStatus:
+    def _slot_status(self, desired_model: DesiredModel, slot: _Slot) -> SlotStatus:
         current_model, previous_model = slot.current, slot.previous
         failure = None if current_model is None else self._cache.failure(current_model.key)
         model = None if current_model is None else self._cache.peek(current_model.key)
@@ -242,12 +259,12 @@ class ModelSlots:
             reason=slot.reason or warning if failure is None else format_error_reason(failure),
             loaded=model is not None,
             evidence=self._predictor.evidence(desired_model.name),
-            generation=self._desired.generation,
+            generation=self._desired_state.generation,
             transient=slot.transient if failure is None else is_transient(failure),
         )
 
 
-def with_size(model: DesiredModel) -> DesiredModel:
+def with_memory_estimate(model: DesiredModel) -> DesiredModel:
     """Fills in a model's memory usage from its package size, if it was not measured."""
     if model.bytes:
         return model

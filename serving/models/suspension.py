@@ -18,9 +18,9 @@ from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
 from tondo.features.system.breaker import run_in_thread
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.arms.split import model_of
+from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.inputs.policy import Policies, ServingPolicy
-from tondo.serving.models.model import Check
+from tondo.serving.models.model import HealthProbe
 
 _LAST_5_MASK, _LAST_32_MASK = (1 << 5) - 1, (1 << 32) - 1
 _BAD_CALL_THRESHOLD = 16
@@ -30,7 +30,7 @@ _log = logging.getLogger("tondo.serving")
 T = TypeVar("T")
 
 
-class WatchedModels:
+class ModelCircuitBreaker:
     """Routes model calls through a circuit breaker that suspends broken models.
 
     A model is tracked from its first failed or slow call until 32 consecutive calls succeed in
@@ -40,35 +40,39 @@ class WatchedModels:
     def __init__(self, clock: Clock, policies: Policies) -> None:
         self._clock = clock
         self._policies = policies
-        self._records: dict[str, _ModelHealth] = {}
+        self._health_by_model: dict[str, _ModelHealth] = {}
 
     def with_policies(
         self, policies: Policies, is_unchanged: Callable[[str], bool]
-    ) -> WatchedModels:
+    ) -> ModelCircuitBreaker:
         """Returns a copy with new policies that retains the history of unchanged models."""
-        breaker = WatchedModels(self._clock, policies)
-        breaker._records = {n: health for n, health in [*self._records.items()] if is_unchanged(n)}
+        breaker = ModelCircuitBreaker(self._clock, policies)
+        breaker._health_by_model = {
+            n: health for n, health in [*self._health_by_model.items()] if is_unchanged(n)
+        }
         return breaker
 
-    def call(self, name: str, check: Check | None, work: Callable[..., T], *arguments: object) -> T:
+    def call(
+        self, name: str, check: HealthProbe | None, work: Callable[..., T], *arguments: object
+    ) -> T:
         """Calls a model. Raises Unavailable immediately if the model is suspended."""
-        health = self._records.get(name)
+        health = self._health_by_model.get(name)
         if health is not None:
-            return self._call_watched(health, check, partial(work, *arguments))
+            return self._call_and_record(health, check, partial(work, *arguments))
         try:
             return work(*arguments)
         except Exception as error:
-            if _is_suspicious(error, check):
+            if _may_be_model_fault(error, check):
                 self._get_health(name).note(is_bad=True)
             raise
 
-    def took(self, name: str, latency_us: int) -> None:
+    def record_latency(self, name: str, latency_us: int) -> None:
         """Records a call's latency, and starts tracking the model if the call was too slow."""
-        if name not in self._records and latency_us >= self._slow_threshold_us(name):
+        if name not in self._health_by_model and latency_us >= self._slow_threshold_us(name):
             self._get_health(name).note(is_bad=True)
 
-    def _call_watched(
-        self, health: _ModelHealth, check: Check | None, function: Callable[[], T]
+    def _call_and_record(
+        self, health: _ModelHealth, check: HealthProbe | None, function: Callable[[], T]
     ) -> T:
         name = health.name
         if health.is_suspended:
@@ -85,7 +89,7 @@ class WatchedModels:
         try:
             return function()
         except Exception as error:
-            is_bad = _is_suspicious(error, check)
+            is_bad = _may_be_model_fault(error, check)
             raise
         finally:
             is_suspect = health.note(
@@ -96,11 +100,11 @@ class WatchedModels:
             elif is_suspect and check is not None:
                 health.start_check(check, self._budget_us(name))
             elif health.is_clean:
-                self._records.pop(name, None)
+                self._health_by_model.pop(name, None)
 
     def _budget_us(self, name: str) -> int:
         return (
-            self._policies.get(name) or self._policies.get(model_of(name), _DEFAULT_POLICY)
+            self._policies.get(name) or self._policies.get(strip_arm_suffix(name), _DEFAULT_POLICY)
         ).budget_us
 
     def _slow_threshold_us(self, name: str) -> int:
@@ -108,7 +112,7 @@ class WatchedModels:
         return max(self._budget_us(name), current_deadline().left())
 
     def _get_health(self, name: str) -> _ModelHealth:
-        return self._records.setdefault(name, _ModelHealth(name, self._clock))
+        return self._health_by_model.setdefault(name, _ModelHealth(name, self._clock))
 
 
 class _ModelHealth:
@@ -120,13 +124,15 @@ class _ModelHealth:
         self.reason = ""
         self._clock = clock
         self._lock = threading.Lock()
-        self._bad_calls = 0  # one bit for each of the last 32 calls, set if it failed or was late
+        self._bad_call_bits = (
+            0  # one bit for each of the last 32 calls, set if it failed or was late
+        )
         self._is_checking = False
-        self._checked_at = self._good_checks = 0
+        self._checked_at = self._passed_check_count = 0
 
     @property
     def is_clean(self) -> bool:
-        return not (self._bad_calls or self.is_suspended or self._is_checking)
+        return not (self._bad_call_bits or self.is_suspended or self._is_checking)
 
     def note(self, is_bad: bool) -> bool:
         """Records a call's outcome and returns whether the failure threshold was reached.
@@ -134,7 +140,9 @@ class _ModelHealth:
         The threshold is five consecutive failed or slow calls, or half of the last 32.
         """
         with self._lock:
-            bad_call_bits = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32_MASK
+            bad_call_bits = self._bad_call_bits = (
+                self._bad_call_bits << 1 | is_bad
+            ) & _LAST_32_MASK
         return is_bad and (
             bad_call_bits & _LAST_5_MASK == _LAST_5_MASK
             or bad_call_bits.bit_count() >= _BAD_CALL_THRESHOLD
@@ -143,10 +151,10 @@ class _ModelHealth:
     def suspend(self, reason: str) -> None:
         if not self.is_suspended:
             _log.error("model suspended: %s", reason, extra={"model": self.name})
-        self._good_checks, self._checked_at = 0, self._clock.now()
+        self._passed_check_count, self._checked_at = 0, self._clock.now()
         self.reason, self.is_suspended = reason, True
 
-    def start_check(self, check: Check, budget_us: int) -> None:
+    def start_check(self, check: HealthProbe, budget_us: int) -> None:
         """Starts a background health check unless one is already running.
 
         A suspended model is checked at most once per second.
@@ -156,9 +164,9 @@ class _ModelHealth:
             if self._is_checking or (self.is_suspended and 0 <= now - self._checked_at < SECOND):
                 return
             self._is_checking, self._checked_at = True, now
-        run_in_thread(partial(self._check, check, budget_us))
+        run_in_thread(partial(self._run_health_check, check, budget_us))
 
-    def _check(self, check: Check, budget_us: int) -> None:
+    def _run_health_check(self, check: HealthProbe, budget_us: int) -> None:
         try:
             # Other threads can delay one attempt, but hardly two.
             if all(check() * SECOND >= budget_us for _ in range(2)):
@@ -174,12 +182,12 @@ class _ModelHealth:
 
     def _record_success(self) -> None:
         with self._lock:
-            self._good_checks += 1
-            if not self.is_suspended or self._good_checks >= _CHECKS_TO_RESUME:
-                self.is_suspended, self._bad_calls = False, 0
+            self._passed_check_count += 1
+            if not self.is_suspended or self._passed_check_count >= _CHECKS_TO_RESUME:
+                self.is_suspended, self._bad_call_bits = False, 0
 
 
-def _is_suspicious(error: Exception, check: Check | None) -> bool:
+def _may_be_model_fault(error: Exception, check: HealthProbe | None) -> bool:
     """Whether an error may be the model's fault, rather than the request's or a store's.
 
     A timeout counts only if a health check can distinguish a hung model from a short client

@@ -88,7 +88,7 @@ class Histogram:
         out_of_range_count = None
         if self.codes and self.limits is not None:
             out_of_range_count = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
-            values = np.where(is_new_code(values, self.codes, self.limits[0]), np.inf, values)
+            values = np.where(new_code_mask(values, self.codes, self.limits[0]), np.inf, values)
         base_histogram, outside, top_unknown_count = (
             histogram_of(values, self.edges),
             values[:0],
@@ -104,7 +104,7 @@ class Histogram:
         )
 
 
-def is_new_code(
+def new_code_mask(
     values: NDArray[np.floating], codes: Sequence[float], lower_limit: float
 ) -> NDArray[np.bool_]:
     """Returns a mask of unknown codes above the lower limit, which count as out of range."""
@@ -275,7 +275,9 @@ def check_segments(
     )
     alpha = policy.alpha / max(1, check_count)
     features = [
-        _compare((name, segment), baselines[segment][name], windows[segment][name], alpha, policy)
+        _measure_drift(
+            (name, segment), baselines[segment][name], windows[segment][name], alpha, policy
+        )
         for segment, name in testable_pairs
     ]
     features.sort(key=lambda feature: -feature.psi)
@@ -331,11 +333,11 @@ def _has_enough_rows(window: Histogram | None, policy: DriftPolicy) -> bool:
     return window is not None and window.total >= policy.min_rows
 
 
-def _compare(
+def _measure_drift(
     key: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
     top_unknown_count = window.commonest if reference.has_texts else None
-    missing_floor = _missing_floor(reference, window, alpha, policy)
+    missing_floor = _min_missing_rate_change(reference, window, alpha, policy)
     # Rare codes raise the expected share of new values, but not of those past the range.
     outlier_count = min(reference.outside, math.ceil(_MAX_OUTLIER_FRACTION * reference.present))
     range_reference = replace(reference, codes=(), outside=outlier_count)
@@ -346,7 +348,7 @@ def _compare(
         psi_threshold=max(psi_threshold(reference, window, alpha), policy.psi_floor),
         missing=_missing_rate(window),
         missing_reference=_missing_rate(reference),
-        missing_threshold=max(_missing_threshold(reference, window, alpha), missing_floor),
+        missing_threshold=max(_missing_rate_threshold(reference, window, alpha), missing_floor),
         rows=window.total,
         outside=None if reference.limits is None else window.outside / max(1, window.present),
         outside_threshold=_out_of_range_threshold(reference, window, alpha, policy.outside_floor),
@@ -403,7 +405,7 @@ def _out_of_range_threshold(
     )
 
 
-def _missing_floor(
+def _min_missing_rate_change(
     reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> float:
     """Returns the smallest change in the missing rate that is reported as drift.
@@ -421,7 +423,7 @@ def _missing_floor(
     )
 
 
-def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:
+def _missing_rate_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:
     pooled_rate = (reference.missing + window.missing) / max(1, reference.total + window.total)
     error = math.sqrt(
         pooled_rate * (1 - pooled_rate) * (1 / max(1, reference.total) + 1 / window.total)

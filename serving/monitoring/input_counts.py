@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.language.expressions import Col
-from tondo.serving.monitoring.drift import Histogram, is_new_code
+from tondo.serving.monitoring.drift import Histogram, new_code_mask
 from tondo.training.package.answer import Answer
 from tondo.training.package.baseline import Baseline, Bins
 from tondo.training.package.columns import MatrixColumn
@@ -28,7 +28,7 @@ NamedCounts = tuple[tuple[str, ...], Counts]
 """The names of inputs and scores, and a row of counts for each."""
 InputObserver = Callable[[Matrix, NDArray[np.float64]], None]
 """A callback that receives a request's feature matrix and scores."""
-SCORE = "score"
+SCORE_COLUMN = "score"
 """The name of the model's own score among the columns of a monitor."""
 _MAX_BUFFERED_ROWS = 32
 """Requests with more rows than this are counted inline."""
@@ -45,7 +45,7 @@ _MIN_EDGE_STEPS = 128
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class WatchedColumns:
+class MonitoredColumns:
     """A model's monitored columns: its scores, and the inputs with a training histogram.
 
     Attributes:
@@ -97,7 +97,7 @@ class WatchedColumns:
         edges_by_row = [*self.edges.values()] if self.codes else []
         for row, codes in self.codes:
             edges = edges_by_row[row]
-            is_new = is_new_code(values[row], codes, edges[0]) & (values[row] <= edges[-2])
+            is_new = new_code_mask(values[row], codes, edges[0]) & (values[row] <= edges[-2])
             bins[row, is_new] = len(edges)
         bins += np.arange(0, len(values) * width, width)[:, None]
         return np.bincount(bins.ravel(), minlength=len(values) * width).reshape(-1, width)
@@ -105,19 +105,19 @@ class WatchedColumns:
 
 def score_name(part: str) -> str:
     """Returns the monitor column name for an output part; "" means a scalar output."""
-    return f"{SCORE}[{part}]" if part else SCORE
+    return f"{SCORE_COLUMN}[{part}]" if part else SCORE_COLUMN
 
 
-def watched_columns(
+def select_monitored_columns(
     columns: Sequence[MatrixColumn], baseline: Baseline, output_spec: Answer
-) -> WatchedColumns:
+) -> MonitoredColumns:
     """Returns a model's monitored columns. Derived inputs have no histogram."""
     feature_names = [name for column in columns for name in _feature_names(column)]
     indexes = {name: index for index, name in enumerate(feature_names) if name in baseline.features}
     input_edges = _float32_edges({name: baseline.features[name] for name in indexes})
     score_edges = _float32_edges(baseline.scores)
     codes = (baseline.features[name].codes for name in input_edges)
-    return WatchedColumns(
+    return MonitoredColumns(
         {**input_edges, **{score_name(part): edges for part, edges in score_edges.items()}},
         np.array([indexes[name] for name in input_edges], np.intp),
         tuple(score_edges),
@@ -180,15 +180,15 @@ def _float32_edges(histograms: Mapping[str, Bins]) -> dict[str, Matrix]:
             limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
         if (
             np.isfinite(edges32).all()
-            and _resolves_bins(edges64, edges32)
-            and _resolves_range(limits)
+            and _can_resolve_bins(edges64, edges32)
+            and _can_resolve_range(limits)
         ):
             new_code_edge = np.array([np.inf] if bins.codes else [], np.float32)
             edges_by_name[name] = np.concatenate([limits[:1], edges32, limits[1:], new_code_edge])
     return edges_by_name
 
 
-def _resolves_range(limits: Matrix) -> bool:
+def _can_resolve_range(limits: Matrix) -> bool:
     """Whether float32 is precise enough to detect out-of-range values."""
     if not limits.size or not np.isfinite(limits).all():
         return True
@@ -198,7 +198,7 @@ def _resolves_range(limits: Matrix) -> bool:
     )
 
 
-def _resolves_bins(edges64: NDArray[np.float64], edges32: Matrix) -> bool:
+def _can_resolve_bins(edges64: NDArray[np.float64], edges32: Matrix) -> bool:
     """Whether float32 is precise enough to distinguish adjacent bins."""
     steps = np.spacing(np.abs(edges32))
     if len(edges64) == 1:  # the bins may be two whole numbers
@@ -211,7 +211,7 @@ class _PendingRequests:
     """A model's buffered inputs and scores that have not been counted yet."""
 
     digest: str
-    columns: WatchedColumns
+    columns: MonitoredColumns
     requests: deque[tuple[Matrix, NDArray[np.float64]]] = field(default_factory=deque)
 
 
@@ -219,65 +219,65 @@ class InputCounts:
     """Accumulates a replica's input and score histograms, keyed by package digest."""
 
     def __init__(self) -> None:
-        self._waiting: set[_PendingRequests] = set()
-        self._bytes = 0
-        self._counting, self._adding = threading.Lock(), threading.Lock()
+        self._pending_buffers: set[_PendingRequests] = set()
+        self._buffered_bytes = 0
+        self._count_lock, self._add_lock = threading.Lock(), threading.Lock()
         self._counts: dict[str, NamedCounts] = {}
 
-    def of(self, digest: str, columns: WatchedColumns) -> InputObserver:
+    def create_observer(self, digest: str, columns: MonitoredColumns) -> InputObserver:
         """Returns a callback that records a model's inputs and scores."""
         buffer = _PendingRequests(digest, columns)
         requests = buffer.requests
 
         def observe(matrix: Matrix, scores: NDArray[np.float64]) -> None:
             if len(matrix) > _MAX_BUFFERED_ROWS:
-                self._add(digest, columns, matrix, scores)
+                self._add_counts(digest, columns, matrix, scores)
                 return
             requests.append((matrix, scores))
             # Added after the request, so that a count in another thread cannot miss it.
-            self._waiting.add(buffer)
+            self._pending_buffers.add(buffer)
             # Threads may lose an addition, which only delays the count.
-            self._bytes += matrix.nbytes + scores.nbytes + _OVERHEAD_BYTES
+            self._buffered_bytes += matrix.nbytes + scores.nbytes + _OVERHEAD_BYTES
 
         return observe
 
     def flush(self) -> None:
         """Counts the buffered requests once enough have accumulated."""
-        with self._counting:
-            for buffer in [*self._waiting]:
+        with self._count_lock:
+            for buffer in [*self._pending_buffers]:
                 while len(buffer.requests) >= _BATCH_SIZE:
-                    self._count(buffer)
-            if self._bytes >= _FLUSH_BYTES:
+                    self._count_pending(buffer)
+            if self._buffered_bytes >= _FLUSH_BYTES:
                 self._count_all()
 
     def take(self) -> dict[str, NamedCounts]:
         """Returns the counts and resets them to zero."""
-        with self._counting:
+        with self._count_lock:
             self._count_all()
-        with self._adding:
+        with self._add_lock:
             counts, self._counts = self._counts, {}
         return counts
 
     def _count_all(self) -> None:
-        self._bytes = 0
-        for buffer in [*self._waiting]:
-            self._waiting.discard(buffer)
+        self._buffered_bytes = 0
+        for buffer in [*self._pending_buffers]:
+            self._pending_buffers.discard(buffer)
             while buffer.requests:
-                self._count(buffer)
+                self._count_pending(buffer)
 
-    def _count(self, buffer: _PendingRequests) -> None:
+    def _count_pending(self, buffer: _PendingRequests) -> None:
         count = min(len(buffer.requests), _BATCH_SIZE)
         matrices, outputs = zip(*(buffer.requests.popleft() for _ in range(count)), strict=True)
         matrix, scores = np.concatenate(matrices), np.concatenate(outputs)
-        self._bytes -= matrix.nbytes + scores.nbytes + count * _OVERHEAD_BYTES
-        self._add(buffer.digest, buffer.columns, matrix, scores)
+        self._buffered_bytes -= matrix.nbytes + scores.nbytes + count * _OVERHEAD_BYTES
+        self._add_counts(buffer.digest, buffer.columns, matrix, scores)
 
-    def _add(
-        self, digest: str, columns: WatchedColumns, matrix: Matrix, scores: NDArray[np.float64]
+    def _add_counts(
+        self, digest: str, columns: MonitoredColumns, matrix: Matrix, scores: NDArray[np.float64]
     ) -> None:
         for start in range(0, len(matrix), _BATCH_SIZE):
             row_slice = slice(start, start + _BATCH_SIZE)
             new_counts = columns.counts(matrix[row_slice], scores[row_slice])
-            with self._adding:
+            with self._add_lock:
                 names, previous_counts = self._counts.get(digest, (tuple(columns.edges), 0))
                 self._counts[digest] = names, previous_counts + new_counts

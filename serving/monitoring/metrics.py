@@ -18,7 +18,7 @@ ResponseLatencies = Mapping[tuple[str, int], Sequence[float]]
 """Response latencies (ms) by operation and status."""
 NO_LABELS: Mapping[str, str] = MappingProxyType({})
 T = TypeVar("T")
-_CAPACITY = 200_000
+_BUFFER_CAPACITY = 200_000
 _BATCH_SIZE, _PAUSE_S = 64, 0.001
 """Ray takes 3 µs per value, so export in batches with pauses to avoid stalling requests."""
 _log = logging.getLogger("tondo.serving")
@@ -55,17 +55,19 @@ class BatchedMetrics:
         show: Callable[[ResponseLatencies], None] = lambda latencies: None,
     ) -> None:
         self._exporter = exporter
-        self._also = flush_callbacks
-        self._show = show
+        self._flush_callbacks = flush_callbacks
+        self._on_responses = show
         # Bounded: without flushes, the oldest samples are dropped.
-        self._answers: deque[tuple[str, int, float]] = deque(maxlen=_CAPACITY)
-        self._states: deque[list[str]] = deque(maxlen=_CAPACITY)
-        self._values: deque[int] = deque(maxlen=_CAPACITY)
-        self._counted: deque[tuple[str, tuple[tuple[str, str], ...]]] = deque(maxlen=_CAPACITY)
+        self._responses: deque[tuple[str, int, float]] = deque(maxlen=_BUFFER_CAPACITY)
+        self._feature_states: deque[list[str]] = deque(maxlen=_BUFFER_CAPACITY)
+        self._values: deque[int] = deque(maxlen=_BUFFER_CAPACITY)
+        self._counter_events: deque[tuple[str, tuple[tuple[str, str], ...]]] = deque(
+            maxlen=_BUFFER_CAPACITY
+        )
 
     def answered(self, route: str, status: int, latency_us: float) -> None:
         """Records a completed request's status and latency."""
-        self._answers.append((route, status, latency_us))
+        self._responses.append((route, status, latency_us))
 
     def states(self, states: list[str]) -> None:
         """Records the states of served features. The list is not copied."""
@@ -73,24 +75,24 @@ class BatchedMetrics:
         if states.count("value") == len(states):
             self._values.append(len(states))
         else:
-            self._states.append(states)
+            self._feature_states.append(states)
 
     def count(self, name: str, **labels: str) -> None:
         """Counts a rare event. Labels must have low cardinality."""
-        self._counted.append((name, tuple(labels.items())))
+        self._counter_events.append((name, tuple(labels.items())))
 
     def flush(self) -> None:
         """Exports everything recorded since the last flush."""
-        self._flush_responses(_drain(self._answers))
-        for (name, labels), amount in Counter(_drain(self._counted)).items():
+        self._flush_responses(_drain(self._responses))
+        for (name, labels), amount in Counter(_drain(self._counter_events)).items():
             self._exporter.count(name, amount, dict(labels))
         values = sum(_drain(self._values))
         counts = Counter({"value": values} if values else {})
-        for states in _drain(self._states):
+        for states in _drain(self._feature_states):
             counts.update(states)
         for state, amount in counts.items():
             self._exporter.count("tondo_feature_states_total", amount, {"state": state})
-        for flush in self._also:
+        for flush in self._flush_callbacks:
             flush()
 
     def start(self, interval_s: float = 1.0) -> threading.Event:
@@ -112,7 +114,7 @@ class BatchedMetrics:
         latencies = defaultdict[tuple[str, int], list[float]](list)
         for route, status, latency_us in responses:
             latencies[route, status].append(latency_us / 1_000)
-        self._show(latencies)
+        self._on_responses(latencies)
         for (route, status), samples in latencies.items():
             labels = {"route": route, "status": str(status)}
             self._exporter.count("tondo_requests_total", len(samples), labels)

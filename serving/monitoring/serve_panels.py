@@ -12,21 +12,21 @@ from tondo.serving.web.routes import ROUTES
 
 _MAX_SAMPLES = 100
 """The latency samples exported per route, status and flush. Ray records them one by one."""
-_GRPC, _HANDLE = "grpc_", "handle_"
-_ROUTES = {route.operation: (route.method, route.path) for route in reversed(ROUTES)}
-_ROUTES["predict_lines"] = _ROUTES["predict"]
+_GRPC_PREFIX, _HANDLE_PREFIX = "grpc_", "handle_"
+_ROUTES_BY_OPERATION = {route.operation: (route.method, route.path) for route in reversed(ROUTES)}
+_ROUTES_BY_OPERATION["predict_lines"] = _ROUTES_BY_OPERATION["predict"]
 
 
-class ServePanels:
+class ServeDashboardMetrics:
     """Emits Serve's metrics. The exporter adds application, deployment and replica labels."""
 
     def __init__(self, exporter: MetricsExporter) -> None:
         self._exporter = exporter
 
-    def answered(self, answers: ResponseLatencies) -> None:
+    def export_responses(self, answers: ResponseLatencies) -> None:
         """Exports counts and latencies for a batch of responses."""
         for (operation, status), latencies in answers.items():
-            if not operation.startswith(_HANDLE):  # Serve has counted the call
+            if not operation.startswith(_HANDLE_PREFIX):  # Serve has counted the call
                 self._export(operation, status, latencies)
 
     def in_flight(self, request_count: int) -> None:
@@ -40,9 +40,9 @@ class ServePanels:
 
     def _export(self, operation: str, status: int, latencies: Sequence[float]) -> None:
         protocol, request_count = "http", len(latencies)
-        method, route = _ROUTES.get(operation, ("", ""))
-        if operation.startswith(_GRPC):
-            protocol, method, route = "grpc", operation.removeprefix(_GRPC), ""
+        method, route = _ROUTES_BY_OPERATION.get(operation, ("", ""))
+        if operation.startswith(_GRPC_PREFIX):
+            protocol, method, route = "grpc", operation.removeprefix(_GRPC_PREFIX), ""
         request_labels, code = {"method": method, "route": route}, str(status)
         count, observe = self._exporter.count, self._exporter.observe
         count(

@@ -18,8 +18,13 @@ from dataclasses import dataclass
 import orjson
 
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import Version
-from tondo.serving.prediction_logs.records import PredictionEntry, batch, origin_of, pack_entry
+from tondo.serving.models.model import RespondingVersion
+from tondo.serving.prediction_logs.records import (
+    PredictionEntry,
+    build_batch_origin,
+    pack_batch,
+    pack_entry,
+)
 from tondo.serving.prediction_logs.spool import SpoolSink
 
 _log = logging.getLogger("tondo.serving")
@@ -36,7 +41,7 @@ class _PackedEntry:
     The entry does not reference the model, so the model can be evicted before it is written.
     """
 
-    version: Version
+    version: RespondingVersion
     plan: RequestShape
     rows: int
     packed: bytes
@@ -51,7 +56,7 @@ class LogCounts:
     waiting: int
 
 
-class NoLog:
+class NullPredictionLog:
     """A no-op prediction log, used when logging is disabled."""
 
     def record(self, entry: PredictionEntry) -> None:
@@ -68,22 +73,22 @@ class BufferedLog:
 
     def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
         self._sink = sink
-        self._bound = int(rate * _HASH_RANGE)
+        self._sample_threshold = int(rate * _HASH_RANGE)
         self._capacity = capacity
         self._records: deque[_PackedEntry] = deque()
-        self._writing = threading.Lock()
-        self._stop = threading.Event()
+        self._write_lock = threading.Lock()
+        self._stop_event = threading.Event()
         # These counts change in the threads that answer, the others only in the one that writes.
-        self._counting = threading.Lock()
-        self._taken = self._refused = 0
+        self._count_lock = threading.Lock()
+        self._accepted_rows = self._rejected_rows = 0
         self._reason: Exception | None = None
-        self._written = self._failed = self._reported = 0
+        self._written_rows = self._failed_rows = self._reported_rejections = 0
         self._thread: threading.Thread | None = None
         self.writes_through = False
 
     def record(self, entry: PredictionEntry) -> None:
         """Buffers a prediction, or counts it as dropped if the buffer is full."""
-        if self._bound < _HASH_RANGE and not _is_sampled(entry, self._bound):
+        if self._sample_threshold < _HASH_RANGE and not _is_sampled(entry, self._sample_threshold):
             return
         rows = len(entry.rows)
         try:
@@ -91,9 +96,9 @@ class BufferedLog:
         except Exception as error:
             self._count_dropped(rows, error)
             return
-        with self._counting:
+        with self._count_lock:
             has_room = self._buffered_rows() < self._capacity
-            self._taken += rows if has_room else 0
+            self._accepted_rows += rows if has_room else 0
         if has_room:
             self._records.append(record)
         else:
@@ -110,44 +115,46 @@ class BufferedLog:
 
     def flush(self) -> LogCounts:
         """Writes all buffered records and returns the cumulative row counts."""
-        with self._writing:
-            for batch in self._batches():
+        with self._write_lock:
+            for batch in self._drain_batches():
                 self._write(batch)
             self._log_dropped()
         return self.counts()
 
     def counts(self) -> LogCounts:
         """Returns the written, dropped and buffered row counts."""
-        return LogCounts(self._written, self._failed + self._refused, self._buffered_rows())
+        return LogCounts(
+            self._written_rows, self._failed_rows + self._rejected_rows, self._buffered_rows()
+        )
 
     def close(self) -> LogCounts:
         """Stops the thread and writes the remaining records."""
-        self._stop.set()
+        self._stop_event.set()
         if self._thread is not None:
             self._thread.join()
         return self.flush()
 
     def _buffered_rows(self) -> int:
-        return self._taken - self._written - self._failed
+        return self._accepted_rows - self._written_rows - self._failed_rows
 
     def _count_dropped(self, rows: int, reason: Exception) -> None:
-        with self._counting:
-            self._refused += rows
+        with self._count_lock:
+            self._rejected_rows += rows
             self._reason = reason
 
     def _log_dropped(self) -> None:
         """Logs the number of dropped rows once per flush, to avoid flooding the log."""
-        rejected_rows = self._refused
-        if rejected_rows > self._reported:
-            rows = rejected_rows - self._reported
+        rejected_rows = self._rejected_rows
+        if rejected_rows > self._reported_rejections:
+            rows = rejected_rows - self._reported_rejections
             _log.error("predictions dropped", exc_info=self._reason, extra={"rows": rows})
-            self._reported = rejected_rows
+            self._reported_rejections = rejected_rows
 
     def _run(self, interval_s: float) -> None:
-        while not self._stop.wait(interval_s):
+        while not self._stop_event.wait(interval_s):
             self.flush()
 
-    def _batches(self) -> Iterator[list[_PackedEntry]]:
+    def _drain_batches(self) -> Iterator[list[_PackedEntry]]:
         """Yields the buffered records in batches, deferring new arrivals to avoid tiny files."""
         pending_count = len(self._records)
         for start in range(0, pending_count, _BATCH_SIZE):
@@ -157,12 +164,12 @@ class BufferedLog:
         for records in _group_by_model(pending_records):
             version, rows = records[0].version, sum(record.rows for record in records)
             try:
-                origin = origin_of(version, records[0].plan)
-                payload = batch(origin, (record.packed for record in records))
+                origin = build_batch_origin(version, records[0].plan)
+                payload = pack_batch(origin, (record.packed for record in records))
                 self._sink.write(table_name(version.family), origin.columns, payload)
-                self._written += rows
+                self._written_rows += rows
             except Exception as error:
-                self._failed += rows
+                self._failed_rows += rows
                 _log.error("predictions dropped", exc_info=error, extra={"rows": rows})
 
 
@@ -171,7 +178,7 @@ def table_name(family: str) -> str:
     return LOG_PREFIX + "".join(c if c.isalnum() else "_" for c in family)
 
 
-def family_table(name: str) -> str:
+def base_table_name(name: str) -> str:
     """Returns a family's base prediction table, given the name of any of its variants."""
     return _VARIANT_SUFFIX.sub("", name)
 

@@ -23,8 +23,8 @@ import pyarrow as pa
 from tondo.features.online import Served
 from tondo.features.online.served import ServedBatch
 from tondo.features.values.dtypes import DType, to_arrow
-from tondo.serving.inputs.plan import RequestShape, position_data
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.inputs.plan import RequestShape, serialize_position
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.training.package.answer import PREDICTION
 
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
@@ -60,7 +60,7 @@ class PredictionEntry:
     """The prediction log entry for one request. Timestamps are in UTC µs."""
 
     request_id: str
-    version: Version
+    version: RespondingVersion
     plan: RequestShape
     rows: Sequence[dict[str, object]]
     logged_at: int
@@ -99,7 +99,7 @@ class BatchOrigin:
         return hashlib.sha256(orjson.dumps(types)).hexdigest()[:16]
 
 
-def origin_of(version: Version, plan: RequestShape) -> BatchOrigin:
+def build_batch_origin(version: RespondingVersion, plan: RequestShape) -> BatchOrigin:
     """Builds the batch header for a model version."""
     return BatchOrigin(
         plan.service,
@@ -128,9 +128,9 @@ def pack_entry(entry: PredictionEntry) -> bytes:
     )
 
 
-def batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
+def pack_batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
     """Concatenates a header and serialized records into a batch."""
-    return b"".join((_packer().pack(astuple(origin)), *records))
+    return b"".join((_get_packer().pack(astuple(origin)), *records))
 
 
 def read_batch(payload: bytes) -> pa.Table:
@@ -138,11 +138,11 @@ def read_batch(payload: bytes) -> pa.Table:
     stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
     stream.feed(payload)
     origin = BatchOrigin(*next(stream))
-    tables = (_build_table(origin, records) for records in _chunks(stream))
+    tables = (_build_table(origin, records) for records in _chunk_records(stream))
     return pa.concat_tables([origin.schema.empty_table(), *tables])
 
 
-def _chunks(stream: Iterable[Any]) -> Iterator[list[Any]]:
+def _chunk_records(stream: Iterable[Any]) -> Iterator[list[Any]]:
     """Groups records into chunks of a few thousand rows."""
     records: list[Any] = []
     rows = 0
@@ -172,7 +172,7 @@ def _pack_record(entry: PredictionEntry, start: int) -> bytes:
         scored_batch.degradation.level,
     )
     record = *header, entry.rows[chunk], scored_batch.predictions[chunk], encoded_features
-    content: bytes = _packer().pack(record)
+    content: bytes = _get_packer().pack(record)
     return content
 
 
@@ -208,7 +208,7 @@ class _Packers(threading.local):
 _packers = _Packers()
 
 
-def _packer() -> Any:
+def _get_packer() -> Any:
     return _packers.packer
 
 
@@ -246,7 +246,9 @@ def _decode_rows(
                 _to_json({name: row[name] for name in origin.keys}),
                 _to_json({name: row[name] for name in origin.fields}),
                 prediction,
-                _to_json({role: position_data(*position) for role, position in positions.items()}),
+                _to_json(
+                    {role: serialize_position(*position) for role, position in positions.items()}
+                ),
                 states or ("value",) * len(values),
                 substitutes or ("none",) * len(values),
             ),

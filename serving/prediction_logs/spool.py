@@ -24,8 +24,8 @@ import pyarrow as pa
 from tondo.features.system.files import atomic_write
 from tondo.serving.prediction_logs.records import read_batch
 
-_MANIFEST = "batch.json"
-_SUFFIX = ".records"
+_MANIFEST_FILE = "batch.json"
+_BATCH_SUFFIX = ".records"
 _UNREADABLE_SUFFIX = ".unreadable"
 _FILES_PER_BATCH = 512
 _CHUNK_BYTES = 256 * 1024
@@ -35,7 +35,7 @@ _log = logging.getLogger("tondo.serving")
 class PredictionTable(Protocol):
     """The committer's interface to the lake."""
 
-    def has(self, table: str, digest: str) -> bool:
+    def has_batch(self, table: str, digest: str) -> bool:
         """Whether the table already has a batch with this digest."""
         ...
 
@@ -56,7 +56,7 @@ class SpoolSink:
         directory = self._directory / table
         directory.mkdir(parents=True, exist_ok=True)
         self._sequence += 1
-        name = f"{self._sequence:010d}-{uuid4().hex}-{fingerprint}{_SUFFIX}"
+        name = f"{self._sequence:010d}-{uuid4().hex}-{fingerprint}{_BATCH_SUFFIX}"
         # Committers skip hidden files. Without sync, a power failure could leave an empty batch.
         with (
             atomic_write(directory / name, directory / f".{name}", sync=True) as temp_path,
@@ -109,13 +109,13 @@ class SpoolCommitter:
 
     def _drain(self, directory: Path) -> int:
         rows = 0
-        for names in self._batches(directory):
+        for names in self._pending_batches(directory):
             rows += self._commit_batch(directory, names)
         return rows
 
-    def _batches(self, directory: Path) -> Iterator[list[str]]:
+    def _pending_batches(self, directory: Path) -> Iterator[list[str]]:
         """Yields any interrupted commit first, then new batches of files with the same columns."""
-        manifest = directory / _MANIFEST
+        manifest = directory / _MANIFEST_FILE
         if manifest.exists():
             yield orjson.loads(manifest.read_bytes())
         names = sorted(p.name for p in directory.glob("[!.]*-*") if p.suffix != _UNREADABLE_SUFFIX)
@@ -128,8 +128,10 @@ class SpoolCommitter:
     def _commit_batch(self, directory: Path, names: list[str]) -> int:
         digest = hashlib.sha256(orjson.dumps(names)).hexdigest()
         rows = 0
-        if not self._lake.has(directory.name, digest):
-            tables = [table for name in names if (table := _read(directory / name)) is not None]
+        if not self._lake.has_batch(directory.name, digest):
+            tables = [
+                table for name in names if (table := _read_batch_file(directory / name)) is not None
+            ]
             if tables:
                 # In one chunk, because the lake derives the schema of each chunk, which is slow.
                 records = pa.concat_tables(tables).combine_chunks()
@@ -137,11 +139,11 @@ class SpoolCommitter:
                 rows = records.num_rows
         for name in names:
             (directory / name).unlink(missing_ok=True)
-        (directory / _MANIFEST).unlink()
+        (directory / _MANIFEST_FILE).unlink()
         return rows
 
 
-def _read(path: Path) -> pa.Table | None:
+def _read_batch_file(path: Path) -> pa.Table | None:
     """Reads a batch file. Quarantines an unreadable file and returns None."""
     quarantine_path = path.with_name(path.name + _UNREADABLE_SUFFIX)
     if quarantine_path.exists():

@@ -22,12 +22,12 @@ from tondo.features.errors import TondoError
 from tondo.features.online import Served
 from tondo.serving.inputs.call import Call
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import FeatureRowReader, LoadedModel, Runtime
-from tondo.serving.models.slots import LoadService
+from tondo.serving.models.model import FeatureRowReader, LoadedModel, MatrixScorer
+from tondo.serving.models.slots import ServiceLoader
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.serving.predictor import OnlineFeatures, PredictionLog
-from tondo.serving.tracing.tracer import Traces, is_traced
-from tondo.serving.web.routes import find
+from tondo.serving.tracing.tracer import RequestTracer, is_traced
+from tondo.serving.web.routes import match_route
 from tondo.serving.web.shell import (
     Message,
     PredictionApp,
@@ -37,8 +37,8 @@ from tondo.serving.web.shell import (
     Send,
 )
 
-LoadModel = Callable[[DesiredModel], LoadedModel]
-_PARENT = "tondo.parent"
+ModelLoader = Callable[[DesiredModel], LoadedModel]
+_PARENT_SCOPE_KEY = "tondo.parent"
 """The ASGI scope key for the trace context, which is None for unsampled requests."""
 
 
@@ -47,18 +47,18 @@ class TracedApp:
     """An ASGI application that creates a span for each sampled request."""
 
     app: PredictionApp
-    traces: Traces
+    traces: RequestTracer
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles an HTTP request or the ASGI lifespan protocol."""
         is_request = scope["type"] == "http"
-        if is_request and _PARENT not in scope:
-            scope[_PARENT] = self.traces.sampled(dict(scope["headers"]))
-        parent = scope.get(_PARENT)
+        if is_request and _PARENT_SCOPE_KEY not in scope:
+            scope[_PARENT_SCOPE_KEY] = self.traces.sampled(dict(scope["headers"]))
+        parent = scope.get(_PARENT_SCOPE_KEY)
         if parent is None:
             await self.app(scope, receive, send)
             return
-        method, route = scope["method"], _route(scope)
+        method, route = scope["method"], _route_template(scope)
         attributes = {HTTP_REQUEST_METHOD: method, HTTP_ROUTE: route}
         name = f"{method} {route}".strip()
         with self.traces.span(name, attributes, parent, SpanKind.SERVER) as span:
@@ -67,7 +67,7 @@ class TracedApp:
     def at_once(self, call: Call) -> Response | None:
         """Serves a short request inline. Returns None if it must be traced on the ASGI path."""
         parent = self.traces.sampled(call.headers)
-        call.more_scope = ((_PARENT, parent),)
+        call.more_scope = ((_PARENT_SCOPE_KEY, parent),)
         return self.app.at_once(call) if parent is None else None
 
 
@@ -76,7 +76,7 @@ class TracedReader:
     """Wraps a feature reader to trace its reads."""
 
     reader: FeatureRowReader
-    traces: Traces
+    traces: RequestTracer
 
     def read(self, rows: Sequence[dict[str, object]], q: Sequence[int]) -> Sequence[Served]:
         """Reads features, recording their states on a span if the request is traced."""
@@ -94,8 +94,8 @@ class TracedReader:
 class TracedRuntime:
     """Wraps a model runtime to trace its predictions."""
 
-    runtime: Runtime
-    traces: Traces
+    runtime: MatrixScorer
+    traces: RequestTracer
     model: str
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
@@ -111,7 +111,7 @@ class TracedLog:
     """Wraps the prediction log to trace its writes."""
 
     log: PredictionLog
-    traces: Traces
+    traces: RequestTracer
 
     def record(self, entry: PredictionEntry) -> None:
         """Logs a prediction, inside a span if the request is traced."""
@@ -123,10 +123,10 @@ class TracedLog:
 
 
 @dataclass(frozen=True, slots=True)
-class ReplicaTraces:
+class ReplicaTracing:
     """Adds tracing to a replica's components."""
 
-    traces: Traces
+    traces: RequestTracer
 
     def app(self, app: PredictionApp) -> TracedApp:
         """Adds tracing to the HTTP application."""
@@ -136,7 +136,7 @@ class ReplicaTraces:
         """Adds tracing to the prediction log."""
         return TracedLog(log, self.traces)
 
-    def models(self, load: LoadModel) -> LoadModel:
+    def models(self, load: ModelLoader) -> ModelLoader:
         """Wraps a model loader so that its models are traced."""
 
         def load_traced(desired_model: DesiredModel) -> LoadedModel:
@@ -150,7 +150,7 @@ class ReplicaTraces:
 
         return load_traced
 
-    def services(self, load: LoadService) -> LoadService:
+    def wrap_service_loader(self, load: ServiceLoader) -> ServiceLoader:
         """Wraps a feature service loader so that its services are traced."""
 
         def load_traced(data: dict[str, Any]) -> OnlineFeatures:
@@ -160,10 +160,10 @@ class ReplicaTraces:
         return load_traced
 
 
-def _route(scope: Scope) -> str:
+def _route_template(scope: Scope) -> str:
     """Returns the request's route template, or "" if no route matches."""
     try:
-        return find(scope["method"], scope["path"])[0].path
+        return match_route(scope["method"], scope["path"])[0].path
     except TondoError:
         return ""
 

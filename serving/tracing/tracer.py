@@ -17,14 +17,14 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from tondo.serving.logs import TRACEPARENT
 
-_HEADERS = ("traceparent", "tracestate")
+_TRACE_HEADERS = ("traceparent", "tracestate")
 _MAX_HEADER_LENGTH = 512
 """Trace headers are truncated to this length to avoid propagator warnings."""
 _EXPORT_INTERVAL_MS = 1_000
-_W3C = TraceContextTextMapPropagator()
+_W3C_PROPAGATOR = TraceContextTextMapPropagator()
 
 
-class Traces:
+class RequestTracer:
     """Samples requests and creates their spans.
 
     The sampled flag in a caller's ``traceparent`` is honored. Other requests are sampled with
@@ -39,19 +39,21 @@ class Traces:
             BatchSpanProcessor(exporter, schedule_delay_millis=_EXPORT_INTERVAL_MS)
         )
         self._tracer = self._provider.get_tracer("tondo")
-        self._rate = rate
+        self._sample_rate = rate
 
     def sampled(self, headers: Mapping[bytes, bytes]) -> Context | None:
         """Returns a request's trace context, or None if the request is not sampled."""
         if b"traceparent" in headers:
-            carrier = {name: headers.get(name.encode(), b"").decode("latin-1") for name in _HEADERS}
+            carrier = {
+                name: headers.get(name.encode(), b"").decode("latin-1") for name in _TRACE_HEADERS
+            }
             parent = _extract_context(
                 {name: value[:_MAX_HEADER_LENGTH] for name, value in carrier.items()}
             )
             context = trace.get_current_span(parent).get_span_context()
             if context.is_valid:
                 return parent if context.trace_flags.sampled else None
-        return Context() if random() < self._rate else None
+        return Context() if random() < self._sample_rate else None
 
     @contextmanager
     def span(
@@ -71,7 +73,7 @@ class Traces:
         with self._tracer.start_as_current_span(
             name, context, kind, attributes, start_time=start_ns
         ) as span:
-            token = TRACEPARENT.set(_traceparent())
+            token = TRACEPARENT.set(_current_traceparent())
             try:
                 yield span
             finally:
@@ -87,21 +89,21 @@ def is_traced() -> bool:
     return trace.get_current_span().is_recording()
 
 
-def open_traces(url: str, rate: float) -> Traces:
+def create_tracer(url: str, rate: float) -> RequestTracer:
     """Creates a tracer that exports to a collector (OTLP over HTTP).
 
     The exporter reads other settings, such as ``OTEL_EXPORTER_OTLP_HEADERS``, from the environment.
     """
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 
-    return Traces(OTLPSpanExporter(endpoint=url), rate)
+    return RequestTracer(OTLPSpanExporter(endpoint=url), rate)
 
 
 def _extract_context(carrier: Mapping[str, str]) -> Context:
-    return _W3C.extract(carrier, Context())
+    return _W3C_PROPAGATOR.extract(carrier, Context())
 
 
-def _traceparent() -> str:
+def _current_traceparent() -> str:
     carrier: dict[str, str] = {}
-    _W3C.inject(carrier)
+    _W3C_PROPAGATOR.inject(carrier)
     return carrier["traceparent"]

@@ -16,23 +16,23 @@ from urllib.parse import unquote
 from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden, Unauthorized
-from tondo.serving.refusals import UNKNOWN
+from tondo.serving.refusals import UNKNOWN_ACTOR
 from tondo.serving.web.project_keys import matches_project_scope, project_of_key
 
-KINDS = ("models", "features", "sources")
+SCOPE_KINDS = ("models", "features", "sources")
 """The resource kinds that a key can be scoped to, as ``KIND/NAME``."""
 _LOOPBACK_HOST = re.compile(rb"(?i:localhost|127\.0\.0\.1|\[::1\])(:\d+)?")
 _log = logging.getLogger("tondo.serving")
 
 
-class KeyCheck(Protocol):
+class ApiKeyValidator(Protocol):
     """Checks the ``Authorization`` header of requests."""
 
     def allows(self, authorization: bytes) -> bool:
         """Whether the ``Authorization`` header contains a valid API key."""
         ...
 
-    def covers(self, authorization: bytes, path: str) -> bool:
+    def allows_path(self, authorization: bytes, path: str) -> bool:
         """Whether the API key's scope includes this path."""
         ...
 
@@ -54,14 +54,14 @@ def require_local_host(host: bytes) -> None:
         )
 
 
-def require_api_key(keys: KeyCheck, authorization: bytes, path: str) -> None:
+def require_api_key(keys: ApiKeyValidator, authorization: bytes, path: str) -> None:
     """Raises Unauthorized without a valid API key, or Forbidden if the path is out of its scope."""
     if not keys.allows(authorization):
         raise Unauthorized(
             "missing or invalid API key",
             "Send Authorization: Bearer <key>. A project owner can create a key for you.",
         )
-    if not keys.covers(authorization, path):
+    if not keys.allows_path(authorization, path):
         raise Forbidden(
             f"the API key does not grant access to {path}",
             "Check the resource name, or ask a project owner to create a key for it, for example: "
@@ -76,13 +76,13 @@ class OpenAccess:
         """Returns True, because no API key is required."""
         return True
 
-    def covers(self, authorization: bytes, path: str) -> bool:
+    def allows_path(self, authorization: bytes, path: str) -> bool:
         """Returns True, because every path is accessible."""
         return True
 
     def actor(self, authorization: bytes) -> str:
         """Returns ``unknown``, because callers are not authenticated."""
-        return UNKNOWN
+        return UNKNOWN_ACTOR
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class _Grant:
     expires_at: int | None
 
 
-class FileKeys:
+class FileKeyValidator:
     """Validates API keys against ``keys.json``. Changes take effect within a second.
 
     The file is a JSON list of objects with at least ``name`` and ``sha256`` (lowercase hex). Valid
@@ -107,67 +107,67 @@ class FileKeys:
     def __init__(
         self, path: Path, clock: Clock, get_projects: Callable[[], Mapping[str, str]] = dict
     ) -> None:
-        self._projects = get_projects
+        self._get_projects = get_projects
         self._path = path
         self._clock = clock
-        self._stamp: tuple[int, int] | None = None
+        self._file_signature: tuple[int, int] | None = None
         self._grants: Mapping[str, _Grant] = {}
-        self._accepted: set[bytes] = set()
-        self._limited: dict[bytes, _Grant] = {}
-        self._next_check = 0
+        self._accepted_headers: set[bytes] = set()
+        self._restricted_grants: dict[bytes, _Grant] = {}
+        self._next_refresh_at = 0
 
     def allows(self, authorization: bytes) -> bool:
         """Whether the header contains a known, unexpired bearer token."""
         now = self._clock.now()
         # The clock may have been set back.
-        if not self._next_check - SECOND <= now < self._next_check:
-            self._next_check = now + SECOND
+        if not self._next_refresh_at - SECOND <= now < self._next_refresh_at:
+            self._next_refresh_at = now + SECOND
             self._refresh()
-        return authorization in self._accepted or self._check(authorization, now)
+        return authorization in self._accepted_headers or self._authenticate(authorization, now)
 
-    def covers(self, authorization: bytes, path: str) -> bool:
+    def allows_path(self, authorization: bytes, path: str) -> bool:
         """Whether the key's scope includes this path."""
-        grant = self._limited.get(authorization)
+        grant = self._restricted_grants.get(authorization)
         if grant is None:
             return True
-        resource = subject_of(path)
+        resource = resource_from_path(path)
         if project := project_of_key(grant.name):
-            is_in_project = self._projects().get(resource) == project
+            is_in_project = self._get_projects().get(resource) == project
             return is_in_project and matches_project_scope(project, resource, grant.only)
         return any(fnmatchcase(resource, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:
         """Returns ``key:NAME`` for a known key, even if expired, and ``unknown`` otherwise."""
         self.allows(authorization)  # reads the file again if it is time
-        grant = self._grant_for(authorization)
-        return UNKNOWN if grant is None else f"key:{grant.name}"
+        grant = self._find_grant(authorization)
+        return UNKNOWN_ACTOR if grant is None else f"key:{grant.name}"
 
-    def _grant_for(self, authorization: bytes) -> _Grant | None:
+    def _find_grant(self, authorization: bytes) -> _Grant | None:
         scheme, _, key = authorization.partition(b" ")
         if scheme.lower() != b"bearer":
             return None
         return self._grants.get(hashlib.sha256(key.strip()).hexdigest())
 
-    def _check(self, authorization: bytes, now: int) -> bool:
-        grant = self._grant_for(authorization)
+    def _authenticate(self, authorization: bytes, now: int) -> bool:
+        grant = self._find_grant(authorization)
         if grant is None or (grant.expires_at is not None and grant.expires_at <= now):
             return False
         if grant.only:
-            self._limited[authorization] = grant
+            self._restricted_grants[authorization] = grant
         if grant.expires_at is None:
-            self._accepted.add(authorization)
+            self._accepted_headers.add(authorization)
         return True
 
     def _refresh(self) -> None:
         try:
             stat = self._path.stat()
             file_signature = (stat.st_mtime_ns, stat.st_size)
-            if file_signature == self._stamp:
+            if file_signature == self._file_signature:
                 return
             entries = json.loads(self._path.read_bytes())
             self._grants = {entry["sha256"].lower(): _parse_grant(entry) for entry in entries}
-            self._accepted, self._limited = set(), {}
-            self._stamp = file_signature
+            self._accepted_headers, self._restricted_grants = set(), {}
+            self._file_signature = file_signature
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             _log.error("could not read the API keys: %s", error)
 
@@ -177,7 +177,7 @@ def _parse_grant(entry: Mapping[str, Any]) -> _Grant:
     return _Grant(entry.get("name", ""), scopes, None if expires_at is None else int(expires_at))
 
 
-def subject_of(path: str) -> str:
+def resource_from_path(path: str) -> str:
     """Returns the resource that a request path refers to, as ``KIND/NAME``."""
     _, _, kind, name, *_ = *path.split("/"), "", "", "", ""
     return f"{kind}/{unquote(name)}"

@@ -11,10 +11,15 @@ import pyarrow as pa
 
 from tondo.serving.errors import Unavailable, UnknownModel
 from tondo.serving.inference import scores
-from tondo.serving.inference.request import InferRequest, read_infer
-from tondo.serving.inference.scores import INPUT, InferResult, check_models_ready, ready_model
+from tondo.serving.inference.request import InferRequest, read_infer_request
+from tondo.serving.inference.scores import (
+    FEATURES_INPUT,
+    InferResult,
+    check_models_ready,
+    get_ready_model,
+)
 from tondo.serving.inputs.arrow import (
-    ARROW,
+    ARROW_MEDIA_TYPE,
     read_table,
     table_to_request,
     table_to_tensors,
@@ -23,26 +28,26 @@ from tondo.serving.inputs.arrow import (
 )
 from tondo.serving.inputs.body import Request, parse_json
 from tondo.serving.inputs.call import Call, Reply, ServedOperation
-from tondo.serving.inputs.tensors import TEXT, raw_bytes
+from tondo.serving.inputs.tensors import STRING_DATATYPE, tensor_to_bytes
 from tondo.serving.models.model import LoadedModel
-from tondo.serving.openapi import document
+from tondo.serving.openapi import build_openapi_document
 from tondo.serving.predictor import Predictor
 from tondo.serving.web.routes import ROUTES
-from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, columns_of
+from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, build_prediction_columns
 
-_OPTIONS = orjson.OPT_NON_STR_KEYS | orjson.OPT_SERIALIZE_NUMPY
-_SERVER = {"name": "tondo", "version": "2", "extensions": ["binary_tensor_data"]}
+_JSON_OPTIONS = orjson.OPT_NON_STR_KEYS | orjson.OPT_SERIALIZE_NUMPY
+_SERVER_METADATA = {"name": "tondo", "version": "2", "extensions": ["binary_tensor_data"]}
 
 
-def predict(predictor: Predictor, call: Call) -> Reply:
+def handle_predict(predictor: Predictor, call: Call) -> Reply:
     """Handles a prediction request in JSON or Arrow format."""
-    if call.kind == ARROW:
+    if call.kind == ARROW_MEDIA_TYPE:
         return _predict_table(predictor, call)
     body, explain = parse_json(call.body), call.wants_provenance
     return _json_reply(predictor.predict(call.arguments["model"], body, call.id, explain=explain))
 
 
-def features(predictor: Predictor, call: Call) -> Reply:
+def handle_features(predictor: Predictor, call: Call) -> Reply:
     """Handles an online feature request."""
     body, explain = parse_json(call.body), call.wants_provenance
     return _json_reply(
@@ -50,19 +55,22 @@ def features(predictor: Predictor, call: Call) -> Reply:
     )
 
 
-def openapi(predictor: Predictor, call: Call) -> Reply:
+def handle_openapi(predictor: Predictor, call: Call) -> Reply:
     """Returns the OpenAPI document for the service or for one model."""
     name = call.arguments.get("model", "")
-    return _json_reply(document(name, predictor.model(name)) if name else document())
+    return _json_reply(
+        build_openapi_document(name, predictor.model(name)) if name else build_openapi_document()
+    )
 
 
 def _predict_table(predictor: Predictor, call: Call) -> Reply:
     name = call.arguments["model"]
     request = _request_from_table(predictor, name, read_table(call.body))
     response = predictor.predict(name, request, call.id, explain=call.wants_provenance)
-    columns = columns_of(response.pop("predictions"), response.pop("predicted_classes", ()))  # type: ignore[arg-type]
-    metadata = {name: orjson.dumps(value, option=_OPTIONS) for name, value in response.items()}
-    return Reply(write_arrow_stream(columns, metadata), ARROW)
+    predictions, classes = response.pop("predictions"), response.pop("predicted_classes", ())
+    columns = build_prediction_columns(predictions, classes)  # type: ignore[arg-type]
+    metadata = {name: orjson.dumps(value, option=_JSON_OPTIONS) for name, value in response.items()}
+    return Reply(write_arrow_stream(columns, metadata), ARROW_MEDIA_TYPE)
 
 
 def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Request:
@@ -75,25 +83,25 @@ def _request_from_table(predictor: Predictor, name: str, table: pa.Table) -> Req
 
 
 def _json_reply(response: object) -> Reply:
-    return Reply(orjson.dumps(response, option=_OPTIONS))
+    return Reply(orjson.dumps(response, option=_JSON_OPTIONS))
 
 
-def ready(predictor: Predictor, call: Call) -> Reply:
+def handle_ready(predictor: Predictor, call: Call) -> Reply:
     """Handles the readiness probe. Raises Unavailable if any model failed to load."""
     check_models_ready(predictor.loaded.refused)
     return _json_reply({"ready": True})
 
 
-def infer(predictor: Predictor, call: Call) -> Reply:
+def handle_infer(predictor: Predictor, call: Call) -> Reply:
     """Handles an Open Inference Protocol request. Raises BadInput for invalid tensors."""
     name, version = call.arguments["model"], call.arguments.get("version", "")
-    if call.kind == ARROW:
+    if call.kind == ARROW_MEDIA_TYPE:
         return _arrow_reply(
             scores.infer(predictor, name, version, lambda: _parse_arrow_request(call.body))
         )
     size = call.headers.get(b"inference-header-content-length", b"")
     reply = _infer_reply(
-        scores.infer(predictor, name, version, lambda: read_infer(call.body, size))
+        scores.infer(predictor, name, version, lambda: read_infer_request(call.body, size))
     )
     if b"gzip" not in call.headers.get(b"accept-encoding", b""):
         return reply
@@ -102,13 +110,13 @@ def infer(predictor: Predictor, call: Call) -> Reply:
 
 
 def _resolve_model(predictor: Predictor, call: Call) -> LoadedModel:
-    return ready_model(predictor, call.arguments["model"], call.arguments.get("version", ""))
+    return get_ready_model(predictor, call.arguments["model"], call.arguments.get("version", ""))
 
 
-_TENSORS: Mapping[str, Mapping[str, Any]] = {
+_TENSOR_SPECS: Mapping[str, Mapping[str, Any]] = {
     "list": {"datatype": "FP64", "shape": [-1, -1]},
     "number": {"datatype": "FP64", "shape": [-1]},
-    "text": {"datatype": TEXT, "shape": [-1]},
+    "text": {"datatype": STRING_DATATYPE, "shape": [-1]},
 }
 
 
@@ -118,7 +126,7 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
     ``categories`` lists each column's categories in code order.
     """
     kinds = model.kinds or dict.fromkeys(model.texts, "text")
-    values = [{"name": name, **_TENSORS[kind]} for name, kind in kinds.items()]
+    values = [{"name": name, **_TENSOR_SPECS[kind]} for name, kind in kinds.items()]
     categories = {name: list(codes) for name, codes in model.codes.items()}
     output_dims, output_spec = model.answer.shape(-1)[1:], model.answer
     score_tensor: dict[str, Any] = {
@@ -128,7 +136,7 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
     }
     if output_dims and output_spec.names:
         score_tensor["parameters"] = {"names": output_spec.names}
-    class_tensor = {"name": PREDICTED_CLASS, "datatype": TEXT, "shape": [-1]}
+    class_tensor = {"name": PREDICTED_CLASS, "datatype": STRING_DATATYPE, "shape": [-1]}
     return {
         "name": name,
         "versions": [str(model.version.version)],
@@ -136,7 +144,7 @@ def model_metadata(name: str, model: LoadedModel) -> dict[str, Any]:
         "inputs": values
         or [
             {
-                "name": INPUT,
+                "name": FEATURES_INPUT,
                 "datatype": "FP32",
                 "shape": [-1, len(model.columns)],
                 "parameters": {
@@ -159,7 +167,9 @@ def _arrow_reply(result: InferResult) -> Reply:
     metadata = {"model_name": result.name, "model_version": result.version}
     if result.degradation.level:
         metadata["degradation"] = orjson.dumps(result.degradation.data()).decode()
-    return Reply(write_arrow_stream(result.answer.columns(result.scores), metadata), ARROW)
+    return Reply(
+        write_arrow_stream(result.answer.columns(result.scores), metadata), ARROW_MEDIA_TYPE
+    )
 
 
 def _infer_reply(result: InferResult) -> Reply:
@@ -175,7 +185,7 @@ def _infer_reply(result: InferResult) -> Reply:
         output: dict[str, object] = {"name": tensor.name, "datatype": tensor.datatype}
         output["shape"] = tensor.values.shape
         if request.outputs.get(tensor.name, request.binary):
-            binary_outputs.append(raw_bytes(tensor))
+            binary_outputs.append(tensor_to_bytes(tensor))
             output["parameters"] = {"binary_data_size": len(binary_outputs[-1])}
         else:
             output["data"] = tensor.values.tolist()
@@ -188,35 +198,35 @@ def _infer_reply(result: InferResult) -> Reply:
     return Reply(b"".join((json_header, *binary_outputs)), b"application/octet-stream", (size,))
 
 
-def _model_ready(predictor: Predictor, call: Call) -> Reply:
+def _handle_model_ready(predictor: Predictor, call: Call) -> Reply:
     _resolve_model(predictor, call)
     return _json_reply({"name": call.arguments["model"], "ready": True})
 
 
 _HANDLERS: Mapping[str, Callable[[Predictor, Call], Reply | None]] = {
-    "predict": predict,
-    "features": features,
-    "infer": infer,
+    "predict": handle_predict,
+    "features": handle_features,
+    "infer": handle_infer,
     "events": lambda predictor, call: None,  # the HTTP application passes them on
     "models": lambda predictor, call: _json_reply({"models": predictor.models()}),
-    "openapi": openapi,
+    "openapi": handle_openapi,
     "health": lambda predictor, call: _json_reply({"status": "ok"}),
-    "server": lambda predictor, call: _json_reply(_SERVER),
+    "server": lambda predictor, call: _json_reply(_SERVER_METADATA),
     "live": lambda predictor, call: _json_reply({"live": True}),
-    "ready": ready,
-    "model_ready": _model_ready,
+    "ready": handle_ready,
+    "model_ready": _handle_model_ready,
     "metadata": lambda predictor, call: _json_reply(
         model_metadata(call.arguments["model"], _resolve_model(predictor, call))
     ),
 }
-_ADMISSION_CONTROLLED = ("predict", "features", "infer")
+_ADMISSION_CONTROLLED_OPERATIONS = ("predict", "features", "infer")
 """The operations that have a deadline and go through admission control."""
 OPERATIONS = {
     route.operation: ServedOperation(
         route.operation,
         _HANDLERS[route.operation],
         route.is_open,
-        is_cheap=route.operation not in _ADMISSION_CONTROLLED,
+        is_cheap=route.operation not in _ADMISSION_CONTROLLED_OPERATIONS,
     )
     for route in ROUTES
 }

@@ -23,8 +23,8 @@ from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.body import Request, parse_json, read_request
 from tondo.serving.inputs.call import Call, ServedOperation
 from tondo.serving.predictor import Predictor
-from tondo.serving.web.problem import message_of, status_of
-from tondo.serving.web.request_body import Message, Receive, body_parts
+from tondo.serving.web.problem import error_message_and_hint, error_status
+from tondo.serving.web.request_body import Message, Receive, iter_body_chunks
 
 NDJSON = b"application/x-ndjson"
 MAX_LINE_BYTES = 1024 * 1024
@@ -32,7 +32,7 @@ MAX_STREAMS = 64
 _BATCH_SIZE = 64
 _ADMISSION_TIMEOUT = 30 * SECOND
 """How long a stream waits for admission before it ends with an error."""
-_RETRY_S = 0.05
+_RETRY_DELAY_S = 0.05
 _IDLE_S = 60.0
 """The idle timeout after which a stream is closed."""
 
@@ -48,13 +48,13 @@ class NumberedRow(NamedTuple):
     request: Request
 
 
-class LineStreams:
+class NdjsonStreamHandler:
     """Serves NDJSON streams, yielding between batches so that other requests can run."""
 
     def __init__(self, handler: RequestHandler) -> None:
         self._handler = handler
-        self._turn = asyncio.Lock()
-        self._open = 0
+        self._batch_lock = asyncio.Lock()
+        self._open_stream_count = 0
 
     async def serve(self, call: Call, receive: Receive, send: Send) -> None:
         """Streams one response line per request row, with status 200.
@@ -67,23 +67,25 @@ class LineStreams:
                 "NDJSON streams must not be compressed",
                 "Disable compression, or send the rows as a single JSON body.",
             )
-        stream = _Stream(self._handler, call, self._turn)
+        stream = _NdjsonStream(self._handler, call, self._batch_lock)
         await self._handler.predictor.answered(call.answer)
-        if self._open >= MAX_STREAMS:
+        if self._open_stream_count >= MAX_STREAMS:
             raise Overloaded(f"too many open streams (limit: {MAX_STREAMS})", "Try again shortly.")
         headers = [(b"content-type", NDJSON), (b"x-request-id", call.id.encode("latin-1"))]
-        self._open += 1
+        self._open_stream_count += 1
         try:
             await send({"type": "http.response.start", "status": 200, "headers": headers})
-            async for lines in stream.answers(body_parts(lambda: stream.waited(receive()))):
+            async for lines in stream.answers(
+                iter_body_chunks(lambda: stream.wait_for_client(receive()))
+            ):
                 body = {"type": "http.response.body", "body": lines, "more_body": True}
                 try:
-                    await stream.waited(send(body))
+                    await stream.wait_for_client(send(body))
                 except DeadlinePassed:
                     return  # the client does not read, so it cannot receive an error either
             await send({"type": "http.response.body", "body": b""})
         finally:
-            self._open -= 1
+            self._open_stream_count -= 1
 
 
 def _check_model(predictor: Predictor, call: Call) -> None:
@@ -93,10 +95,10 @@ def _check_model(predictor: Predictor, call: Call) -> None:
         predictor.model(name)
 
 
-LINES = ServedOperation("predict_lines", _check_model)
+PREDICT_LINES_OPERATION = ServedOperation("predict_lines", _check_model)
 
 
-class _Stream:
+class _NdjsonStream:
     """An NDJSON stream whose rows are admitted and scored in batches.
 
     The client's deadline covers the whole stream; the model's deadline applies per batch. Raises
@@ -106,7 +108,7 @@ class _Stream:
     def __init__(self, handler: RequestHandler, call: Call, batch_lock: asyncio.Lock) -> None:
         self._handler = handler
         self._call = call
-        self._turn = batch_lock
+        self._batch_lock = batch_lock
         self._model = call.arguments["model"]
         timeout = call.headers.get(TIMEOUT)
         admitted_request = handler.admission.enter(
@@ -114,7 +116,7 @@ class _Stream:
         )
         self._deadline: Deadline = NO_DEADLINE if timeout is None else admitted_request
 
-    async def waited(self, awaitable: Awaitable[T]) -> T:
+    async def wait_for_client(self, awaitable: Awaitable[T]) -> T:
         """Awaits a client read or write. Raises DeadlinePassed on timeout."""
         try:
             async with asyncio.timeout(min(self._deadline.left() / SECOND, _IDLE_S)):
@@ -135,7 +137,7 @@ class _Stream:
                     group = lines[start : start + _BATCH_SIZE]
                     # The turn ends before the work, so that loading a model does not block other
                     # streams.
-                    async with self._turn:
+                    async with self._batch_lock:
                         await asyncio.sleep(0)
                     responses = await self._process_lines(group, offset)
                     offset += len(group)
@@ -176,7 +178,7 @@ class _Stream:
             except Overloaded:
                 if clock.now() >= retry_deadline:
                     raise
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(_RETRY_DELAY_S)
 
     async def _predict(
         self, admitted_request: Admitted, rows: Sequence[NumberedRow]
@@ -189,7 +191,7 @@ class _Stream:
         batch = Request(tuple(row for _, request in rows for row in request.rows), timestamp)
         request_id = f"{self._call.id}-{offset}"
         try:
-            response: dict[str, Any] = await admitted_request.answered(
+            response: dict[str, Any] = await admitted_request.run_when_loaded(
                 self._handler.predictor,
                 lambda predictor: predictor.predict(self._model, batch, request_id),
             )
@@ -257,5 +259,5 @@ def _encode_line(response: ResponseLine) -> bytes:
 
 
 def _error_line(row: int, error: Exception, request_id: str = "") -> ResponseLine:
-    message, hint = message_of(error, request_id)
-    return {"row": row, "status": status_of(error)[0], "detail": message, "hint": hint}
+    message, hint = error_message_and_hint(error, request_id)
+    return {"row": row, "status": error_status(error)[0], "detail": message, "hint": hint}

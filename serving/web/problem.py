@@ -31,7 +31,7 @@ from tondo.training.package.own_code.process import CodeFailed
 PROBLEM_JSON = b"application/problem+json"
 
 # The first match counts, so more specific errors come first.
-_STATUS: tuple[tuple[type[TondoError], int, str], ...] = (
+_ERROR_STATUSES: tuple[tuple[type[TondoError], int, str], ...] = (
     (Unauthorized, 401, "Unauthorized"),
     (Forbidden, 403, "Forbidden"),
     (WrongMethod, 405, "Method Not Allowed"),
@@ -47,22 +47,27 @@ _STATUS: tuple[tuple[type[TondoError], int, str], ...] = (
     (BadInput, 400, "Bad Request"),
     (DefinitionError, 400, "Bad Request"),
 )
-_UNEXPECTED = (500, "Internal Server Error")
-TITLES = dict(sorted([*((status, title) for _, status, title in _STATUS), _UNEXPECTED]))
+_INTERNAL_ERROR_STATUS = (500, "Internal Server Error")
+STATUS_TITLES = dict(
+    sorted([*((status, title) for _, status, title in _ERROR_STATUSES), _INTERNAL_ERROR_STATUS])
+)
 """The title of every error status."""
 
 
-def status_of(error: Exception) -> tuple[int, str]:
+def error_status(error: Exception) -> tuple[int, str]:
     """Returns an error's HTTP status and title. Unexpected errors map to 500."""
-    return _status_of(type(error))  # type: ignore[arg-type]  # mypy thinks it has no hash
+    return _status_for_type(type(error))  # type: ignore[arg-type]  # mypy thinks it has no hash
 
 
 @lru_cache(256)
-def _status_of(error_type: type[Exception]) -> tuple[int, str]:
-    return next((row[1:] for row in _STATUS if issubclass(error_type, row[0])), _UNEXPECTED)
+def _status_for_type(error_type: type[Exception]) -> tuple[int, str]:
+    return next(
+        (row[1:] for row in _ERROR_STATUSES if issubclass(error_type, row[0])),
+        _INTERNAL_ERROR_STATUS,
+    )
 
 
-def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
+def error_headers(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
     """Returns the HTTP response headers required for an error's status code."""
     if isinstance(error, Unauthorized):
         return ((b"www-authenticate", b"Bearer"),)
@@ -73,7 +78,7 @@ def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
     return ()
 
 
-def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
+def error_message_and_hint(error: Exception, request_id: str = "") -> tuple[str, str]:
     """Returns an error's message and hint, hiding the details of unexpected errors."""
     if isinstance(error, TondoError):
         return error.what, error.hint
@@ -93,15 +98,15 @@ def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
     return "the request failed with an internal error", f"Run: tondo logs{option}"
 
 
-def reason_of(error: Exception, request_id: str = "") -> str:
+def format_error_reason(error: Exception, request_id: str = "") -> str:
     """Formats an error's message and hint as one line."""
-    return ". ".join(filter(None, message_of(error, request_id)))
+    return ". ".join(filter(None, error_message_and_hint(error, request_id)))
 
 
-def problem_of(error: Exception, request_id: str) -> tuple[int, bytes]:
+def build_problem_details(error: Exception, request_id: str) -> tuple[int, bytes]:
     """Returns an error's HTTP status and problem details body."""
-    status, title = status_of(error)
-    detail, hint = message_of(error, request_id)
+    status, title = error_status(error)
+    detail, hint = error_message_and_hint(error, request_id)
     return status, orjson.dumps(
         {
             "type": "about:blank",
@@ -111,6 +116,6 @@ def problem_of(error: Exception, request_id: str) -> tuple[int, bytes]:
             "hint": hint,
             "request_id": request_id,
             # Clients of the Open Inference Protocol read their errors here.
-            "error": reason_of(error, request_id),
+            "error": format_error_reason(error, request_id),
         }
     )

@@ -19,10 +19,10 @@ Receive = Callable[[], Awaitable[Message]]
 T = TypeVar("T")
 CLIENT_GONE = 0
 """The deadline set when a client is too slow or disconnects. This is not a service failure."""
-_GZIP = b"\x1f\x8b"
+_GZIP_MAGIC = b"\x1f\x8b"
 
 
-async def body_parts(receive: Receive) -> AsyncIterator[bytes]:
+async def iter_body_chunks(receive: Receive) -> AsyncIterator[bytes]:
     """Yields the body's chunks. Raises BadInput if the client disconnects early."""
     has_more = True
     while has_more:
@@ -32,7 +32,7 @@ async def body_parts(receive: Receive) -> AsyncIterator[bytes]:
         has_more = message.get("more_body", False)
 
 
-async def drop_body(receive: Receive) -> None:
+async def discard_body(receive: Receive) -> None:
     """Reads and discards a body, because a response may only follow a complete request."""
     while (await receive()).get("more_body", False):
         pass
@@ -90,7 +90,7 @@ class IncomingBody:
     async def drop(self) -> None:
         """Discards the body, unless it was read."""
         if not self.is_read:
-            await drop_body(self._receive)
+            await discard_body(self._receive)
 
     async def await_reply(self, reply: Awaitable[T], deadline: Deadline) -> T:
         """Awaits a response, expiring its deadline if the client disconnects."""
@@ -158,7 +158,7 @@ def _decompress(body: bytes, encoding: bytes) -> bytes:
             f"unsupported content encoding {encoding.decode('latin-1')!r}", "Use gzip or deflate."
         )
     try:
-        content = _gunzip(body) if body.startswith(_GZIP) else _inflate(body)
+        content = _gunzip(body) if body.startswith(_GZIP_MAGIC) else _inflate(body)
     except (zlib.error, gzip.BadGzipFile) as error:
         raise BadInput(f"the compressed body is corrupt: {error}") from None
     except EOFError:

@@ -15,10 +15,10 @@ from typing import Any
 from uvicorn import config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 
-from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY
+from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
 
 
-class OneWriteProtocol(HttpToolsProtocol):
+class CoalescingHttpProtocol(HttpToolsProtocol):
     """A Uvicorn protocol that sends response headers and body in a single write."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -42,37 +42,37 @@ class OneWriteProtocol(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         """Starts a request, and records its arrival time."""
-        self.scope[ARRIVAL_KEY] = BUSY.came(self._socket, perf_counter_ns())  # type: ignore[literal-required]
+        self.scope[ARRIVAL_KEY] = BUSY_LOOP.came(self._socket, perf_counter_ns())  # type: ignore[literal-required]
         super().on_headers_complete()
 
 
 class CoalescingTransport:
     """A transport that buffers response headers until the next write."""
 
-    __slots__ = ("_head", "_loop", "_transport")
+    __slots__ = ("_buffered_headers", "_loop", "_transport")
 
     def __init__(self, transport: asyncio.Transport, loop: asyncio.AbstractEventLoop) -> None:
         self._transport = transport
         self._loop = loop
-        self._head = b""
+        self._buffered_headers = b""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._transport, name)
 
     def write(self, data: bytes) -> None:
         """Buffers response headers, or writes data together with any buffered headers."""
-        if self._head:
-            data, self._head = self._head + data, b""
+        if self._buffered_headers:
+            data, self._buffered_headers = self._buffered_headers + data, b""
         elif data.startswith(b"HTTP/1.1 ") and data.endswith(b"\r\n\r\n"):
-            self._head = data
+            self._buffered_headers = data
             self._loop.call_soon(self.flush)
             return
         self._transport.write(data)
 
     def flush(self) -> None:
         """Writes any buffered response headers."""
-        if self._head:
-            headers, self._head = self._head, b""
+        if self._buffered_headers:
+            headers, self._buffered_headers = self._buffered_headers, b""
             self._transport.write(headers)
 
     def close(self) -> None:

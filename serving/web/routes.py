@@ -16,7 +16,7 @@ _CACHE_SIZE = 8_192
 
 
 @dataclass(frozen=True, slots=True)
-class Route:
+class HttpRoute:
     """An HTTP route: an operation with its method, path template and summary.
 
     An open route needs no API key, because load balancers and probes use it.
@@ -29,34 +29,36 @@ class Route:
     is_open: bool = False
 
 
-_MODEL = "/v2/models/{model}"
-_VERSION = f"{_MODEL}/versions/{{version}}"
+_MODEL_PATH = "/v2/models/{model}"
+_VERSION_PATH = f"{_MODEL_PATH}/versions/{{version}}"
 
 ROUTES = (
-    Route("predict", "POST", "/v1/models/{model}/predict", "Look up features and predict"),
-    Route("features", "POST", "/v1/features/{service}", "Read a service's online features"),
-    Route("events", "POST", "/v1/sources/{source}/events", "Append events to a source's log"),
-    Route("models", "GET", "/v1/models", "List the served models and their required inputs"),
-    Route("health", "GET", "/healthz", "Liveness check", is_open=True),
-    Route("openapi", "GET", "/openapi.json", "This document"),
-    Route("openapi", "GET", "/v1/models/{model}/openapi.json", "OpenAPI document for one model"),
-    Route("server", "GET", "/v2", "Server metadata"),
-    Route("live", "GET", "/v2/health/live", "Liveness check", is_open=True),
-    Route("ready", "GET", "/v2/health/ready", "Check that all models are ready", is_open=True),
-    Route("metadata", "GET", _MODEL, "Describe a model's inputs and outputs"),
-    Route("metadata", "GET", _VERSION, "Describe a model's inputs and outputs"),
-    Route("model_ready", "GET", f"{_MODEL}/ready", "Check that a model is ready"),
-    Route("model_ready", "GET", f"{_VERSION}/ready", "Check that a model is ready"),
-    Route("infer", "POST", f"{_MODEL}/infer", "Predict from client-supplied features"),
-    Route("infer", "POST", f"{_VERSION}/infer", "Predict from client-supplied features"),
+    HttpRoute("predict", "POST", "/v1/models/{model}/predict", "Look up features and predict"),
+    HttpRoute("features", "POST", "/v1/features/{service}", "Read a service's online features"),
+    HttpRoute("events", "POST", "/v1/sources/{source}/events", "Append events to a source's log"),
+    HttpRoute("models", "GET", "/v1/models", "List the served models and their required inputs"),
+    HttpRoute("health", "GET", "/healthz", "Liveness check", is_open=True),
+    HttpRoute("openapi", "GET", "/openapi.json", "This document"),
+    HttpRoute(
+        "openapi", "GET", "/v1/models/{model}/openapi.json", "OpenAPI document for one model"
+    ),
+    HttpRoute("server", "GET", "/v2", "Server metadata"),
+    HttpRoute("live", "GET", "/v2/health/live", "Liveness check", is_open=True),
+    HttpRoute("ready", "GET", "/v2/health/ready", "Check that all models are ready", is_open=True),
+    HttpRoute("metadata", "GET", _MODEL_PATH, "Describe a model's inputs and outputs"),
+    HttpRoute("metadata", "GET", _VERSION_PATH, "Describe a model's inputs and outputs"),
+    HttpRoute("model_ready", "GET", f"{_MODEL_PATH}/ready", "Check that a model is ready"),
+    HttpRoute("model_ready", "GET", f"{_VERSION_PATH}/ready", "Check that a model is ready"),
+    HttpRoute("infer", "POST", f"{_MODEL_PATH}/infer", "Predict from client-supplied features"),
+    HttpRoute("infer", "POST", f"{_VERSION_PATH}/infer", "Predict from client-supplied features"),
 )
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
-def find(method: str, path: str) -> tuple[Route, Mapping[str, str]]:
+def match_route(method: str, path: str) -> tuple[HttpRoute, Mapping[str, str]]:
     """Returns the matching route and path parameters. Raises NotFound or WrongMethod."""
     matches = [
-        (route, match) for route, matcher in _PATTERNS if (match := matcher(path)) is not None
+        (route, match) for route, matcher in _ROUTE_MATCHERS if (match := matcher(path)) is not None
     ]
     for route, match in matches:
         if route.method == method:
@@ -77,4 +79,4 @@ def _compile_path(path: str) -> re.Pattern[str]:
     return re.compile(re.sub(r"{(\w+)}", argument_pattern, path) + "/?")
 
 
-_PATTERNS = [(route, _compile_path(route.path).fullmatch) for route in ROUTES]
+_ROUTE_MATCHERS = [(route, _compile_path(route.path).fullmatch) for route in ROUTES]

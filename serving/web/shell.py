@@ -1,9 +1,9 @@
 """A replica's HTTP application, and the fast path that bypasses Ray Serve.
 
 Serve creates a task, a context and two metric samples per request, which costs about half of a
-prediction's CPU time. Once enabled, the ``FastLane`` middleware routes predictions around that
-work. Serve still handles health checks and draining, so a replica leaves HAProxy's rotation before
-it exits.
+prediction's CPU time. Once enabled, the ``FastPathMiddleware`` middleware routes predictions around
+that work. Serve still handles health checks and draining, so a replica leaves HAProxy's rotation
+before it exits.
 
 Short requests also bypass ASGI, whose overhead would exceed the prediction time. The connection
 passes them directly to ``at_once`` (see short_requests.py).
@@ -19,20 +19,20 @@ import orjson
 
 from tondo.features.errors import TondoError
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline, set_deadline
-from tondo.serving.admission.admission import DIRECT
-from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY
+from tondo.serving.admission.admission import DIRECT_HEADER
+from tondo.serving.capacity.busy import ARRIVAL_KEY, BUSY_LOOP
 from tondo.serving.errors import NotFound, Overloaded
 from tondo.serving.handler import RequestHandler, RequestScope
 from tondo.serving.inputs.call import Call, Reply
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
-from tondo.serving.web.access import KeyCheck
+from tondo.serving.web.access import ApiKeyValidator
 from tondo.serving.web.answers import OPERATIONS
-from tondo.serving.web.lines import LINES, LineStreams
-from tondo.serving.web.problem import PROBLEM_JSON, headers_of, problem_of
+from tondo.serving.web.lines import PREDICT_LINES_OPERATION, NdjsonStreamHandler
+from tondo.serving.web.problem import PROBLEM_JSON, build_problem_details, error_headers
 from tondo.serving.web.request_body import CLIENT_GONE, BodyBudget, IncomingBody
-from tondo.serving.web.routes import find
+from tondo.serving.web.routes import match_route
 
 Scope = MutableMapping[str, Any]
 Message = MutableMapping[str, Any]
@@ -43,10 +43,10 @@ Headers = Sequence[tuple[bytes, bytes]]
 Response = tuple[int, Headers, bytes]
 """Status, headers and body."""
 
-_NDJSON = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
+_NDJSON_MEDIA_TYPES = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
 _SLO_EXCLUDED_HEADER = (b"x-tondo-slo", b"excluded")
 """Tells HAProxy not to count a response: a client fault, or one the replica counts."""
-MAX_PUSHES = 32
+MAX_CONCURRENT_PUSHES = 32
 MAX_PUSHED_BYTES = 32 * 1024 * 1024
 
 
@@ -62,7 +62,7 @@ class EventSink(Protocol):
         ...
 
 
-class BoundedEvents:
+class BoundedEventSink:
     """An EventSink that limits the number and total size of in-flight requests.
 
     Events are forwarded without parsing or validation, to avoid delaying predictions. Rejected
@@ -71,25 +71,28 @@ class BoundedEvents:
 
     def __init__(self, sink: EventSink | None) -> None:
         self._sink = sink
-        self._requests = self._bytes = 0
+        self._in_flight_requests = self._in_flight_bytes = 0
 
     async def push(self, source: str, body: bytes, lines: bool) -> Mapping[str, object]:
         """Forwards events to the sink. Raises Overloaded if too many are in flight."""
         if self._sink is None:
             message = "this service does not accept events"
             raise NotFound(message, "Start the platform with tondo up.")
-        if self._requests >= MAX_PUSHES or self._bytes + len(body) > MAX_PUSHED_BYTES:
+        if (
+            self._in_flight_requests >= MAX_CONCURRENT_PUSHES
+            or self._in_flight_bytes + len(body) > MAX_PUSHED_BYTES
+        ):
             raise Overloaded(
-                f"{self._requests} event requests are already in flight",
+                f"{self._in_flight_requests} event requests are already in flight",
                 "Try again shortly. No events were appended.",
             )
-        self._requests += 1
-        self._bytes += len(body)
+        self._in_flight_requests += 1
+        self._in_flight_bytes += len(body)
         try:
             return await self._sink.push(source, body, lines)
         finally:
-            self._requests -= 1
-            self._bytes -= len(body)
+            self._in_flight_requests -= 1
+            self._in_flight_bytes -= len(body)
 
 
 class FastPathApp(Protocol):
@@ -110,39 +113,39 @@ class PredictionApp:
     def __init__(
         self,
         predictor: Predictor,
-        keys: KeyCheck,
+        keys: ApiKeyValidator,
         metrics: Metrics,
         events: EventSink | None = None,
     ) -> None:
         self.handler = RequestHandler(predictor, keys, metrics)
         self.admission = self.handler.admission
-        self._streams = LineStreams(self.handler)
-        self._events = BoundedEvents(events)
-        self._bodies = BodyBudget()
+        self._streams = NdjsonStreamHandler(self.handler)
+        self._events = BoundedEventSink(events)
+        self._body_budget = BodyBudget()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection: a request, or the lifespan protocol."""
         if scope["type"] == "http":
             await self._respond(scope, receive, send)
         elif scope["type"] == "lifespan":
-            await _lifespan(receive, send)
+            await _handle_lifespan(receive, send)
 
     async def _respond(self, scope: Scope, receive: Receive, send: Send) -> None:
         call = Call(scope["path"], dict(scope["headers"]), query=scope["query_string"])
         call.came = scope.get(ARRIVAL_KEY, 0)
-        body = IncomingBody(self._bodies, receive)
+        body = IncomingBody(self._body_budget, receive)
         try:
             with RequestScope(self.handler, call), body:
-                route, call.arguments = find(scope["method"], call.path)
+                route, call.arguments = match_route(scope["method"], call.path)
                 call.operation = OPERATIONS[route.operation]
-                if route.operation == "predict" and call.kind in _NDJSON:
-                    call.operation, body.is_read = LINES, True
-                    call.headers = {**call.headers, DIRECT: b""}
-                    await self._streams.serve(call, receive, partial(_send_excluded, send))
+                if route.operation == "predict" and call.kind in _NDJSON_MEDIA_TYPES:
+                    call.operation, body.is_read = PREDICT_LINES_OPERATION, True
+                    call.headers = {**call.headers, DIRECT_HEADER: b""}
+                    await self._streams.serve(call, receive, partial(_send_excluded_from_slo, send))
                     return
                 reply = await self.handler.answer(call, body)
                 if route.operation == "events":
-                    reply = await self._push(call)
+                    reply = await self._push_events(call)
             response = _build_http_response(200, reply, call.id)
         except Exception as error:
             await body.drop()
@@ -154,12 +157,12 @@ class PredictionApp:
     def at_once(self, call: Call) -> Response | None:
         """Serves a short POST request inline, or returns None if it would have to wait."""
         try:
-            route, call.arguments = find("POST", call.path)
+            route, call.arguments = match_route("POST", call.path)
         except TondoError:
             return None
         call.operation = OPERATIONS[route.operation]
-        is_plain = call.kind not in _NDJSON and b"content-encoding" not in call.headers
-        if call.operation.is_cheap or not is_plain or BUSY.is_stuck:
+        is_plain = call.kind not in _NDJSON_MEDIA_TYPES and b"content-encoding" not in call.headers
+        if call.operation.is_cheap or not is_plain or BUSY_LOOP.is_stuck:
             return None
         try:
             return _build_http_response(200, self.handler.handle_inline(call), call.id)
@@ -173,9 +176,9 @@ class PredictionApp:
             set_deadline(NO_DEADLINE)
 
     def _error_response(self, error: Exception, call: Call) -> Response:
-        status, body = problem_of(error, call.id)
-        headers = headers_of(error)
-        if DIRECT in call.headers or (status == 504 and not self._caused_timeout(call)):
+        status, body = build_problem_details(error, call.id)
+        headers = error_headers(error)
+        if DIRECT_HEADER in call.headers or (status == 504 and not self._caused_timeout(call)):
             headers = (*headers, _SLO_EXCLUDED_HEADER)
         return _build_http_response(status, Reply(body, PROBLEM_JSON, headers), call.id)
 
@@ -185,14 +188,14 @@ class PredictionApp:
             return False
         return self.admission.is_at_fault(call.path, 504, call.headers)
 
-    async def _push(self, call: Call) -> Reply:
+    async def _push_events(self, call: Call) -> Reply:
         positions = await self._events.push(
-            call.arguments["source"], call.body, call.kind in _NDJSON
+            call.arguments["source"], call.body, call.kind in _NDJSON_MEDIA_TYPES
         )
         return Reply(orjson.dumps(positions))
 
 
-class FastLane:
+class FastPathMiddleware:
     """ASGI middleware that routes requests directly to a handler, bypassing Ray Serve.
 
     Requests go to Serve until a handler is set. ``at_once`` is the handler's optional inline path.
@@ -212,7 +215,7 @@ class FastLane:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Passes Serve's own paths (``/-/…``) to Serve, and everything else to the handler."""
-        handler = FastLane.handler
+        handler = FastPathMiddleware.handler
         if handler is None or scope["type"] != "http" or scope["path"].startswith("/-/"):
             await self._app(scope, receive, send)
         else:
@@ -223,7 +226,7 @@ def ingress_middlewares() -> list[object]:
     """Returns the middleware that Serve installs through its HTTP proxy callback."""
     from starlette.middleware import Middleware
 
-    return [Middleware(FastLane)]
+    return [Middleware(FastPathMiddleware)]
 
 
 def _build_http_response(status: int, reply: Reply, request_id: str) -> Response:
@@ -236,7 +239,7 @@ def _build_http_response(status: int, reply: Reply, request_id: str) -> Response
     return status, headers, reply.body
 
 
-async def _send_excluded(send: Send, message: Message) -> None:
+async def _send_excluded_from_slo(send: Send, message: Message) -> None:
     """Sends an NDJSON stream message, excluding the response from the proxy's SLO counts.
 
     A stream has status 200 even if it fails later.
@@ -246,7 +249,7 @@ async def _send_excluded(send: Send, message: Message) -> None:
     await send(message)
 
 
-async def _lifespan(receive: Receive, send: Send) -> None:
+async def _handle_lifespan(receive: Receive, send: Send) -> None:
     while True:
         message = await receive()
         await send({"type": message["type"] + ".complete"})

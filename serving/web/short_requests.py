@@ -18,40 +18,44 @@ import httptools
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
 from tondo.serving.admission import LONG
-from tondo.serving.capacity.busy import BUSY
+from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.call import Call
-from tondo.serving.web.response_buffering import OneWriteProtocol
-from tondo.serving.web.shell import FastLane, Headers
+from tondo.serving.web.response_buffering import CoalescingHttpProtocol
+from tondo.serving.web.shell import FastPathMiddleware, Headers
 
 _CACHE_SIZE = 4_096
 _END_OF_HEADERS = b"\r\n\r\n"
 
 
-class ShortRequests(OneWriteProtocol):
+class ShortRequests(CoalescingHttpProtocol):
     """A Uvicorn protocol that uses ASGI only for requests that cannot be served inline."""
 
-    _short: Call | None = None
+    _short_request: Call | None = None
     """The short request that is being received."""
-    _is_between = True
+    _is_between_requests = True
     """Whether the parser has read the last request to its end."""
-    _is_first = True
+    _is_first_in_read = True
     """Whether this is the first request in the received data. Later ones must yield to the loop."""
-    _more_scope: Sequence[tuple[str, object]] = ()
+    _extra_scope: Sequence[tuple[str, object]] = ()
     """Extra scope entries that the handler sets for a request on the ASGI path."""
     _data = b""
-    _last_active = 0.0
+    _last_active_at = 0.0
 
     def data_received(self, data: bytes) -> None:
         """Handles bytes received on the connection."""
-        request = self._known(data) if self._is_between and self._is_free() else None
-        if request is not None and self._try_inline(request):
+        request = (
+            self._parse_cached_request(data)
+            if self._is_between_requests and self._can_respond()
+            else None
+        )
+        if request is not None and self._try_serve_inline(request):
             return
-        self._data, self._is_first = data, request is None
+        self._data, self._is_first_in_read = data, request is None
         super().data_received(data)
 
     def on_message_begin(self) -> None:
         """Resets the request state. Uvicorn's setup is deferred until ASGI is needed."""
-        self.url, self.headers, self._is_between = b"", [], False
+        self.url, self.headers, self._is_between_requests = b"", [], False
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Collects a header."""
@@ -60,52 +64,52 @@ class ShortRequests(OneWriteProtocol):
     def on_headers_complete(self) -> None:
         """Chooses between the fast path and the ASGI path."""
         headers = dict(self.headers)
-        if self._is_short(headers):
+        if self._is_short_request(headers):
             path, query = _split_url(self.url)
-            self._short = Call(self.root_path + path, headers, query=query)
+            self._short_request = Call(self.root_path + path, headers, query=query)
         else:
-            self._begin(headers)
+            self._start_asgi_request(headers)
 
     def on_body(self, body: bytes) -> None:
         """Collects a chunk of the body."""
-        if self._short is None:
+        if self._short_request is None:
             super().on_body(body)
         else:
-            self._short.body += body
+            self._short_request.body += body
 
     def on_message_complete(self) -> None:
         """Serves a fully received request, inline if possible."""
-        request, self._is_between = self._short, True
+        request, self._is_between_requests = self._short_request, True
         if request is not None:
-            self._is_first = False
-            if self._try_inline(request):
-                self._short = None
+            self._is_first_in_read = False
+            if self._try_serve_inline(request):
+                self._short_request = None
                 self._cache_headers(request)
                 return
-            self._begin(request.headers)
+            self._start_asgi_request(request.headers)
         super().on_message_complete()
 
     def shutdown(self) -> None:
         """Closes the connection after the current request."""
-        if self._short is not None:
-            self._begin(self._short.headers)
+        if self._short_request is not None:
+            self._start_asgi_request(self._short_request.headers)
         super().shutdown()
 
-    def _try_inline(self, request: Call) -> bool:
+    def _try_serve_inline(self, request: Call) -> bool:
         """Serves a request inline. Returns False if it needs the ASGI path."""
-        self._last_active = self.loop.time()
-        request.came = BUSY.came(self._socket, perf_counter_ns())
-        response = FastLane.at_once and FastLane.at_once(request)
+        self._last_active_at = self.loop.time()
+        request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
+        response = FastPathMiddleware.at_once and FastPathMiddleware.at_once(request)
         if response is None:
-            self._more_scope = request.more_scope
+            self._extra_scope = request.more_scope
             return False
         self.server_state.total_requests += 1
-        self.transport.write(self._written(*response))
+        self.transport.write(self._encode_response(*response))
         if self.timeout_keep_alive_task is None:
             self.timeout_keep_alive_handler()
         return True
 
-    def _known(self, data: bytes) -> Call | None:
+    def _parse_cached_request(self, data: bytes) -> Call | None:
         """Parses ``data`` if it is exactly one request with cached headers, else returns None."""
         end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
         head = _header_cache.get(data[:end])
@@ -121,42 +125,44 @@ class ShortRequests(OneWriteProtocol):
             if len(_header_cache) >= _CACHE_SIZE:
                 _header_cache.clear()
             path, query = _split_url(self.url)
-            _header_cache[head] = _Head(self.root_path + path, query, request.headers, length)
+            _header_cache[head] = _RequestHead(
+                self.root_path + path, query, request.headers, length
+            )
 
-    def _is_free(self) -> bool:
+    def _can_respond(self) -> bool:
         """Whether the connection is ready to send a response."""
         cycle = self.cycle
         return (cycle is None or cycle.response_complete) and not self.flow.write_paused
 
-    def _is_short(self, headers: Mapping[bytes, bytes]) -> bool:
+    def _is_short_request(self, headers: Mapping[bytes, bytes]) -> bool:
         length = headers.get(b"content-length", b"")
         return (
-            FastLane.at_once is not None
+            FastPathMiddleware.at_once is not None
             and length.isdigit()
             and int(length) <= LONG
             and b"expect" not in headers
-            and self._is_first
-            and self._is_free()
+            and self._is_first_in_read
+            and self._can_respond()
             and self.parser.get_method() == b"POST"
             and self.parser.should_keep_alive()
             # Without this header, only connections of HTTP/1.1 are kept.
             and (b"connection" not in headers or self.parser.get_http_version() == "1.1")
         )
 
-    def _begin(self, headers: Mapping[bytes, bytes]) -> None:
+    def _start_asgi_request(self, headers: Mapping[bytes, bytes]) -> None:
         """Hands a request to the ASGI path, with the data received so far."""
-        url, received_headers, request = self.url, self.headers, self._short
+        url, received_headers, request = self.url, self.headers, self._short_request
         super().on_message_begin()
         self.url = url
         self.headers += received_headers
         self.expect_100_continue = headers.get(b"expect", b"").lower() == b"100-continue"
         super().on_headers_complete()
-        self.scope.update(self._more_scope)  # type: ignore[typeddict-item]
-        self._short, self._more_scope = None, ()
+        self.scope.update(self._extra_scope)  # type: ignore[typeddict-item]
+        self._short_request, self._extra_scope = None, ()
         if request is not None and request.body:
             super().on_body(request.body)
 
-    def _written(self, status: int, headers: Headers, body: bytes) -> bytes:
+    def _encode_response(self, status: int, headers: Headers, body: bytes) -> bytes:
         preamble = _encode_preamble(status, tuple(self.server_state.default_headers))
         return b"".join((preamble, *[b"%b: %b\r\n" % header for header in headers], b"\r\n", body))
 
@@ -164,7 +170,7 @@ class ShortRequests(OneWriteProtocol):
     # last request, and starts again for what is left.
 
     def _unset_keepalive_if_required(self) -> None:
-        self._last_active = self.loop.time()
+        self._last_active_at = self.loop.time()
 
     def on_response_complete(self) -> None:
         """Finishes a request that took the ASGI path."""
@@ -175,8 +181,10 @@ class ShortRequests(OneWriteProtocol):
 
     def timeout_keep_alive_handler(self) -> None:
         """Closes the connection if it has been idle for long enough."""
-        is_idle = self._short is None and (self.cycle is None or self.cycle.response_complete)
-        idle_since = self._last_active if is_idle else self.loop.time()
+        is_idle = self._short_request is None and (
+            self.cycle is None or self.cycle.response_complete
+        )
+        idle_since = self._last_active_at if is_idle else self.loop.time()
         remaining_s = idle_since + self.timeout_keep_alive - self.loop.time()
         if remaining_s <= 0:
             super().timeout_keep_alive_handler()
@@ -192,7 +200,7 @@ class ShortRequests(OneWriteProtocol):
             self.timeout_keep_alive_task.cancel()
 
 
-class _Head(NamedTuple):
+class _RequestHead(NamedTuple):
     """A parsed request line and headers."""
 
     path: str
@@ -201,7 +209,7 @@ class _Head(NamedTuple):
     length: int
 
 
-_header_cache: dict[bytes, _Head] = {}
+_header_cache: dict[bytes, _RequestHead] = {}
 
 
 @lru_cache(_CACHE_SIZE)

@@ -8,7 +8,7 @@ import orjson
 
 from tondo.features.errors import TondoError
 from tondo.serving.capacity.dedicated_replicas import (
-    SHARED,
+    SHARED_GROUP,
     ReplicaGroup,
     ReplicaPlacement,
     tier_path_prefix,
@@ -16,12 +16,12 @@ from tondo.serving.capacity.dedicated_replicas import (
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.call import Call
 from tondo.serving.web.problem import PROBLEM_JSON
-from tondo.serving.web.request_body import drop_body
-from tondo.serving.web.routes import find
+from tondo.serving.web.request_body import discard_body
+from tondo.serving.web.routes import match_route
 from tondo.serving.web.shell import FastPathApp, Receive, Response, Scope, Send
 
 
-class TierPath:
+class TierRouter:
     """An ASGI application mounted under a tier's path prefix, such as ``/t1``.
 
     Requests for other tiers' models receive a 308 redirect. Events are always redirected to the
@@ -33,7 +33,7 @@ class TierPath:
     ) -> None:
         self._app = app
         self._handler = handler
-        self._place = placement
+        self._placement = placement
         self._path = tier_path_prefix(placement.mine)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -42,11 +42,11 @@ class TierPath:
             scope["path"] = scope["path"].removeprefix(self._path)
             call = Call(scope["path"], dict(scope["headers"]))
             group = self._target_group(scope["method"], call)
-            if group != self._place.mine:
+            if group != self._placement.mine:
                 start_ns = perf_counter_ns()
-                await drop_body(receive)
+                await discard_body(receive)
                 await _redirect(scope, self._path, tier_path_prefix(group), send)
-                route, _ = find(scope["method"], call.path)
+                route, _ = match_route(scope["method"], call.path)
                 latency_us = (perf_counter_ns() - start_ns) / 1_000
                 self._handler.metrics.answered(route.operation, 308, latency_us)
                 return
@@ -56,21 +56,21 @@ class TierPath:
         """Serves a short request inline if its model belongs to this tier."""
         call.path = call.path.removeprefix(self._path)
         group = self._target_group("POST", call)
-        return self._app.at_once(call) if group == self._place.mine else None
+        return self._app.at_once(call) if group == self._placement.mine else None
 
     def _target_group(self, method: str, call: Call) -> ReplicaGroup:
         """Returns the replica group for a request. Invalid requests are handled locally."""
         try:
-            route, arguments = find(method, call.path)
+            route, arguments = match_route(method, call.path)
             if route.is_open:
-                return self._place.mine
+                return self._placement.mine
             self._handler.check_key(call)
         except TondoError:
-            return self._place.mine
+            return self._placement.mine
         if route.operation == "events":
-            return SHARED
+            return SHARED_GROUP
         model = self._handler.predictor.loaded.models.get(arguments.get("model", ""))
-        return self._place.mine if model is None else self._place.of(model.tier)
+        return self._placement.mine if model is None else self._placement.group_for_tier(model.tier)
 
 
 async def _redirect(scope: Scope, old_prefix: str, new_prefix: str, send: Send) -> None:

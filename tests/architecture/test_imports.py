@@ -69,7 +69,7 @@ ONLY_HERE_MAY = {
     "training/trainers/estimators/": {
         *("cloudpickle", "joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops", "yaml"),
     },
-    "training/trainers/estimators/spellings": {"pandas"},
+    "training/trainers/estimators/value_formats": {"pandas"},
     "training/package/own_code/": {"joblib", "mlflow", "pandas", "psutil"},
     "training/trainers/xgboost": {"xgboost"},
     **{f"training/trainers/{name}": {"safetensors", "torch"} for name in NETWORKS},
@@ -118,7 +118,7 @@ ONLY_HERE_MAY = {
     "app/cluster/service/kubernetes/export": {"jinja2"},
     "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/postgres": {"psycopg"},
-    "app/installation/postgres_link": {"psycopg"},
+    "app/installation/postgres_connection": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},
     "examples/demo/plain": {"xgboost"},
     "app/starter/service/draft/trial_model": {"xgboost"},
@@ -129,7 +129,7 @@ ONLY_HERE_MAY = {
     "examples/bench/pipelines": {"joblib", "sklearn"},
     "examples/bench/synthetic_topic": {"fastavro"},
     "app/api/tracking/server": {"a2wsgi", "mlflow"},
-    "app/models/service/given_model": {"mlflow"},
+    "app/models/service/model_source": {"mlflow"},
     "examples/bench/arms/feast_join": {"feast", "pandas"},
     "examples/bench/console": {"playwright"},
     "examples/bench/": {

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from tests.contracts.event_log import START, Place, numbered, same
 from tondo.features.errors import NotFound
-from tondo.features.stream.log import NO_ROW, Event, EventLog
+from tondo.features.stream.log import ERASED_ROW, Event, EventLog
 from tondo.features.testing import ManualClock
 
 
@@ -32,8 +32,8 @@ def test_an_erased_event_keeps_its_place_only(log: EventLog, clock: ManualClock)
         n for n in range(20) if n != 3
     ]
     assert (events[3], events[20]) == (
-        Event(3, START, NO_ROW),
-        Event(20, START + 7, NO_ROW),
+        Event(3, START, ERASED_ROW),
+        Event(20, START + 7, ERASED_ROW),
     )
     assert [event.offset for event in events if event.erased] == [3, 20]
     assert (log.offset_at(1, START + 1), log.read(1, 20, 1)) == (20, [events[20]])

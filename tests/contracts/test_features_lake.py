@@ -13,7 +13,14 @@ import pytest
 
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import DIGEST, MARK_PREFIX, Condition, Lake, Matcher, TableSpec
+from tondo.features.offline.lake import (
+    DIGEST_KEY,
+    MARK_PREFIX,
+    Condition,
+    Lake,
+    RowMatcher,
+    TableSpec,
+)
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = pa.schema(
@@ -145,7 +152,7 @@ def test_marks_are_carried_and_other_entries_are_not(lake: Lake) -> None:
         f"{MARK_PREFIX}p1": "4",
     }
     assert "why" not in summary
-    assert DIGEST not in summary
+    assert DIGEST_KEY not in summary
 
 
 def test_several_tables_are_one_snapshot(lake: Lake) -> None:
@@ -242,7 +249,7 @@ def test_concurrent_appends_all_land(lake: Lake) -> None:
     assert lake.scan(BUCKETED.name).num_rows == 12
 
 
-def of_key(key: str) -> Matcher:
+def of_key(key: str) -> RowMatcher:
     """Which rows have this key."""
     return lambda table: pc.fill_null(pc.equal(table.column("key"), key), False)
 

@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
 from tondo.features.online.store import EntityCells, Head, Version
-from tondo.features.system.storage import folder_on_disk
+from tondo.features.system.storage import local_storage
 
 VIEW = "carrier@1a2b3c"
 FIRST = Version(VIEW, 1, 1_000, 1, 7)
@@ -353,7 +353,7 @@ def test_a_damaged_list_of_versions_is_not_an_empty_one(root: Path) -> None:
 def test_a_tail_larger_than_the_first_map(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A tail grows as far as it must, and no cell is lost where its file was enlarged."""
     monkeypatch.setattr("tondo.features.online.lmdb.files._TAIL_BYTES", 1 << 16)
-    monkeypatch.setattr("tondo.features.online.lmdb.files._PORTION_BYTES", 1 << 17)
+    monkeypatch.setattr("tondo.features.online.lmdb.files._BATCH_BYTES", 1 << 17)
     store = LmdbStore(root)
     cells = [(b"key %d" % i, b"%d" % i * 100) for i in range(5_000)]
     assert store.write_tail(SECOND, cells) == 5_000
@@ -369,7 +369,7 @@ def test_copy_is_readable_without_the_source_disk(
     own = tmp_path / "own"
     own.mkdir()
     monkeypatch.setattr(tempfile, "tempdir", str(own))
-    storage = folder_on_disk(tmp_path / "storage")
+    storage = local_storage(tmp_path / "storage")
     distant = CopiedStore(storage)
     copy = CopiedStore(tmp_path / "shared")
     assert not copy.refresh()

@@ -29,7 +29,7 @@ from tests.servers.storage import StorageServer, storage_server
 from tondo.features.errors import Unavailable
 from tondo.features.system import lake_files
 from tondo.features.system.storage import open_storage
-from tondo.training.stored import NearCopies, StoredFolders
+from tondo.training.stored import LocalCopyCache, StoredFolders
 
 pytestmark = pytest.mark.thorough
 
@@ -51,7 +51,7 @@ def server(
 @pytest.fixture
 def faulty(server: StorageServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyStorage]:
     """The same storage for this process and its children, with the faults that a test sets."""
-    monkeypatch.setitem(lake_files._OPTIONS, "gs", "?retry_limit_seconds=3")
+    monkeypatch.setitem(lake_files._URI_OPTIONS_BY_SCHEME, "gs", "?retry_limit_seconds=3")
     with faulty_storage(server, faults=[""]) as storage:
         for name, value in storage.environment(server).items():
             monkeypatch.setenv(name, value)
@@ -97,7 +97,7 @@ class Written:
         assert self._file.read_bytes() == content * LARGE
 
     def _packages(self) -> StoredFolders:
-        near = NearCopies(self._folder / uuid4().hex, 10 * LARGE)
+        near = LocalCopyCache(self._folder / uuid4().hex, 10 * LARGE)
         return StoredFolders(self._place.at("packages"), near)
 
 
@@ -139,8 +139,8 @@ def test_a_write_that_fails_says_so_and_costs_nothing(
 BACKUP = "from tondo.app.cli import run; run(['backup', sys.argv[1]])"
 PACKAGE = """
 from pathlib import Path
-from tondo.training.stored import NearCopies, StoredFolders
-near = NearCopies(Path(sys.argv[2]) / "killed", 1 << 30)
+from tondo.training.stored import LocalCopyCache, StoredFolders
+near = LocalCopyCache(Path(sys.argv[2]) / "killed", 1 << 30)
 folders = StoredFolders(open_storage(sys.argv[1]).at("packages"), near)
 folders.put(Path(sys.argv[2]) / "home" / "reports" / "large", "x")
 """

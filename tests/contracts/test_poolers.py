@@ -42,6 +42,6 @@ def test_a_writer_whose_session_was_lent_writes_no_more(postgres: PostgresServer
                 with pytest.raises(SettingsError, match="shares sessions"):
                     first.create(draft(4))
                 first.close()
-                assert place.holder().startswith("the second")
+                assert place.lock_holder().startswith("the second")
                 assert [made.version for made in second.list(FAMILY)] == [1, 2, 3]
                 assert second.verify() == 3

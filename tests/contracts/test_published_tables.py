@@ -21,11 +21,11 @@ from tests.servers.storage import StorageServer
 from tests.support.ports import free_port
 from tondo.features.offline.iceberg import IcebergLake, catalogs
 from tondo.features.offline.iceberg.catalogs import open_named_catalog
-from tondo.features.offline.iceberg.files import list_files_recursively, remove
-from tondo.features.offline.iceberg.publishing import Publisher
+from tondo.features.offline.iceberg.files import list_files_recursively, remove_files
+from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.lake_place import LakeLocation
-from tondo.features.offline.upkeep import RetentionPlan
+from tondo.features.offline.lake_location import LakeLocation
+from tondo.features.offline.maintenance import RetentionPlan
 from tondo.features.system.clock import SystemClock
 
 PLAIN = TableSpec("lake.plain", pa.schema([("key", pa.string()), ("number", pa.int64())]))
@@ -72,7 +72,7 @@ class Published:
     """A lake's table as it is there, and in the company's catalog."""
 
     def __init__(self, lake: IcebergLake, prefix: str) -> None:
-        self.publisher: Publisher = lake.publisher("company", prefix)
+        self.publisher: CatalogPublisher = lake.publisher("company", prefix)
         self.catalog: Catalog = open_named_catalog("company")
         self._lake, self._name = lake, f"{prefix}{PLAIN.name}"
 
@@ -187,7 +187,7 @@ def test_a_table_that_is_dropped_there_is_not_lost(lake: IcebergLake, prefix: st
     published.follows()
     folder = published.table().location()
     published.catalog.drop_table(f"{prefix}{PLAIN.name}")
-    remove(list_files_recursively(folder))
+    remove_files(list_files_recursively(folder))
     assert lake.scan(PLAIN.name).num_rows == 2
     again = Published(lake, prefix)
     again.follows()
@@ -255,7 +255,7 @@ def test_a_catalog_that_is_away_is_not_asked_for_each_table(
 
 def test_a_catalog_that_says_nothing_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """A frozen server takes connections, and never answers."""
-    monkeypatch.setattr(catalogs, "_ANSWER_SECONDS", 0.2)
+    monkeypatch.setattr(catalogs, "_REQUEST_TIMEOUT_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as frozen:
         address = f"http://127.0.0.1:{frozen.getsockname()[1]}"
         monkeypatch.setenv("PYICEBERG_CATALOG__COMPANY__URI", address)

@@ -25,7 +25,7 @@ from tondo.app.llm.service.ledger import read_balances
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.sqlite import SqliteLedger
-from tondo.serving.web.access import FileKeys
+from tondo.serving.web.access import FileKeyValidator
 
 pytestmark = pytest.mark.thorough
 Tondo = Callable[..., Any]
@@ -138,7 +138,7 @@ def test_a_stream_goes_on_from_its_checkpoint(tondo: Tondo, shop: Path) -> None:
 
 def test_keys_are_accepted(shop: Path) -> None:
     """The released keys are accepted, and no others."""
-    keys = FileKeys(open_platform().home.keys, SystemClock())
+    keys = FileKeyValidator(open_platform().home.keys, SystemClock())
     assert keys.allows(f"Bearer {ANSWERS['keys']['api']}".encode())
     assert not keys.allows(b"Bearer tondo_another")
 

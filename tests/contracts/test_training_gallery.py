@@ -345,7 +345,7 @@ def test_storage_refuses_to_change_the_past(
         gallery.create(draft())
         gallery.move_alias(FAMILY, "champion", 1, None)
     with pytest.raises((sqlite3.IntegrityError, psycopg.Error), match="append-only"):
-        database.writer(NO_TABLES, "a test", lambda db: db.execute(f"DELETE FROM {table}"))
+        database.open_writer(NO_TABLES, "a test", lambda db: db.execute(f"DELETE FROM {table}"))
 
 
 TAMPERING = [

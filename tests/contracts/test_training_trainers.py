@@ -13,11 +13,11 @@ import pytest
 
 from tondo.training import dataset
 from tondo.training.dataset import Split, read_rows, write_split
-from tondo.training.kinds import KINDS
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
+from tondo.training.kinds import OUTPUT_KINDS
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.answer import Answer
 from tondo.training.package.runtimes import FILES, open_runtime
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers import loading
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.port import FittedModel, TrainingJob
@@ -81,7 +81,7 @@ def offer(request: pytest.FixtureRequest) -> tuple[str, str]:
 def job(offer: tuple[str, str], tmp_path_factory: pytest.TempPathFactory) -> TrainingJob:
     """A small job for one kind of answer."""
     framework, kind = offer
-    folder, about = tmp_path_factory.mktemp(framework), KINDS[kind]
+    folder, about = tmp_path_factory.mktemp(framework), OUTPUT_KINDS[kind]
     return TrainingJob(
         name=kind,
         train=write_split(folder / "train.parquet", split_of(kind, 0)),
@@ -100,7 +100,7 @@ def job(offer: tuple[str, str], tmp_path_factory: pytest.TempPathFactory) -> Tra
 @pytest.fixture(scope="module")
 def fitted(offer: tuple[str, str], job: TrainingJob) -> FittedModel:
     """The model that the framework makes of the job."""
-    return TRAINERS[offer[0]][0].fit(job, silent)
+    return TRAINERS[offer[0]][0].fit(job, ignore_progress)
 
 
 def test_a_model_learns_and_is_served_as_trained(
@@ -114,7 +114,7 @@ def test_a_model_learns_and_is_served_as_trained(
     if (fitted.framework, job.answer.kind) == ("xgboost", "ranking"):
         # XGBoost's own curve breaks ties by the order of the rows, where Tondo averages them.
         scores = -np.argsort(np.argsort(-scores, kind="stable")).astype(np.float64)
-    measured = MEASURES[job.answer.kind][job.metric]
+    measured = METRIC_FUNCTIONS[job.answer.kind][job.metric]
     found = measured(Outcomes(rows.label, scores, rows.group), job.answer)
     assert found == pytest.approx(fitted.curve[job.metric][fitted.best_round], abs=1e-5)
     mixed = measured(Outcomes(rows.label, np.roll(scores, 1, axis=0), rows.group), job.answer)
@@ -127,7 +127,7 @@ def test_the_same_job_gives_the_same_model(
     offer: tuple[str, str], job: TrainingJob, fitted: FittedModel
 ) -> None:
     """Nothing but the job decides about the bytes."""
-    assert TRAINERS[offer[0]][0].fit(job, silent).model == fitted.model
+    assert TRAINERS[offer[0]][0].fit(job, ignore_progress).model == fitted.model
 
 
 def test_rows_that_exceed_the_memory_give_the_same_model(
@@ -144,7 +144,7 @@ def test_rows_that_exceed_the_memory_give_the_same_model(
         write_split(tmp_path / f"{seed}.parquet", split_of(offer[1], seed)) for seed in (0, 1)
     )
     large = replace(job, train=train, validate=validate, memory=1_000)
-    from_disk = TRAINERS[offer[0]][0].fit(large, silent)
+    from_disk = TRAINERS[offer[0]][0].fit(large, ignore_progress)
     assert (from_disk.from_disk, fitted.from_disk) == (True, False)
     assert from_disk.model == fitted.model
 
@@ -180,7 +180,7 @@ def test_a_new_category_is_scored_like_an_average_one(
         rounds=30, early_stopping=5, report_every=5, seed=0, metric="logloss",
         categories=(0, cities),
     )  # fmt: skip
-    fitted = TRAINERS[framework][0].fit(job, silent)
+    fitted = TRAINERS[framework][0].fit(job, ignore_progress)
     (tmp_path / FILES[fitted.framework]).write_bytes(fitted.model)
     runtime = open_runtime(fitted.framework, tmp_path)
     new = matrix.copy()

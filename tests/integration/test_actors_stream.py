@@ -16,17 +16,17 @@ from tests.support.features.pings import heads, ping, ping_view, published, undi
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.data.service.online import get_online, materialize
-from tondo.app.installation.actor_names import stream_actor
+from tondo.app.data.service.online import materialize, read_online_features
+from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventWriter
-from tondo.app.streams.service.processors import node_id, start_worker
+from tondo.app.streams.service.processors import current_node_id, start_worker
 from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
-from tondo.features.offline.lake import OFFSET
+from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.testing import ManualClock
@@ -58,7 +58,7 @@ def platform(tmp_path: Path) -> Platform:
 @pytest.fixture
 def worker(platform: Platform) -> Iterator[Any]:
     """Its worker; gone afterwards."""
-    actor = start_worker(platform, "pings", 0, node=node_id())
+    actor = start_worker(platform, "pings", 0, node=current_node_id())
     yield actor
     ray.kill(actor, no_restart=True)
 
@@ -100,8 +100,8 @@ def test_a_killed_worker_comes_back_and_loses_nothing(
     assert heads(platform.online(), VERSION) == expected
     assert (stats["read"], stats["accepted"], stats["landed"]) == (events, accepted, events)
     assert stats["read"] == accepted + stats["malformed"] + stats["duplicates"]
-    landed = platform.lake().scan("lake.pings").column(OFFSET).to_pylist()
-    letters = platform.lake().scan("lake.pings_dead_letters").column(OFFSET).to_pylist()
+    landed = platform.lake().scan("lake.pings").column(OFFSET_COLUMN).to_pylist()
+    letters = platform.lake().scan("lake.pings_dead_letters").column(OFFSET_COLUMN).to_pylist()
     assert len(landed) == len(set(landed)) == accepted
     assert len(letters) == len(set(letters)) == stats["malformed"] + stats["duplicates"] > 0
     assert answered(worker.land.remote()) == {"rows": 0}
@@ -155,7 +155,7 @@ def test_a_worker_waits_for_what_it_needs(tmp_path: Path) -> None:
     stream = settings.stream.model_copy(update={"flush_s": 0.05})
     platform = Platform(settings.model_copy(update={"home": tmp_path / "h", "stream": stream}))
     apply(platform, VIEW.entity)
-    actor = start_worker(platform, "pings", 0, node=node_id())
+    actor = start_worker(platform, "pings", 0, node=current_node_id())
     try:
         with pytest.raises(ray.exceptions.RayTaskError, match="no source has the stream"):
             answered(actor.catch_up.remote(0, 0))
@@ -164,7 +164,7 @@ def test_a_worker_waits_for_what_it_needs(tmp_path: Path) -> None:
         apply(platform, VIEW.source)
         assert answered(actor.catch_up.remote(0, 0))["offset"] == 0
         assert answered(actor.stats.remote())["pid"] == told["pid"]
-        same = ray.get_actor(stream_actor("pings", 0), namespace="tondo")
+        same = ray.get_actor(stream_actor_name("pings", 0), namespace="tondo")
         assert answered(same.stats.remote())["pid"] == told["pid"]
     finally:
         ray.kill(actor, no_restart=True)
@@ -186,7 +186,9 @@ def test_a_cut_by_a_clock_that_is_ahead_misses_nothing(platform: Platform, worke
             if start < 4:
                 materialize(ahead, VIEW, ahead.clock.now(), lambda *_: None)
         answered(worker.catch_up.remote(end, 0))
-        told = get_online(ahead, resolve(platform.library(), "v:n"), {"k": "k0"}, None, False)
+        told = read_online_features(
+            ahead, resolve(platform.library(), "v:n"), {"k": "k0"}, None, False
+        )
         assert told["values"] == {"v__n": 6}
     finally:
         ray.kill(writer, no_restart=True)

@@ -14,7 +14,7 @@ from tests.support.app.backup import labels, shop
 from tests.support.app.erasure_fixtures import ERASE, before, platform
 from tests.support.app.erasure_world import KEY, held
 from tondo.app.backup.service.copying import read_digests
-from tondo.app.backup.service.stored import download_backup
+from tondo.app.backup.service.object_storage import download_backup
 from tondo.app.installation.compose import Platform
 from tondo.features.system.storage import open_storage
 
@@ -66,7 +66,7 @@ def test_an_earlier_backup_on_a_storage_is_found_by_its_address(
     assert labels(tondo) == {}
     whole = open_storage(bucket)
     whole.remove(f"{first.rpartition('/')[2]}/SHA256SUMS")
-    assert "lacks SHA256SUMS" in tondo("restore", first).err
+    assert "is missing SHA256SUMS" in tondo("restore", first).err
     first, stored = bucket, whole.at("files")
     stored.remove(max(stored.found(), key=lambda file: file.size).base_name)
     ran = tondo("restore", first)

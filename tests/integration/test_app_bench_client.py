@@ -11,14 +11,14 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 import pytest
 
 from tests.support.app.installation import wait_until
-from tondo.examples.bench.gateway import Arm, model_server, read_streams
+from tondo.examples.bench.gateway import ServerUnderTest, measure_streams, run_model_server
 from tondo.examples.bench.load import (
-    OpenLoop,
-    Target,
+    LoadTarget,
+    OpenLoopLoad,
+    background_load,
     build_client,
-    closed_loop,
-    open_loop,
-    under_load,
+    run_closed_loop,
+    run_open_loop,
 )
 
 pytestmark = pytest.mark.thorough
@@ -74,16 +74,16 @@ def serving(parts: list[bytes]) -> Iterator[tuple[int, list[int]]]:
             thread.join()
 
 
-def target(port: int) -> Target:
+def target(port: int) -> LoadTarget:
     """What is asked: bytes that are no text."""
-    return Target(f"http://127.0.0.1:{port}/p", [b"\0\n"])
+    return LoadTarget(f"http://127.0.0.1:{port}/p", [b"\0\n"])
 
 
 @pytest.mark.parametrize("parts", [SIZED, CHUNKED, LONG], ids=["sized", "chunked", "long"])
 def test_an_answer_in_parts_counts_once(client: Path, parts: list[bytes]) -> None:
     """Every request has one answer, but for those under way at the end; none is an error."""
     with serving(parts) as (port, asked):
-        measured = closed_loop(client, target(port), 2, 0.3)
+        measured = run_closed_loop(client, target(port), 2, 0.3)
     assert measured["requests"] > 0
     assert (measured["errors"], measured["reconnects"]) == (0, 0)
     assert len(asked) - 2 <= measured["requests"] <= len(asked)
@@ -92,14 +92,14 @@ def test_an_answer_in_parts_counts_once(client: Path, parts: list[bytes]) -> Non
 def test_what_is_not_200_is_an_error(client: Path) -> None:
     """A refusal is counted, not taken for an answer."""
     with serving(REFUSED) as (port, _):
-        measured = closed_loop(client, target(port), 2, 0.3)
+        measured = run_closed_loop(client, target(port), 2, 0.3)
     assert measured["errors"] == measured["requests"] > 0
 
 
 def test_who_waits_for_a_connection_waits_for_an_answer(client: Path) -> None:
     """Everybody is due at once and asked one by one: the last has waited for all the others."""
     with serving(SIZED) as (port, asked):
-        measured = open_loop(client, target(port), OpenLoop(1e6, 50, connections=1))
+        measured = run_open_loop(client, target(port), OpenLoopLoad(1e6, 50, connections=1))
     assert (measured["requests"], measured["errors"], len(asked)) == (50, 0, 50)
     assert measured["max_us"] > 1e6 * measured["seconds"] / 2
 
@@ -108,7 +108,7 @@ def test_a_flood_is_ended(client: Path) -> None:
     """Load in the background tells what came of it; what was still to come is no error."""
     with (
         serving(SIZED) as (port, asked),
-        under_load(client, target(port), OpenLoop(100, 1_000_000, connections=2)) as ended,
+        background_load(client, target(port), OpenLoopLoad(100, 1_000_000, connections=2)) as ended,
     ):
         wait_until(lambda: asked, 60, "a request")
         measured = ended()
@@ -118,11 +118,11 @@ def test_a_flood_is_ended(client: Path) -> None:
 
 def test_streams_are_whole_or_not(client: Path) -> None:
     """A stream counts with all its words; one with fewer, or with an error in its place, not."""
-    with model_server() as url:
+    with run_model_server() as url:
 
         def read(path: str) -> dict[str, int]:
-            arm = Arm(f"{url}{path}/chat/completions")
-            return read_streams(client, arm, "m", 50, at_once=8, words=16)
+            arm = ServerUnderTest(f"{url}{path}/chat/completions")
+            return measure_streams(client, arm, "m", 50, at_once=8, words=16)
 
         whole = read("/16/1")
         assert (whole["requests"], whole["whole"]) == (50, 50)

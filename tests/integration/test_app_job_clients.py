@@ -13,9 +13,9 @@ from ray.job_submission import JobSubmissionClient
 from ray.util.state.api import StateApiClient
 
 from tests.support.app.job_identity import World, world
-from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.log import list_changes
 from tondo.app.installation.jobs import ray_jobs
-from tondo.app.installation.jobs.submitters import JOBS_VARIABLE, current_submitter
+from tondo.app.installation.jobs.submitters import JOBS_ADDRESS_VARIABLE, current_submitter
 
 __all__ = ["world"]
 
@@ -68,7 +68,10 @@ def test_a_member_of_two_projects_says_which_job(world: World) -> None:
         client_of(world, "other", "ann").stop_job("a@bob")
     assert [both.stop_job("a@bob"), both.stop_job("a@bob")] == [True, False]
     assert [job["status"] for job in world.jobs.values()] == ["RUNNING", "STOPPED"]
-    assert [row["outcome"] for row in changes(world.platform, "Job/a@bob")] == ["done", "failed"]
+    assert [row["outcome"] for row in list_changes(world.platform, "Job/a@bob")] == [
+        "done",
+        "failed",
+    ]
 
 
 @pytest.mark.parametrize("role", ["owner", "operator"])
@@ -86,10 +89,10 @@ def test_a_nested_job_acts_as_the_submitter(world: World, role: str) -> None:
         submitter = current_submitter()
         assert submitter is not None
         assert (submitter.name, submitter.job) == ("key:bob", id)
-    assert {row["actor"] for row in changes(world.platform, "Job")} == {"key:bob"}
+    assert {row["actor"] for row in list_changes(world.platform, "Job")} == {"key:bob"}
     assert (
         StateApiClient().get_address()
-        == ray_jobs.client(cluster).get_address()
+        == ray_jobs.create_job_client(cluster).get_address()
         == cluster.dashboard
     )
     world.platform.keys().revoke("bob")
@@ -123,7 +126,10 @@ def test_serves_commands_are_refused_in_a_teams_job(world: World) -> None:
 @pytest.mark.parametrize(
     ("job", "address"),
     [
-        ({"runtime_env": {"env_vars": {JOBS_VARIABLE: "http://a.invalid"}}}, "http://a.invalid"),
+        (
+            {"runtime_env": {"env_vars": {JOBS_ADDRESS_VARIABLE: "http://a.invalid"}}},
+            "http://a.invalid",
+        ),
         ({"runtime_env": {"conda": "mine"}}, None),
         ({"entrypoint": "uv run job.py"}, None),
     ],
@@ -131,4 +137,4 @@ def test_serves_commands_are_refused_in_a_teams_job(world: World) -> None:
 def test_some_jobs_keep_their_address(world: World, job: Any, address: str | None) -> None:
     """A job may name another cluster, or run a Python that cannot import Tondo."""
     world.submit(world.key("bob", "owner"), **job)
-    assert world.jobs["mine"]["runtime_env"]["env_vars"].get(JOBS_VARIABLE) == address
+    assert world.jobs["mine"]["runtime_env"]["env_vars"].get(JOBS_ADDRESS_VARIABLE) == address

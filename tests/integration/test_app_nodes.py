@@ -16,7 +16,7 @@ from tests.support.app.nodes import PARTITIONS, VERSION, VIEW, settings_of
 from tests.support.features.pings import OUTCOMES, heads, undisturbed
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.features.offline.lake import OFFSET, PARTITION
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 
 
 @pytest.mark.cluster
@@ -49,6 +49,8 @@ def test_partitions_move_as_nodes_come_and_die(tmp_path: Path) -> None:
             ("lake.pings", ["accepted"]),
             ("lake.pings_dead_letters", ["malformed", "duplicates"]),
         ):
-            landed = platform.lake().scan(table, columns=[PARTITION, OFFSET]).to_pylist()
+            landed = (
+                platform.lake().scan(table, columns=[PARTITION_COLUMN, OFFSET_COLUMN]).to_pylist()
+            )
             assert len({tuple(row.values()) for row in landed}) == len(landed)
             assert len(landed) == sum(one[name] for one in told for name in outcomes) > 0

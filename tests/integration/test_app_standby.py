@@ -9,7 +9,11 @@ from pathlib import Path
 import pytest
 
 from tests.servers.storage import StorageServer
-from tondo.app.backup.service.standby import Standby, is_standby_enabled, take_over
+from tondo.app.backup.service.standby import (
+    StandbyReplicator,
+    is_standby_enabled,
+    promote_to_primary,
+)
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.system.storage import open_storage
@@ -61,26 +65,26 @@ def test_a_new_machine_has_all_that_the_lost_one_had(
     first: Platform, environment: dict[str, str], tmp_path: Path
 ) -> None:
     """Databases with their last rows, and nothing that others could read."""
-    standby = Standby(first)
+    standby = StandbyReplicator(first)
     standby.update()
     with sqlite3.connect(first.home.levels) as levels:
         levels.execute("INSERT INTO t VALUES (7)")
         levels.commit()
         standby.update()  # while the row is only in the database's log
     second = machine(environment, tmp_path / "second")
-    assert take_over(second.home, second.settings)
+    assert promote_to_primary(second.home, second.settings)
     for name, text in FILES.items():
         file = second.home.root / name
         assert file.read_text() == text
         assert file.stat().st_mode & 0o077 == 0
     with sqlite3.connect(second.home.levels) as levels:
         assert levels.execute("SELECT x FROM t").fetchall() == [(7,)]
-    assert take_over(second.home, second.settings) == ""  # it has the home already
+    assert promote_to_primary(second.home, second.settings) == ""  # it has the home already
 
 
 def test_only_changes_are_stored(first: Platform) -> None:
     """And what was removed from the home, such as a person's data, leaves the copy too."""
-    standby = Standby(first)
+    standby = StandbyReplicator(first)
     standby.update()
     before = stored(first)
     standby.update()
@@ -91,20 +95,20 @@ def test_only_changes_are_stored(first: Platform) -> None:
     after = stored(first)
     assert {name for name in after.items() if "/files/" in name[0]} - before.items()
     assert len([name for name in after if "/files/" in name]) == len(FILES) + 1
-    again = Standby(first)  # as after a restart of the control actor
+    again = StandbyReplicator(first)  # as after a restart of the control actor
     again.update()
     assert len([n for n, at in stored(first).items() if before.get(n) == at]) == len(FILES)
 
 
 def test_newer_files_stay(first: Platform, environment: dict[str, str], tmp_path: Path) -> None:
     """Those that other nodes had, which are seconds old, count more than the copy."""
-    Standby(first).update()
+    StandbyReplicator(first).update()
     second = machine(environment, tmp_path / "second")
     second.home.keys.parent.mkdir(parents=True)
     second.home.keys.write_text("[1]")
     second.home.run.mkdir()
     second.home.copied.touch()
-    assert take_over(second.home, second.settings)
+    assert promote_to_primary(second.home, second.settings)
     assert second.home.keys.read_text() == "[1]"
     assert second.home.operator_key.read_text() == "secret"
     assert not second.home.copied.exists()

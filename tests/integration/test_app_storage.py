@@ -22,7 +22,7 @@ from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.snapshots import Snapshots
+from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.system.storage import open_storage
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.training.artifacts import LocalArtifacts
@@ -147,7 +147,7 @@ def test_older_snapshots_of_checkpoints_move_to_the_storage(enter: Enter, tmp_pa
     folder = platform.home.snapshots / "clicks" / "0"
     with Checkpoint(tmp_path / "checkpoint") as checkpoint:
         checkpoint.save(5, {"s": [(b"k", b"v")]})
-        Snapshots(folder, LocalArtifacts(folder)).take(checkpoint)
+        CheckpointSnapshots(folder, LocalArtifacts(folder)).take(checkpoint)
     assert platform.snapshots("clicks", 0).offset() == 5
     assert not folder.exists()
     enter("second")

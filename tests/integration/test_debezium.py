@@ -23,10 +23,10 @@ from tondo.features import Entity, FeatureView, Source, col, count, mean
 from tondo.features import sum as total
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.classifier import POSITIONS_FIELD, PROBLEM_FIELD
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka.connection import Access, KafkaConnection
-from tondo.features.stream.screen import POSITIONS, PROBLEM
-from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
@@ -129,7 +129,7 @@ def feed_process(kafka: KafkaServer, folder: Path) -> Iterator[None]:
 
 def test_stand_in_values_are_refused(shop: Shop) -> None:
     """Without REPLICA IDENTITY FULL, updates lack large values, and deletes all but the key."""
-    (kafka, database), messages = shop, list[Message]()
+    (kafka, database), messages = shop, list[KafkaMessage]()
     database.execute(NOTES)
     with closing(reader_of(kafka.servers, "notes")) as reader:
         reader.go_to({0: 0})
@@ -139,8 +139,13 @@ def test_stand_in_values_are_refused(shop: Shop) -> None:
 
     def outcomes(columns: dict[str, Any], **options: Any) -> list[list[bool]]:
         results = conversion({"ts_ms": datetime} | columns, **options)(messages)
-        assert all("IDENTITY FULL" in r[PROBLEM] for rows in results for r in rows if PROBLEM in r)
-        return [[PROBLEM not in row for row in rows] for rows in results]
+        assert all(
+            "IDENTITY FULL" in r[PROBLEM_FIELD]
+            for rows in results
+            for r in rows
+            if PROBLEM_FIELD in r
+        )
+        return [[PROBLEM_FIELD not in row for row in rows] for rows in results]
 
     assert outcomes({"amount": float}) == [[True], [True], [], []]
     for name, kind in {"note": str, "data": str, "numbers": list[int], "ids": list[str]}.items():
@@ -155,7 +160,7 @@ def test_features_equal_sql_when_feed_and_broker_are_killed(shop: Shop, tmp_path
     with closing(EmbeddedLog(tmp_path, 1, SystemClock())) as log:
 
         def copied() -> list[dict[str, Any]]:
-            return [dict(e.row) for e in log.read(0, 0, 10_000) if POSITIONS not in e.row]
+            return [dict(e.row) for e in log.read(0, 0, 10_000) if POSITIONS_FIELD not in e.row]
 
         with feed_process(kafka, tmp_path):
             assert_eventually(copied, 60, "the snapshot arrives")
@@ -173,7 +178,7 @@ def test_features_equal_sql_when_feed_and_broker_are_killed(shop: Shop, tmp_path
             assert_eventually(lambda: copied()[-1].get("id") == 99, 120, "the last change arrives")
         rows = copied()
 
-    assert [row[PROBLEM] for row in rows if PROBLEM in row] == []
+    assert [row[PROBLEM_FIELD] for row in rows if PROBLEM_FIELD in row] == []
     remaining = list[list[Any]]()
     for row in rows:
         (remaining.remove if row["was"] else remaining.append)([*map(row.get, COLUMNS)])

@@ -26,7 +26,7 @@ from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.erasure.service.job import erase, parse_subject
-from tondo.app.installation.actor_names import cache_actors
+from tondo.app.installation.actor_names import cache_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.serial import to_data
 from tondo.features.durations import SECOND
@@ -150,7 +150,7 @@ def test_a_killed_cache_actor_is_missed_by_nobody(ray_session: None, tmp_path: P
     import ray
 
     platform = installation(tmp_path / "home")
-    store, names, clock = platform.online(), cache_actors(2), SystemClock()
+    store, names, clock = platform.online(), cache_actor_names(2), SystemClock()
     keys = [b"%d" % i for i in range(200)]
     store.write_tail(FIRST, [(key, key) for key in keys])
     store.publish(FIRST)

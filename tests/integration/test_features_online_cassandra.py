@@ -130,7 +130,7 @@ def test_what_a_dead_writer_began_is_removed_a_day_later(database: Database) -> 
     store = CassandraStore(emptied(database), clock=clock, grace_s=1)
     dead = VersionPart(1, new_tail_name(clock.now()), clock.now())
     store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
-    store._parts.fill_tail(VIEW, dead, [(b"%d" % i, b"cell") for i in range(100)])
+    store._parts.write_tail(VIEW, dead, [(b"%d" % i, b"cell") for i in range(100)])
     clock.advance(23 * 3_600 * SECOND_US)
     published(store, FIRST)
     assert count(database, "cells") == 101
@@ -368,7 +368,7 @@ def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
         store.write_head(SECOND, 0, [(secret, b"head"), (b"c", b"head")], Head(1, 1, 1))
         dead = VersionPart(3, new_tail_name(1), 1)
         store._ledgers.change(VIEW, lambda ledger: ledger.with_new_tail(dead))
-        store._parts.fill_tail(VIEW, dead, [(secret, b"cell")])
+        store._parts.write_tail(VIEW, dead, [(secret, b"cell")])
         cassandra.tool("flush", "erased")
         assert "/cells-" in held()
         assert "/manifests-" in held()

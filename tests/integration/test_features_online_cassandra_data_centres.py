@@ -81,7 +81,7 @@ def stores(nodes: dict[str, CassandraNode], request: pytest.FixtureRequest) -> I
 
 def caught_up(writer: CassandraStore, heads: int, versions: int) -> tuple[int, int]:
     """Flushes and publishes until every data centre has everything; how often in all."""
-    while any(writer.missed().values()):
+    while any(writer.incomplete_views().values()):
         flush(writer, heads := heads + 1)
         bring(writer, (versions := versions + 1) + 1)
     return heads, versions

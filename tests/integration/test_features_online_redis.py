@@ -140,7 +140,10 @@ def test_what_is_erased_leaves_the_disk(own: RedisServer, tmp_path: Path) -> Non
     with patch.object(RedisStore, "_discard"), pytest.raises(KeyboardInterrupt):
         store.write_tail(THIRD, dies())  # and cannot even tidy up
     with (
-        patch("tondo.features.online.redis.erasure.rewrite_files", side_effect=KeyboardInterrupt),
+        patch(
+            "tondo.features.online.redis.erasure.rewrite_persistence_files",
+            side_effect=KeyboardInterrupt,
+        ),
         pytest.raises(KeyboardInterrupt),
     ):
         store.erase(VIEW, [SECRET, SECRET + b"2", b"b"])

@@ -7,17 +7,17 @@ from pathlib import Path
 from tests.servers.storage import StorageServer
 from tests.support.features.snapshots import found, saved
 from tests.support.stored import new_folder
-from tondo.features.stream.snapshots import ObjectMarkerStore, Snapshots
+from tondo.features.stream.snapshots import CheckpointSnapshots, ObjectMarkerStore
 from tondo.training.artifacts import LocalArtifacts
-from tondo.training.stored import NearCopies, StoredArtifacts, StoredFolders
+from tondo.training.stored import LocalCopyCache, StoredArtifacts, StoredFolders
 
 
 def test_snapshots_can_be_on_a_storage(tmp_path: Path, storage: StorageServer) -> None:
     """They hold the same, take over those of a folder, and keep two."""
     place, shared = new_folder(storage), tmp_path / "shared"
-    snapshots = Snapshots(shared, LocalArtifacts(shared))
-    files = StoredFolders(place.at("files"), NearCopies(tmp_path / "near", 1_000_000))
-    distant = Snapshots(
+    snapshots = CheckpointSnapshots(shared, LocalArtifacts(shared))
+    files = StoredFolders(place.at("files"), LocalCopyCache(tmp_path / "near", 1_000_000))
+    distant = CheckpointSnapshots(
         tmp_path / "work", StoredArtifacts(files), ObjectMarkerStore(place.at("marks"))
     )
     saved(tmp_path / "a", snapshots, 5, 7)

@@ -31,7 +31,7 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
+from tondo.genai_gateway.keys import Caller, KeyAuthenticator, Limits, StaticKeyStore
 
 NAMESPACE = "gateway-test"
 
@@ -60,7 +60,7 @@ def build(url: str, replica: str) -> GatewayApp:
             "server": {"input_usd_per_million": 1, "output_usd_per_million": 1},
         },
     }
-    keys = FixedKeys({KEY: Caller("k", "p"), "limited": limited, **paying})
+    keys = StaticKeyStore({KEY: Caller("k", "p"), "limited": limited, **paying})
     parts = GatewayParts(replica, KeyAuthenticator(keys, clock), RayLedger(find_ledger(NAMESPACE)))
     return open_gateway(read_config(config), parts)
 
@@ -131,9 +131,9 @@ def deploy(upstream: SlowServer) -> None:
 
 def replicas(state: str) -> dict[str, int]:
     """The ids and processes of the replicas that are in this state."""
-    from tondo.genai_gateway.on_ray import DEPLOYMENT, application
+    from tondo.genai_gateway.on_ray import DEPLOYMENT_NAME, application_status
 
-    found = application()["deployments"][DEPLOYMENT]["replicas"]
+    found = application_status()["deployments"][DEPLOYMENT_NAME]["replicas"]
     return {each["replica_id"]: each["pid"] for each in found if each["state"] == state}
 
 
@@ -148,7 +148,7 @@ def settled(key: str) -> int:
     """What a key has spent, in billionths of a dollar."""
     from tondo.genai_gateway import on_ray
 
-    found = on_ray.balances(NAMESPACE)
+    found = on_ray.fetch_balances(NAMESPACE)
     return sum(b.settled for b in found if b.account == f"key {key}" and b.unit == "usd")
 
 
@@ -243,7 +243,7 @@ def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(
     url: str, upstream: SlowServer
 ) -> None:
     """The client sees that the stream broke off, and the ledger books the request by itself."""
-    from tondo.genai_gateway.money.sqlite import LEASE
+    from tondo.genai_gateway.money.sqlite import LEASE_DURATION
 
     upstream.finish.clear()
     killed, said = False, b""
@@ -268,5 +268,5 @@ def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(
             post(url, chat(model="echo"), "paying")
         return settled("paying") > 0
 
-    assert_eventually(booked, LEASE / 1e6 + 30, "the usage is booked")
+    assert_eventually(booked, LEASE_DURATION / 1e6 + 30, "the usage is booked")
     assert settled("paying") <= 10**9

@@ -31,7 +31,7 @@ from tests.support.ports import free_ports
 from tondo.features.system.ray_internals import with_rules
 from tondo.genai_gateway.clock import ManualClock, SystemClock
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
-from tondo.genai_gateway.money.sqlite import LEASE
+from tondo.genai_gateway.money.sqlite import LEASE_DURATION
 from tondo.serving.environment import serve_environment
 
 pytestmark = pytest.mark.redis
@@ -153,7 +153,7 @@ def test_a_request_that_is_repeated_is_paid_for_once(tmp_path: Path) -> None:
                 while await gateways.settled() != count * COST:
                     await asyncio.sleep(0.1)
             # Now the ledger gives up the replica that is gone, and what it had under way.
-            assert await gateways.settled(2 * LEASE) == count * COST
+            assert await gateways.settled(2 * LEASE_DURATION) == count * COST
 
     asyncio.run(run())
 

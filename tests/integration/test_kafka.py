@@ -24,7 +24,7 @@ from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
 from tests.support.app.installation import assert_eventually
-from tondo.app.installation.compose import kafka_log
+from tondo.app.installation.compose import open_kafka_log
 from tondo.app.installation.settings import load_settings
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.frames import encode_frames, new_append_id
@@ -103,7 +103,7 @@ def accesses(kafka: KafkaServer, folder: Path) -> dict[str, tuple[str, dict[str,
 def log_with(servers: str, name: str, given: dict[str, Any]) -> EventLog:
     """A log as an installation with these settings opens it."""
     known = load_settings().stream.model_copy(update={"kafka_servers": servers, **given})
-    return kafka_log(known, name, 1, SystemClock())
+    return open_kafka_log(known, name, 1, SystemClock())
 
 
 @pytest.mark.parametrize("way", ["SCRAM-SHA-512", "SCRAM-SHA-256", "PLAIN", "certificate"])
@@ -230,7 +230,7 @@ def test_what_is_erased_leaves_the_disk(other_server: KafkaServer, name: str) ->
         assert [e.row["number"] for e in log.read(1, 4, 99)] == list(range(9, 60, 2))
 
 
-@pytest.mark.parametrize("step", ["Erasure._copy", "complete_topic", "retire_topics"])
+@pytest.mark.parametrize("step", ["TopicErasure._copy", "mark_topic_current", "retire_topics"])
 def test_an_erasure_that_was_cut_off_is_finished(
     own: KafkaLog, kafka: KafkaServer, admin: AdminClient, name: str, step: str
 ) -> None:

@@ -94,7 +94,7 @@ def test_what_is_erased_leaves_the_disk(tmp_path: Path) -> None:
                 log.append(number % 2, [{"number": number, "card": secret if number < 9 else "x"}])
             with (
                 patch(
-                    "tondo.features.stream.redis.erasure.rewrite_files",
+                    "tondo.features.stream.redis.erasure.rewrite_persistence_files",
                     side_effect=KeyboardInterrupt,
                 ),
                 pytest.raises(KeyboardInterrupt),

@@ -30,10 +30,10 @@ from tondo.features import FeatureService
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.clock import SystemClock
-from tondo.serving.inputs.policy import ServingPolicy, by_model
+from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.models.model import LoadedModel, Version
+from tondo.serving.models.model import LoadedModel, RespondingVersion
 from tondo.serving.predictor import Loaded, Predictor
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
@@ -59,10 +59,10 @@ class Served:
         made.set_models(DesiredState((), (to_data(resolve(LIBRARY, "vital")),), 1))
         found = made.predictor.loaded.services["vital"]
         model = LoadedModel(
-            Version("shop.vital", 1), "d", found.plan, found.reader,
+            RespondingVersion("shop.vital", 1), "d", found.plan, found.reader,
             lambda rows: np.zeros((len(rows), 1), np.float32), Scores(),
         )  # fmt: skip
-        policies = by_model([ServingPolicy("spared", tier=1, constant=0.5)])
+        policies = index_by_model([ServingPolicy("spared", tier=1, constant=0.5)])
         cache = ModelCache(lambda desired: model, 1, platform.clock)
         predictor = Predictor(platform.clock, made.log, made.metrics, cache)
         models = {name: DesiredModel(name, 1, "", "d", bytes=1) for name in ("plain", "spared")}

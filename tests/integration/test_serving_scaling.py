@@ -68,7 +68,7 @@ def clients(serve_url: str, tmp_path: Path) -> Iterator[Clients]:
     """Clients of an application that may have two replicas and has one."""
     from ray import serve
 
-    from tondo.serving.capacity.dedicated_replicas import SHARED
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
     from tondo.serving.on_ray import app_name, deploy
 
     questions = write_installation(tmp_path)
@@ -79,16 +79,16 @@ def clients(serve_url: str, tmp_path: Path) -> Iterator[Clients]:
         partial(build_replica, str(tmp_path)), replicas=1, max_replicas=2, spare_s=5, num_cpus=0.1
     )
     yield Clients(f"{serve_url}/v1/models/{MODEL}/predict", key, questions)
-    serve.delete(app_name(SHARED))
+    serve.delete(app_name(SHARED_GROUP))
 
 
 def test_replicas_follow_the_load(clients: Clients) -> None:
     """Load adds one, its end takes it away, no request fails, and each replica has the models."""
-    from tondo.serving.capacity.dedicated_replicas import SHARED
-    from tondo.serving.on_ray import outcomes, replica_statuses
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
+    from tondo.serving.on_ray import collect_outcomes, replica_statuses
 
     def running() -> int:
-        found = replica_statuses([SHARED])
+        found = replica_statuses([SHARED_GROUP])
         assert all(status["ready"] for statuses in found for status in statuses)
         assert all(len(statuses) == 2 for statuses in found)
         return len(found)
@@ -97,7 +97,7 @@ def test_replicas_follow_the_load(clients: Clients) -> None:
         wait_until(lambda: clients.answers, 60, "an answer")
         assert list(clients.answers) == [""]
         assert running() == 1
-        (report,) = outcomes([SHARED])
+        (report,) = collect_outcomes([SHARED_GROUP])
         assert report.counts[MODEL][0] >= 1
         clients.pause_s = 0.0
         wait_until(lambda: running() == 2, 240, "two replicas")
@@ -108,23 +108,25 @@ def test_replicas_follow_the_load(clients: Clients) -> None:
 
 def test_serve_knows_whether_replicas_are_spread(clients: Clients, tmp_path: Path) -> None:
     """So that they are deployed again once there is a second node; one of two waits for it here."""
-    from tondo.serving.capacity.dedicated_replicas import SHARED
-    from tondo.serving.on_ray import are_spread, deploy, replica_statuses
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
+    from tondo.serving.on_ray import are_replicas_spread, deploy, replica_statuses
 
-    assert not are_spread([SHARED])
+    assert not are_replicas_spread([SHARED_GROUP])
     build = partial(build_replica, str(tmp_path))
     deploy(build, replicas=2, num_cpus=0.1, is_spread=True, is_awaited=False)
-    wait_until(lambda: are_spread([SHARED]), 60, "Serve knows of it")
-    assert len(replica_statuses([SHARED])) == 1
+    wait_until(lambda: are_replicas_spread([SHARED_GROUP]), 60, "Serve knows of it")
+    assert len(replica_statuses([SHARED_GROUP])) == 1
 
 
 def test_replicas_of_a_model_have_what_it_needs(clients: Clients, tmp_path: Path) -> None:
     """A part of a GPU, which Ray only believes to be there, and memory."""
     from tondo.serving.capacity.dedicated_replicas import ReplicaResources
-    from tondo.serving.on_ray import deploy, end_own, own_replicas
+    from tondo.serving.on_ray import dedicated_app_statuses, deploy, remove_dedicated_replicas
 
     needs, build = ReplicaResources(gpus=0.25, memory_gb=0.1), partial(build_replica, str(tmp_path))
     deploy(build, (MODEL,), are_asked=False, replicas=1, num_cpus=0.1, needs=needs)
-    wait_until(lambda: (own := own_replicas().get(MODEL)) and own.is_ready, 120, "they run")
-    assert own_replicas()[MODEL].needs == needs
-    end_own(MODEL)
+    wait_until(
+        lambda: (own := dedicated_app_statuses().get(MODEL)) and own.is_ready, 120, "they run"
+    )
+    assert dedicated_app_statuses()[MODEL].needs == needs
+    remove_dedicated_replicas(MODEL)

@@ -27,9 +27,9 @@ from tests.support.app.installation import assert_eventually
 from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.classifier import POSITIONS_FIELD
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka.connection import Access, KafkaConnection
-from tondo.features.stream.screen import POSITIONS
 from tondo.features.stream.topics.conversion import MessageConverter
 from tondo.features.stream.topics.decoding import Registry, decoder
 from tondo.features.stream.topics.feed import TopicFeed
@@ -75,7 +75,7 @@ def copying(
         def rows() -> list[dict[str, Any]]:
             feed.step()
             found = [dict(event.row) for event in log.read(0, 0, 1_000_000)]
-            return [row for row in found if POSITIONS not in row]
+            return [row for row in found if POSITIONS_FIELD not in row]
 
         yield rows
 

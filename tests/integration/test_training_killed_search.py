@@ -15,7 +15,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.support.training.killed_search import TRIALS
 from tondo.training.tuning.on_ray import MEASURED
-from tondo.training.tuning.trial import FOLDS
+from tondo.training.tuning.trial import FOLD_COUNT
 
 
 @pytest.mark.parametrize(
@@ -35,7 +35,7 @@ def test_every_trial_counts_once_after_kills(tmp_path: Path, kills: int) -> None
     assert Counter(trial["number"] for trial in killed if not trial["fold"]) == Counter(
         range(TRIALS)
     )
-    assert len(killed) == TRIALS + FOLDS * MEASURED
+    assert len(killed) == TRIALS + FOLD_COUNT * MEASURED
     assert killed == undisturbed
 
 

@@ -11,7 +11,7 @@ from tests.support.training.learnable_flights import flights_model, flights_plan
 from tondo.training.dataset import TrainingFrame, make_dataset, write_split
 from tondo.training.on_ray import RayTrainer
 from tondo.training.package.columns import category_sizes
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.torch import TorchTrainer
 
@@ -41,7 +41,7 @@ def job(tmp_path_factory: pytest.TempPathFactory) -> TrainingJob:
 def test_workers_share_every_batch(job: TrainingJob, tmp_path: Path) -> None:
     """Two workers take the steps of one, but for the rounding."""
     short = replace(job, rounds=3)
-    fitted = RayTrainer(tmp_path, workers=2, framework="torch").fit(short, silent)
-    alone = TorchTrainer().fit(short, silent)
+    fitted = RayTrainer(tmp_path, workers=2, framework="torch").fit(short, ignore_progress)
+    alone = TorchTrainer().fit(short, ignore_progress)
     # Each worker draws by itself which rows forget their category.
     assert fitted.curve["logloss"] == pytest.approx(alone.curve["logloss"], abs=0.005)

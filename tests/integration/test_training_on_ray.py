@@ -18,13 +18,13 @@ from tests.support.app.installation import wait_until
 from tests.support.training.killed_search import made_job
 from tests.support.training.killed_training import KilledTraining, attempts_of
 from tondo.features.system.compute_time import total_worker_time
-from tondo.features.system.ray_internals import is_draining, lean_trainer
+from tondo.features.system.ray_internals import create_trainer_class, is_draining
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
-from tondo.training.on_ray.checkpoint_index import INDEX
-from tondo.training.on_ray.notes import RayWorkerStore
+from tondo.training.on_ray.checkpoint_index import INDEX_FILE
 from tondo.training.on_ray.trainer import _ray_trainer_class
-from tondo.training.progress import silent
+from tondo.training.on_ray.worker_store import RayWorkerStore
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers.lightgbm import LightGBMTrainer
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -62,7 +62,7 @@ def test_kills_change_nothing_but_the_time(job: TrainingJob, tmp_path: Path, kil
         else:
             training.kill(victim)
     assert driver.wait(240) == 0
-    assert (tmp_path / "model").read_bytes() == LocalTrainer().fit(long, silent).model
+    assert (tmp_path / "model").read_bytes() == LocalTrainer().fit(long, ignore_progress).model
     began = [rounds for _, rounds in attempts_of(tmp_path / long.name)]
     assert len(began) == kills + 1
     assert all(again >= last - 6 for again, last in zip(began, killed_at, strict=True))
@@ -75,9 +75,12 @@ def test_a_run_resumes_although_its_list_of_checkpoints_is_empty(
 ) -> None:
     """A controller that is killed while it writes the list leaves it so."""
     short, long = (replace(job, rounds=rounds, report_every=3) for rounds in (9, 15))
-    RayTrainer(tmp_path).fit(short, silent)
-    os.truncate(tmp_path / job.name / INDEX, 0)
-    assert RayTrainer(tmp_path).fit(long, silent).model == LocalTrainer().fit(long, silent).model
+    RayTrainer(tmp_path).fit(short, ignore_progress)
+    os.truncate(tmp_path / job.name / INDEX_FILE, 0)
+    assert (
+        RayTrainer(tmp_path).fit(long, ignore_progress).model
+        == LocalTrainer().fit(long, ignore_progress).model
+    )
     assert [rounds for _, rounds in attempts_of(tmp_path / job.name)] == [0, 9]
 
 
@@ -92,7 +95,7 @@ def test_a_notice_costs_no_round(job: TrainingJob, tmp_path: Path) -> None:
     long = replace(job, parameters={"max_depth": 3}, rounds=rounds, report_every=rounds)
     folder = tmp_path / long.name
     with ThreadPoolExecutor() as pool:
-        training = pool.submit(RayTrainer(tmp_path, workers=2).fit, long, silent)
+        training = pool.submit(RayTrainer(tmp_path, workers=2).fit, long, ignore_progress)
         wait_until(lambda: (folder / "attempts.json").exists(), 120, "it begins")
         os.kill(attempts_of(folder)[0][0], signal.SIGTERM)
         fitted = training.result(timeout=240)
@@ -104,9 +107,9 @@ def test_a_notice_costs_no_round(job: TrainingJob, tmp_path: Path) -> None:
 @pytest.mark.thorough
 def test_a_worker_without_our_disk_gets_its_rows(job: TrainingJob, tmp_path: Path) -> None:
     """Through Ray, and onto its own disk if its memory is too small; the model is the same."""
-    fitted = RayTrainer(str(tmp_path)).fit(replace(job, memory=1_000), silent)
+    fitted = RayTrainer(str(tmp_path)).fit(replace(job, memory=1_000), ignore_progress)
     assert fitted.from_disk
-    assert fitted.model == LocalTrainer().fit(job, silent).model
+    assert fitted.model == LocalTrainer().fit(job, ignore_progress).model
 
 
 @pytest.mark.thorough
@@ -133,7 +136,10 @@ def test_workers_share_the_rows(
         replace(job, parameters=parameters, rounds=12, report_every=6),
         total_worker_time(),
     )
-    shared, local = RayTrainer(tmp_path, **trainer).fit(job, silent), alone().fit(job, silent)
+    shared, local = (
+        RayTrainer(tmp_path, **trainer).fit(job, ignore_progress),
+        alone().fit(job, ignore_progress),
+    )
     assert shared.model != local.model
     assert shared.curve["auc"][-1] == pytest.approx(local.curve["auc"][-1], abs=0.03)
     assert total_worker_time().cpu > before.cpu
@@ -143,7 +149,7 @@ def test_workers_share_the_rows(
 def test_a_wrong_parameter_ends_with_the_reason(job: TrainingJob, tmp_path: Path) -> None:
     """The error says what is wrong, as without Ray, and is not tried again and again."""
     with pytest.raises(TrainingError, match="max_depth") as caught:
-        RayTrainer(tmp_path).fit(replace(job, parameters={"max_depth": -1}), silent)
+        RayTrainer(tmp_path).fit(replace(job, parameters={"max_depth": -1}), ignore_progress)
     assert "parameters" in caught.value.hint
     assert len(attempts_of(tmp_path / job.name)) == 1
 
@@ -151,7 +157,7 @@ def test_a_wrong_parameter_ends_with_the_reason(job: TrainingJob, tmp_path: Path
 @pytest.mark.newest_ray
 def test_a_run_has_no_helper_that_watches_another_cluster() -> None:
     """It would take the run for a dead one, and its processes are not needed."""
-    callbacks = lean_trainer(_ray_trainer_class(1, ""), print)(
+    callbacks = create_trainer_class(_ray_trainer_class(1, ""), print)(
         lambda: None
     )._create_default_callbacks()
     names = {type(callback).__name__ for callback in callbacks}

@@ -12,7 +12,7 @@ from tests.support.training.killed_search import made_job
 from tests.support.training.tuning import assert_can_be_trained_again
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.compute_time import total_worker_time
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, Workers, search
@@ -26,7 +26,7 @@ pytestmark = [pytest.mark.usefixtures("ray_session"), pytest.mark.thorough]
 def searched(job: TrainingJob, folder: Path, workers: Workers | None, **plan: Any) -> Trials:
     """A search of which some trials fail."""
     space, _ = read_space({"max_depth": "1..4", "grow_policy": "depthwise,sideways"})
-    ports = Ports(LocalTrainer(), SystemClock(), silent, lambda seconds: workers)
+    ports = Ports(LocalTrainer(), SystemClock(), ignore_progress, lambda seconds: workers)
     return search(SearchPlan(space, job.metric, **plan), job, folder, ports)
 
 

@@ -67,10 +67,10 @@ def test_results_are_parted_alike(data: st.DataObject) -> None:
 @given(st.integers(1, 5).flatmap(lambda n: st.lists(st.tuples(*[NUMBERS] * n), min_size=1)))
 def test_rows_make_the_same_matrix(rows: list[tuple[Any, ...]]) -> None:
     """With nulls, bools, and numbers beyond the range of the matrix."""
-    found = columns.matrix_of_rows(rows)
+    found = columns.matrix_from_rows(rows)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(columns, "native", None)
-        expected = columns.matrix_of_rows(rows)
+        expected = columns.matrix_from_rows(rows)
     np.testing.assert_array_equal(found, expected)
     assert found.dtype == expected.dtype == np.float32
 
@@ -79,7 +79,7 @@ def test_rows_make_the_same_matrix(rows: list[tuple[Any, ...]]) -> None:
 def test_rows_that_make_no_matrix_are_refused(rows: list[Any]) -> None:
     """None of their values ends up beside the matrix."""
     with pytest.raises((TypeError, ValueError)):
-        columns.matrix_of_rows(rows)
+        columns.matrix_from_rows(rows)
 
 
 @given(st.data())

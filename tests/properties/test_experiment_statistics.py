@@ -8,27 +8,37 @@ from scipy import stats
 
 from tondo.app.experiments.policy.statistics import (
     apply_cuped,
-    difference,
+    chi_square_p_value,
+    difference_in_means,
     fdr_threshold,
-    half_width,
+    interval_half_width,
     optimal_mixture,
     p_values,
     paired_difference,
-    sample_ratio,
     unit_means,
 )
-from tondo.app.experiments.service.comparing import BETTER, INCONCLUSIVE, WORSE, Comparison, decide
-from tondo.app.experiments.service.deciding import adapted_shares, best_probabilities
-from tondo.examples.bench.experiments import METRICS, false_alarm_rates, measure_drift_detection
+from tondo.app.experiments.service.comparing import (
+    BETTER,
+    INCONCLUSIVE,
+    WORSE,
+    ArmEffect,
+    assess_arm,
+)
+from tondo.app.experiments.service.deciding import allocate_fractions, win_probabilities
+from tondo.examples.bench.experiments import (
+    METRIC_SAMPLERS,
+    false_alarm_rates,
+    measure_drift_detection,
+)
 
 ALPHA = 0.05
 MIXTURE = optimal_mixture(10_000, ALPHA)
 
 
-@pytest.mark.parametrize("metric", METRICS)
+@pytest.mark.parametrize("metric", METRIC_SAMPLERS)
 def test_looking_all_the_time_raises_few_false_alarms(metric: str) -> None:
     """The always-valid test stays below alpha after each unit, where a t-test does not."""
-    found = false_alarm_rates(np.random.default_rng(1), METRICS[metric], 200)
+    found = false_alarm_rates(np.random.default_rng(1), METRIC_SAMPLERS[metric], 200)
     assert found["always_valid"] <= ALPHA
     assert found["t_test_at_every_unit"] > 4 * ALPHA
 
@@ -36,7 +46,7 @@ def test_looking_all_the_time_raises_few_false_alarms(metric: str) -> None:
 def test_an_interval_and_its_p_value_agree() -> None:
     """Zero is outside the interval exactly when the p-value is below alpha."""
     score, units = np.meshgrid(np.linspace(0, 6, 400), np.array([10.0, 200, 10_000, 1e7]))
-    outside = score > half_width(units, MIXTURE, ALPHA)
+    outside = score > interval_half_width(units, MIXTURE, ALPHA)
     assert (outside == (p_values(score, units, MIXTURE) < ALPHA)).all()
     assert outside.any()
     assert not outside.all()
@@ -50,17 +60,21 @@ def test_a_huge_difference_has_no_chance() -> None:
 def test_intervals_are_narrowest_at_the_chosen_size() -> None:
     """Another mixture gives a wider interval after that many units."""
     units = np.array(10_000.0)
-    others = [float(half_width(units, MIXTURE * factor, ALPHA)) for factor in (0.5, 0.9, 1.1, 2)]
-    assert float(half_width(units, MIXTURE, ALPHA)) < min(others)
+    others = [
+        float(interval_half_width(units, MIXTURE * factor, ALPHA)) for factor in (0.5, 0.9, 1.1, 2)
+    ]
+    assert float(interval_half_width(units, MIXTURE, ALPHA)) < min(others)
 
 
 def test_the_sample_ratio_is_pearsons_test() -> None:
     """It equals SciPy's for any shares; an arm that lost a tenth of its units is found."""
-    assert sample_ratio([520, 480], [1, 1]) == pytest.approx(stats.chisquare([520, 480]).pvalue)
+    assert chi_square_p_value([520, 480], [1, 1]) == pytest.approx(
+        stats.chisquare([520, 480]).pvalue
+    )
     uneven = stats.chisquare([700, 190, 110], [700, 200, 100]).pvalue
-    assert sample_ratio([700, 190, 110], [0.7, 0.2, 0.1]) == pytest.approx(uneven)
-    assert sample_ratio([5_000, 4_500], [0.5, 0.5]) < 0.001
-    assert sample_ratio([0, 0], [0.5, 0.5]) == 1
+    assert chi_square_p_value([700, 190, 110], [0.7, 0.2, 0.1]) == pytest.approx(uneven)
+    assert chi_square_p_value([5_000, 4_500], [0.5, 0.5]) < 0.001
+    assert chi_square_p_value([0, 0], [0.5, 0.5]) == 1
 
 
 def test_discoveries_are_those_of_benjamini_and_hochberg() -> None:
@@ -86,8 +100,8 @@ def test_what_was_known_before_narrows_the_interval() -> None:
     before = random.normal(5, 2, (2, 4_000))
     control, treated = before + random.normal(size=before.shape)
     treated += 0.2
-    plain = difference(control, treated)
-    better = difference(*apply_cuped(control, treated, (before[0], before[1])))
+    plain = difference_in_means(control, treated)
+    better = difference_in_means(*apply_cuped(control, treated, (before[0], before[1])))
     assert better.error < plain.error / 2
     assert better.difference == pytest.approx(0.2, abs=4 * better.error)
     assert better.p_value(MIXTURE) < 0.001 < plain.p_value(MIXTURE)
@@ -107,22 +121,22 @@ def test_the_same_number_for_everybody_is_no_difference() -> None:
     """A price of 9.99 has rounding errors, which differ with the size of an arm."""
     random = np.random.default_rng(8)
     for one, other in random.integers(100, 5_000, (200, 2)):
-        effect = difference(np.full(one, 9.99), np.full(other, 9.99))
+        effect = difference_in_means(np.full(one, 9.99), np.full(other, 9.99))
         assert effect.p_value(MIXTURE) == 1
-    assert difference(np.full(one, 9.99), np.full(one, 9.98)).p_value(MIXTURE) == 0
+    assert difference_in_means(np.full(one, 9.99), np.full(one, 9.98)).p_value(MIXTURE) == 0
     assert paired_difference(np.full(one, 9.99), np.full(one, 9.99)).p_value(MIXTURE) == 1
-    assert difference(np.zeros(100), np.zeros(100)).p_value(MIXTURE) == 1
+    assert difference_in_means(np.zeros(100), np.zeros(100)).p_value(MIXTURE) == 1
 
 
 def test_a_verdict_names_what_got_worse() -> None:
     """A gain in the first metric is no reason against an arm."""
-    gain = Comparison("revenue", "b", (500, 500), 20, 1, 0.7, 1.5, 0.001, BETTER)
-    loss = Comparison("latency_ms", "b", (500, 500), 2, 1, 0.5, 1.5, 0.001, WORSE)
-    same = Comparison("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, INCONCLUSIVE)
+    gain = ArmEffect("revenue", "b", (500, 500), 20, 1, 0.7, 1.5, 0.001, BETTER)
+    loss = ArmEffect("latency_ms", "b", (500, 500), 2, 1, 0.5, 1.5, 0.001, WORSE)
+    same = ArmEffect("degraded", "b", (500, 500), 0, 0, -0.1, 0.1, 1.0, INCONCLUSIVE)
     slower = "latency_ms is 0.5 to 1.5 higher than in the control arm"
-    assert decide("b", "a", [gain, same, loss]).text == f"b is worse: {slower}."
-    assert decide("b", "a", [loss, same]).text == f"b is worse: {slower}."
-    assert decide("b", "a", [gain, same]).verdict == BETTER
+    assert assess_arm("b", "a", [gain, same, loss]).text == f"b is worse: {slower}."
+    assert assess_arm("b", "a", [loss, same]).text == f"b is worse: {slower}."
+    assert assess_arm("b", "a", [gain, same]).verdict == BETTER
 
 
 def test_pairs_find_what_two_samples_do_not() -> None:
@@ -133,7 +147,7 @@ def test_pairs_find_what_two_samples_do_not() -> None:
     pairs = paired_difference(control, treated)
     low, high = pairs.interval(MIXTURE, ALPHA)
     assert 0 < low < 0.02 < high
-    assert difference(control, treated).p_value(MIXTURE) == 1
+    assert difference_in_means(control, treated).p_value(MIXTURE) == 1
 
 
 def test_drift_alarms_are_rare_at_every_size() -> None:
@@ -159,8 +173,8 @@ def test_changed_shares_do_not_look_like_an_effect() -> None:
         (values[~treated], values[treated]),
         (1 / (1 - share)[~treated], 1 / share[treated]),
     )
-    assert difference(*arms).p_value(MIXTURE) < 0.001
-    weighted = difference(*arms, weights)
+    assert difference_in_means(*arms).p_value(MIXTURE) < 0.001
+    weighted = difference_in_means(*arms, weights)
     assert weighted.p_value(MIXTURE) == 1
     assert abs(weighted.difference) < 3 * weighted.error
 
@@ -177,8 +191,8 @@ def test_units_go_to_the_best_arm_but_none_is_given_up() -> None:
             squares[arm] += (values**2).sum()
             counts[arm] += size
         means = totals / counts
-        shares = adapted_shares(
-            best_probabilities(means, np.sqrt(squares / counts - means**2) / np.sqrt(counts))
+        shares = allocate_fractions(
+            win_probabilities(means, np.sqrt(squares / counts - means**2) / np.sqrt(counts))
         )
         assert shares.sum() == pytest.approx(1)
         assert shares.min() >= 0.05 - 1e-9

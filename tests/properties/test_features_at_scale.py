@@ -38,11 +38,11 @@ from tondo.features import min as least
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
@@ -107,7 +107,7 @@ def test_four_engines_agree_on_many_events(tmp_path: Path) -> None:
     with Checkpoint(tmp_path) as checkpoint:
         processor = StreamProcessor(SOURCE, [VIEW], 0, log=log, checkpoint=checkpoint,
                                     store=store, lake=lake)  # fmt: skip
-        lake.create(source_table(SOURCE))
+        lake.create(source_table_spec(SOURCE))
         reader = FeatureReader(PLAN, store, cache_us=0, clock=clock)
         for turn in range(TURNS):
             if turn == CUT:
@@ -141,8 +141,12 @@ def questions(luck: np.random.Generator, reader: FeatureReader, clock: ManualClo
 def check_values(events: pa.Table, asked: list[tuple[str, int, Any]]) -> None:
     """The kernel says what every request was answered, and the oracle what every fifth was."""
     (view,) = PLAN.views
-    spine = pa.table({"k": [key for key, _, _ in asked],
-                      AS_OF: pa.array([q for _, q, _ in asked], to_arrow("time"))})  # fmt: skip
+    spine = pa.table(
+        {
+            "k": [key for key, _, _ in asked],
+            AS_OF_COLUMN: pa.array([q for _, q, _ in asked], to_arrow("time")),
+        }
+    )
     kernel = features_as_of(view, events, spine)
     columns = {name: plain(column) for name, column in kernel.columns.items()}
     history = by_key(events)
@@ -185,7 +189,7 @@ def check_partials(events: pa.Table, store: MemoryStore) -> None:
         until = max(row["known"] for row in mine) + 1
         mine.sort(key=lambda row: row["id"])
         state = EntityState(algebra.slots)
-        tile_updates(algebra, events_table(SOURCE, mine)).add_to({key_bytes([key]) or b"": state})
+        tile_updates(algebra, events_table(SOURCE, mine)).apply_to({key_bytes([key]) or b"": state})
         state.settle(until)
         assert found.heads[0] == state.pack_head(), key
         looked_at += 1

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
 from tondo.features.online import Served
-from tondo.features.online.behind import ChunkReader
 from tondo.features.online.consistency import ConsistencyReport, check_in_chunks
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.served_events import ChunkReader
 from tondo.features.testing import ManualClock
 
 LONG = 10**12

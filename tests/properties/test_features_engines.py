@@ -32,7 +32,7 @@ from tondo.features.algebra.finishing import GroupReader
 from tondo.features.algebra.state import EntityState, OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra, valid_events
-from tondo.features.batch.kernel import AS_OF, features_as_of
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.values.dtypes import to_arrow
@@ -58,10 +58,10 @@ def test_the_kernel_gives_what_the_oracle_gives(
 ) -> None:
     """Every value and every error of every feature, for every row of a spine, to the last bit."""
     made = view(**options)
-    plan = ViewPlan.of("v", made, ("a", "b"), tuple(made.features))
+    plan = ViewPlan.from_view("v", made, ("a", "b"), tuple(made.features))
     a, b, q = ([row[i] for row in spine] for i in range(3))
     keys = pa.table({"a": pa.array(a, pa.string()), "b": pa.array(b, pa.int64()),
-                     AS_OF: pa.array(q, to_arrow("time"))})  # fmt: skip
+                     AS_OF_COLUMN: pa.array(q, to_arrow("time"))})  # fmt: skip
     found = features_as_of(plan, events_table(made.source, rows), keys, inclusive=inclusive)
     columns = {name: plain(column) for name, column in found.columns.items()}
     for i, (left, right, moment) in enumerate(spine):
@@ -90,7 +90,7 @@ def test_tail_and_head_give_what_the_oracle_gives(
     The head goes through its checkpoint after any number of events.
     """
     made = view(**options)
-    plan = ViewPlan.of("v", made, ("a", "b"), tuple(made.features))
+    plan = ViewPlan.from_view("v", made, ("a", "b"), tuple(made.features))
     algebra = ViewAlgebra(made)
     kept = valid_events(events_table(made.source, rows), made.source)
     mine = sorted((r for r in algebra.rows(kept) if r.key == KEY), key=lambda r: r.order[1])
@@ -134,9 +134,9 @@ def in_one_step(
             reader = GroupReader(slots, number, places)
             if group.window:
                 start = window_start(q, reader.window, reader.hop)
-                values = reader.since(cells, start)
+                values = reader.read_window(cells, start)
             else:
-                values, until = reader.whole(cells, q, ttl)
+                values, until = reader.read_unwindowed(cells, q, ttl)
                 assert q < until
             found.update(zip(reader.members, values, strict=True))
     return [tuple(found[index]) for index in sorted(found)]
@@ -171,7 +171,7 @@ def test_quantiles_are_within_one_percent(values: list[float]) -> None:
     made = FeatureView("v", entity=Entity("k", key="k"), source=source,
                        features={"q": approx_quantiles(col("x"), wanted)})  # fmt: skip
     rows = [{"k": "k", "x": value, "at": i} for i, value in enumerate(values)]
-    plan = ViewPlan.of("v", made, ("k",), ("q",))
+    plan = ViewPlan.from_view("v", made, ("k",), ("q",))
     exact = answer(plan, rows, ("k",), 1_000)["q"][0]
     for found, value in zip(made.test(rows, at=1_000)["q"], exact, strict=True):
         assert found == value or abs(found - value) <= 0.01 * abs(value)

@@ -24,7 +24,7 @@ from tondo.features.language.expressions import (
     ref,
     when,
 )
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {
@@ -218,7 +218,7 @@ def _by_column(expr: Expr, rows: list[dict[str, Any]], times: list[int]) -> list
     columns = {n: pa.array([row[n] for row in rows], to_arrow(t)) for n, t in SCHEMA.items()}
     column = compile_columns(expr, SCHEMA)(columns, pa.array(times, to_arrow("time")))
     values = column.values
-    assert values.type == to_arrow(infer(expr, SCHEMA))
+    assert values.type == to_arrow(infer_dtype(expr, SCHEMA))
     shown = (values.cast(pa.int64()) if pa.types.is_timestamp(values.type) else values).to_pylist()
     if column.errors is None:
         return shown
@@ -233,7 +233,7 @@ def test_both_forms_give_the_same_value(
     """Value, null or error: the row form and the column form never differ, to the last bit."""
     times = data.draw(st.lists(TIMES, min_size=len(rows), max_size=len(rows)))
     try:
-        infer(expr, SCHEMA)
+        infer_dtype(expr, SCHEMA)
     except DefinitionError:
         return
     by_row, by_column = _by_row(expr, rows, times), _by_column(expr, rows, times)

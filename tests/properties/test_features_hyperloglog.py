@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.hyperloglog import (
-    RANKS,
-    REGISTERS,
+    RANK_COUNT,
+    REGISTER_COUNT,
     HyperLogLog,
     estimate_cardinalities,
     register_and_rank,
@@ -35,7 +35,7 @@ def sketched(values: list[object]) -> Partial:
 
 def of_numbers(numbers: range) -> Partial:
     """A partial of whole numbers, put together from a thousand at a time."""
-    registers = np.zeros(REGISTERS, dtype=np.uint8)
+    registers = np.zeros(REGISTER_COUNT, dtype=np.uint8)
     for number in numbers:
         register, rank = register_and_rank(number)
         registers[register] = max(registers[register], rank)
@@ -71,14 +71,14 @@ def test_a_few_values_are_counted_nearly_exactly(values: list[int]) -> None:
 def test_many_values_are_counted_within_the_error(size: int) -> None:
     """Within four standard errors of 1.6 %, also where every register is taken."""
     found = SKETCH.finish(of_numbers(range(size)))
-    assert abs(found / size - 1) < 4 * 1.04 / math.sqrt(REGISTERS)
+    assert abs(found / size - 1) < 4 * 1.04 / math.sqrt(REGISTER_COUNT)
 
 
 def test_the_estimate_grows_with_every_register() -> None:
     """From nothing to all registers full, and a value there is always above none."""
-    counts = np.zeros((REGISTERS + 1, RANKS), dtype=np.int64)
-    taken = np.arange(REGISTERS + 1)
-    counts[:, 1], counts[:, 0] = taken, REGISTERS - taken
+    counts = np.zeros((REGISTER_COUNT + 1, RANK_COUNT), dtype=np.int64)
+    taken = np.arange(REGISTER_COUNT + 1)
+    counts[:, 1], counts[:, 0] = taken, REGISTER_COUNT - taken
     found = estimate_cardinalities(counts)
     assert (found[0], found[1]) == (0, 1)
     assert (np.diff(found) >= 0).all()
@@ -93,9 +93,9 @@ def test_the_estimate_grows_with_every_register() -> None:
         b"\xff\xff\x01",
         b"\x05\0\x00",
         b"\x05\0\x36",
-        bytes(REGISTERS),
-        b"\x36" * REGISTERS,
-        b"\x01\0\x01" * (REGISTERS // 3 + 1),
+        bytes(REGISTER_COUNT),
+        b"\x36" * REGISTER_COUNT,
+        b"\x01\0\x01" * (REGISTER_COUNT // 3 + 1),
     ],
     ids=["torn", "disorder", "twice", "no register", "no rank", "rank", "none", "ranks", "long"],
 )

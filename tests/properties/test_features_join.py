@@ -40,7 +40,7 @@ from tondo.features import sum as total
 from tondo.features.batch.join import join_in_memory
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFile, EventFiles
 from tondo.features.offline.join import thread_runner
 from tondo.features.offline.join_work import JoinJob
@@ -358,7 +358,7 @@ def written(
     """A source's events as the data files of a table: by bucket, some rows each."""
     places = np.zeros(events.num_rows, dtype=np.int64)
     if bucket_by is not None:
-        places = bucket_of(events.select([bucket_by]), buckets)
+        places = assign_buckets(events.select([bucket_by]), buckets)
         places[events.column(bucket_by).is_null().to_numpy()] = -1
     files = []
     for place in sorted(set(places.tolist())):

@@ -35,9 +35,9 @@ from tondo.features.offline import events as tables
 from tondo.features.offline import join, joined_events
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import join_table, run_join, thread_runner
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import AT
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
@@ -87,7 +87,7 @@ def filled(lake: Lake, plan: ServicePlan, events: dict[str, list[Event]]) -> Lak
     (bought,) = {view.view.source for view in plan.views}
     (changes,) = {one.view.source for one in bought.joined_views}
     for source in (bought, changes):
-        lake.create(source_table(source))
+        lake.create(source_table_spec(source))
         lake.append(source.table, events_table(source, events[source.name]))
     return lake
 
@@ -109,8 +109,10 @@ def test_joins_agree_with_the_oracle(
     rows = [{"user": user} for user in ("u", "v", None) for _ in times]
     moments = times * 3
     spine = spine_of(plan, rows, moments)
-    with patch.object(joined_events, "FEW_EVENTS", len(changes) if are_few else -1):
-        answers = join_table(plan, lake, spine, time_column=AT, inclusive=inclusive)
+    with patch.object(joined_events, "MAX_IN_MEMORY_EVENTS", len(changes) if are_few else -1):
+        answers = join_table(
+            plan, lake, spine, time_column=REQUEST_TIME_COLUMN, inclusive=inclusive
+        )
     expected = [joined(plan, events, r, q, inclusive) for r, q in zip(rows, moments, strict=True)]
     for output in plan.outputs:
         got = plain(answers.column(output.column))
@@ -152,10 +154,17 @@ def test_a_staged_join_is_the_same(tmp_path: Path) -> None:
     """Joins that are too large for memory first write the joined rows to files."""
     (plan, lake, spine), out = shop(tmp_path), tmp_path / "out.parquet"
     report = run_join(
-        plan, lake, spine, out, thread_runner(), 2, time_column=AT, always_staged=True
+        plan,
+        lake,
+        spine,
+        out,
+        thread_runner(),
+        2,
+        time_column=REQUEST_TIME_COLUMN,
+        always_staged=True,
     )
     assert sorted(report.snapshots) == ["lake.bought", "lake.changes"]
-    assert pq.read_table(out).equals(join_table(plan, lake, spine, time_column=AT))
+    assert pq.read_table(out).equals(join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN))
 
 
 def test_many_events_are_read_once_for_all_pieces(
@@ -163,17 +172,19 @@ def test_many_events_are_read_once_for_all_pieces(
 ) -> None:
     """Otherwise ten times the data would take a hundred times as long. No scratch file stays."""
     plan, lake, spine = shop(tmp_path, appends=4)
-    expected = join_table(plan, lake, spine, time_column=AT)
+    expected = join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN)
     (scratch := tmp_path / "scratch").mkdir()
     monkeypatch.setattr("tempfile.tempdir", str(scratch))
-    monkeypatch.setattr(tables, "_TOGETHER", 1)
-    monkeypatch.setattr(joined_events, "FEW_EVENTS", 0)
+    monkeypatch.setattr(tables, "_MAX_BATCH_ROWS", 1)
+    monkeypatch.setattr(joined_events, "MAX_IN_MEMORY_EVENTS", 0)
     monkeypatch.setattr(join, "IN_MEMORY_ROWS", 0)
     with patch.object(lake, "files", wraps=lake.files) as listed:
-        assert join_table(plan, lake, spine, time_column=AT).equals(expected)
+        assert join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN).equals(expected)
     assert sorted(call.args[0] for call in listed.mock_calls) == ["lake.bought", "lake.changes"]
     before_all = spine_of(plan, [{"user": "1"}], [-1])
-    assert join_table(plan, lake, before_all, time_column=AT)["taste__mean"].to_pylist() == [None]
+    assert join_table(plan, lake, before_all, time_column=REQUEST_TIME_COLUMN)[
+        "taste__mean"
+    ].to_pylist() == [None]
     assert not list(scratch.iterdir())
 
 
@@ -182,5 +193,7 @@ def test_the_joined_table_may_be_outside(tmp_path: Path) -> None:
     plan, lake, spine = shop(tmp_path)
     (folder := tmp_path / "changes").mkdir()
     pq.write_table(lake.scan("lake.changes", columns=list(INNER)), folder / "all.parquet")
-    outside = join_table(service("id", None, Parquet(folder)), lake, spine, time_column=AT)
-    assert outside.equals(join_table(plan, lake, spine, time_column=AT))
+    outside = join_table(
+        service("id", None, Parquet(folder)), lake, spine, time_column=REQUEST_TIME_COLUMN
+    )
+    assert outside.equals(join_table(plan, lake, spine, time_column=REQUEST_TIME_COLUMN))

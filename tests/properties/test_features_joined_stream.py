@@ -19,8 +19,8 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.events import events_of
-from tondo.features.offline.lake import OFFSET, PARTITION, source_table
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.consistency import check_consistency
 from tondo.features.online.materialize import materialize
@@ -82,7 +82,7 @@ class World:
             for source in (self.bought, self.changes)
         }
         for source in (self.bought, self.changes):
-            self.lake.create(source_table(source))
+            self.lake.create(source_table_spec(source))
         self._open: dict[tuple[str, int], tuple[Checkpoint, StreamProcessor]] = {}
 
     def processor(self, source: Source, partition: int = 0) -> StreamProcessor:
@@ -164,8 +164,10 @@ class World:
         reader = FeatureReader(self.plan, self.store, cache_us=0, clock=ManualClock(now))
         for row in ({"user": "u"}, {"user": "v"}):
             (served,) = reader.read([row], [now])
-            table = events_of(self.bought, self.lake)
-            events = table.scan(table.latest(), [*self.view.columns_read(), PARTITION, OFFSET])
+            table = open_event_table(self.bought, self.lake)
+            events = table.scan(
+                table.latest(), [*self.view.columns_read(), PARTITION_COLUMN, OFFSET_COLUMN]
+            )
             known, rejoin = logged(self.plan, [row], [served]), partial(rejoin_events, self.lake)
             report = check_consistency(self.plan, {"bought": events}, known, rejoin)
             assert (report.values, report.mismatches) == (len(served.values), 0)
@@ -185,7 +187,7 @@ class World:
     def _rows(self, source: Source) -> list[Event]:
         table = self.lake.scan(source.table)
         columns = {name: plain(table.column(name)) for name in table.column_names}
-        names = [name for name in columns if name not in (PARTITION, OFFSET)]
+        names = [name for name in columns if name not in (PARTITION_COLUMN, OFFSET_COLUMN)]
         return [
             dict(zip(names, row, strict=True))
             for row in zip(*(columns[n] for n in names), strict=True)

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from tondo.features.batch import covering, distinct, groups, order, picks
 from tondo.features.batch.queries import Intervals, search_ranges
-from tondo.features.batch.sums import Sums
+from tondo.features.batch.sums import SumAggregator
 
 HUGE, LEAST, NORMAL = 1.7976931348623157e308, 5e-324, 2.2250738585072014e-308
 FLOATS = st.one_of(
@@ -32,11 +32,11 @@ INTEGERS = st.one_of(
 )
 
 
-def sums_of(values: Sequence[Any], kind: pa.DataType) -> Sums:
+def sums_of(values: Sequence[Any], kind: pa.DataType) -> SumAggregator:
     """Sums as of one question that all values cover."""
     size = len(values)
     cover = Intervals(np.zeros(size, dtype=np.int64), np.ones(size, dtype=np.int64), 1)
-    return Sums(cover, pa.array(values, kind))
+    return SumAggregator(cover, pa.array(values, kind))
 
 
 def rounded(value: Fraction) -> float:
@@ -167,18 +167,20 @@ def test_intervals_are_summed_and_picked(cover: Intervals, seed: int, k: int) ->
     keys = np.random.default_rng(seed).permutation(size).astype(np.int64)
     by_question = covers(cover)
     assert covering.count(cover).tolist() == [len(found) for found in by_question]
-    assert covering.total(cover, keys).tolist() == [sum(keys[found]) for found in by_question]
+    assert covering.sum_weights(cover, keys).tolist() == [sum(keys[found]) for found in by_question]
     best = [max((int(keys[i]) for i in found), default=None) for found in by_question]
     known = covering.max_keys(cover, keys).tolist()
     assert [None if key == covering.NO_VALUE else key for key in known] == best
-    assert covering.latest(cover).tolist() == [max(found, default=-1) for found in by_question]
+    assert covering.last_interval_indexes(cover).tolist() == [
+        max(found, default=-1) for found in by_question
+    ]
     top = [sorted(keys[found].tolist(), reverse=True)[:k] for found in by_question]
     ranked = covering.top_ranks(cover, keys, k).tolist()
     assert [[key for key in row if key >= 0] for row in ranked] == top
     ends = {"first": [found[:k] for found in by_question]}
     ends["last"] = [found[::-1][:k] for found in by_question]
     for kind, wanted in ends.items():
-        rows = picks.end_events(kind, k, cover).tolist()
+        rows = picks.first_or_last_events(kind, k, cover).tolist()
         assert [[i for i in row if i >= 0] for row in rows] == wanted
 
 

@@ -17,8 +17,8 @@ from tondo.features import Source
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline import known_rows as known_rows_module
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.known_rows import NumberSet, known_rows, row_digests
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.known_rows import NumberSet, open_duplicate_checker, row_digests
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = {"id": str, "line": int, "x": float, "paid": bool, "at": "time"}
@@ -73,17 +73,17 @@ def test_known_rows_are_those_with_equal_values(
     made = source(event_id)
     with tempfile.TemporaryDirectory() as folder:
         lake: Lake = MemoryLake() if kind == "memory" else IcebergLake(folder)
-        lake.create(source_table(made))
+        lake.create(source_table_spec(made))
         for rows in held:
             lake.append(made.table, events_table(made, rows))
         there = {values(row) for rows in held for row in rows}
         repeated, ids = 0, {row["id"] for rows in held for row in rows} - {None}
-        with known_rows(lake, made) as known:
+        with open_duplicate_checker(lake, made) as known:
             for rows in pieces:
                 new = [row for row in rows if values(row) not in there]
                 repeated += len(rows) - len(new)
                 new = [row for row in new if row["id"] not in ids]
-                fresh = known.fresh(events_table(made, rows)).to_pylist()
+                fresh = known.filter_new(events_table(made, rows)).to_pylist()
                 wanted = events_table(made, new if event_id else rows).to_pylist()
                 assert [*map(values, fresh)] == [*map(values, wanted)]
                 assert known.count == repeated
@@ -114,5 +114,5 @@ def test_a_set_of_numbers_on_disk_is_a_set(parts: list[list[int]]) -> None:
             asked = [*part, *(number ^ 1 for number in part), *known]
             made.add(np.array(part, dtype=np.uint64))
             known.update(part)
-            found = made.has(np.array(asked, dtype=np.uint64)).tolist()
+            found = made.contains(np.array(asked, dtype=np.uint64)).tolist()
             assert found == [number in known for number in asked]

@@ -27,9 +27,9 @@ from tondo.features import (
 from tondo.features.batch.view_test import events_table
 from tondo.features.durations import DAY, MILLISECOND
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.offline.join import local_join
+from tondo.features.offline.join import create_local_join
 from tondo.features.offline.labels import Label, label_plan, write_labeled_spine
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 
 
@@ -80,11 +80,11 @@ def labelled(
     lake = MemoryLake()
     spine = pa.table({n: pa.array([r[n] for r in rows], pa.string()) for n in ("k", "id")})
     spine = spine.append_column("t", pa.array([row["t"] for row in rows], MICROS))
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     lake.append("lake.outcomes", events_table(SOURCE, events))
     with tempfile.TemporaryDirectory() as folder:
         with_label, out = Path(folder) / "labelled.parquet", Path(folder) / "out.parquet"
-        join = local_join(lake)
+        join = create_local_join(lake)
         write_labeled_spine(PLAN, label, spine, with_label, join, time_column="t", **options)
         options.pop("drop", None)
         join(PLAN, with_label, out, time_column="t", **options)
@@ -156,7 +156,12 @@ def test_a_feature_cannot_read_the_label() -> None:
     label = Label(SOURCE, "y", 9 * MILLISECOND, ("k",))
     with pytest.raises(BadInput, match="would leak"):
         write_labeled_spine(
-            plan, label, "rows.csv", Path("out.parquet"), local_join(MemoryLake()), time_column="t"
+            plan,
+            label,
+            "rows.csv",
+            Path("out.parquet"),
+            create_local_join(MemoryLake()),
+            time_column="t",
         )
 
 

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.algebra.lists import pack_lists, unpacker
+from tondo.features.algebra.lists import get_list_decoder, pack_lists
 from tondo.features.values.dtypes import to_arrow
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
@@ -42,7 +42,9 @@ def test_packed_lists_are_in_the_order_of_the_lists(item: str, data: st.DataObje
     known = [(values, form) for values, form in zip(lists[start:], forms, strict=True) if form]
     assert [form is None for form in forms] == [values is None for values in lists[start:]]
     for values, form in known:
-        assert repr(rank(unpacker(dtype)(form))) == repr(rank([_positive(v) for v in values]))
+        assert repr(rank(get_list_decoder(dtype)(form))) == repr(
+            rank([_positive(v) for v in values])
+        )
         for others, other in known:
             assert (form < other) == (rank(values) < rank(others))
             assert (form == other) == (rank(values) == rank(others))

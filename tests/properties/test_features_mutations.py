@@ -18,7 +18,7 @@ from tondo.features import sum as total
 from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra, valid_events
-from tondo.features.batch.kernel import AS_OF, features_as_of
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.errors import DefinitionError
@@ -36,7 +36,7 @@ VIEW = FeatureView("v", entity=KEY, source=ORDERS, features={
     "some": total(col("x")).over(12_000).where(col("flag")),
     "per_row": ref("sum") / ref("count"),
 })  # fmt: skip
-PLAN = ViewPlan.of("v", VIEW, ("k",), tuple(VIEW.features))
+PLAN = ViewPlan.from_view("v", VIEW, ("k",), tuple(VIEW.features))
 Rows = list[dict[str, Any]]
 
 
@@ -72,7 +72,7 @@ def changes(draw: st.DrawFn) -> Rows:
 @given(rows=changes(), times=st.lists(st.integers(-14_000, 40_000), min_size=1, max_size=8))
 def test_a_join_counts_what_stands(rows: Rows, times: list[int]) -> None:
     """An image counts from when it was known until it was known to be none, to the last bit."""
-    spine = {"k": ["a"] * len(times), AS_OF: pa.array(times, to_arrow("time"))}
+    spine = {"k": ["a"] * len(times), AS_OF_COLUMN: pa.array(times, to_arrow("time"))}
     found = features_as_of(PLAN, events_table(ORDERS, rows), pa.table(spine))
     columns = {name: plain(column) for name, column in found.columns.items()}
     for i, q in enumerate(times):

@@ -22,7 +22,7 @@ from tests.support.features.oracle import answer
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.join import join_table
 from tondo.features.online import Position, Served
-from tondo.features.online.consistency import AT
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
 
@@ -92,7 +92,10 @@ def check_join(
     if not rows:
         return
     joined = join_table(
-        history.plan, history.lake, spine_of(history.plan, rows, times), time_column=AT
+        history.plan,
+        history.lake,
+        spine_of(history.plan, rows, times),
+        time_column=REQUEST_TIME_COLUMN,
     )
     for i, output in enumerate(history.plan.outputs):
         column = plain(joined.column(output.column))

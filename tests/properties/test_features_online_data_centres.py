@@ -9,7 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features.online.cassandra.cells import StoredPosition, pack_position, unpack_position
-from tondo.features.online.cassandra.ledger import Ledger, VersionPart, pack_ledger, unpack_ledger
+from tondo.features.online.cassandra.ledger import (
+    VersionPart,
+    ViewLedger,
+    pack_ledger,
+    unpack_ledger,
+)
 from tondo.features.online.cassandra.parts import Backlog
 from tondo.features.online.store import Head, Version
 
@@ -71,7 +76,7 @@ def test_a_position_claims_nothing_that_a_data_centre_lacks(
 
 def test_a_ledger_remembers_who_lacks_a_tail_until_it_is_gone() -> None:
     """The version before stays readable where it is whole; what is dropped is forgotten."""
-    ledger = Ledger()
+    ledger = ViewLedger()
     for number, lacking in ((1, ()), (2, ("us",)), (3, ())):
         version, tail = Version("view", number, number), VersionPart(number, f"tail.{number}", 0)
         ledger = ledger.with_new_tail(tail).with_complete_tail(version, tail, 1, 0, lacking)

@@ -27,9 +27,11 @@ def read(text: str, block: int = 1 << 20, scanned: int = 1 << 20) -> tuple[list[
         patch.setattr(quotes, "_BLOCK_BYTES", scanned)
         path = Path(folder, "rows.csv")
         path.write_bytes(text.encode())
-        file = TypedRows.of(data_file(path), SCHEMA, Format())
+        file = TypedRows.from_file(data_file(path), SCHEMA, Format())
         rows = [row for table in file.tables() for row in table.to_pylist()]
-    return [[cell or "" for cell in row.values()] for row in rows], " ".join(file.remarks.texts())
+    return [[cell or "" for cell in row.values()] for row in rows], " ".join(
+        file.remarks.messages()
+    )
 
 
 @st.composite

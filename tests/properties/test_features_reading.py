@@ -22,10 +22,10 @@ from hypothesis import strategies as st
 
 from tests.support.features.workbooks import write_workbook
 from tondo.features.errors import BadInput
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
-from tondo.features.reading.table import TypedRows, WholeFiles
+from tondo.features.reading.table import MultiFileTable, TypedRows
 from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {
@@ -64,7 +64,9 @@ def arrow(found: Sequence[Row]) -> pa.Table:
 
 def read(path: Path, **written: str) -> list[Row]:
     """The rows of a file, or of a folder of files."""
-    opened = [TypedRows.of(file, SCHEMA, Format(**written)) for file in data_files([path])]
+    opened = [
+        TypedRows.from_file(file, SCHEMA, Format(**written)) for file in list_data_files([path])
+    ]
     return [row for one in opened for table in one.tables() for row in table.to_pylist()]
 
 
@@ -155,10 +157,10 @@ def test_a_damaged_file_is_read_or_refused(
         start = int(place * len(content))
         content[start : start + len(some)] = some
     path.write_bytes(content[: len(content) * 2 // 3] if end else content)
-    (file,) = data_files([path])
+    (file,) = list_data_files([path])
     for look in (
         lambda: read(path),
-        lambda: list(WholeFiles.of([file], {}, Format()).tables()),
+        lambda: list(MultiFileTable.from_files([file], {}, Format()).tables()),
         lambda: preview(file, Format()),
     ):
         with suppress(BadInput):

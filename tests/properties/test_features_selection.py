@@ -21,7 +21,7 @@ from tests.support.features.history import (
 from tondo.features.definitions.plan import ServicePlan, select_outputs
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.offline.join import join_table
-from tondo.features.online.consistency import AT
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
 
@@ -37,7 +37,7 @@ def answers(history: History, plan: ServicePlan, rows: list[Event]) -> list[dict
         for one in reader.read(rows, [NOW] * len(rows))
     ]
     spine = spine_of(plan, rows, [NOW] * len(rows))
-    joined = join_table(plan, history.lake, spine, time_column=AT)
+    joined = join_table(plan, history.lake, spine, time_column=REQUEST_TIME_COLUMN)
     return [*served, {name: plain(joined.column(name)) for name in names}]
 
 

@@ -11,7 +11,7 @@ from tests.support.features.engines import OPTIONS, events, view
 from tondo.features import Entity, FeatureView, Source, count, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, valid_events
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 
 
@@ -26,9 +26,9 @@ def one_by_one(algebra: ViewAlgebra, table: Any) -> dict[bytes, EntityState]:
 def by_column(algebra: ViewAlgebra, states: dict[bytes, EntityState], table: Any) -> None:
     """The same for a whole block, on top of what there was."""
     taken = tile_updates(algebra, table)
-    for key in taken.touched:
+    for key in taken.affected_keys:
         states.setdefault(key, EntityState(algebra.slots))
-    taken.add_to(states)
+    taken.apply_to(states)
 
 
 @given(rows=events(), cut=st.integers(0, 24), options=OPTIONS)
@@ -60,8 +60,8 @@ def test_what_no_window_reaches_need_not_be_added(
     algebra = ViewAlgebra(made)
     table = valid_events(events_table(made.source, rows), made.source)
     expected, taken = one_by_one(algebra, table), tile_updates(algebra, table, settled)
-    found = {key: EntityState(algebra.slots) for key in taken.touched}
-    taken.add_to(found)
+    found = {key: EntityState(algebra.slots) for key in taken.affected_keys}
+    taken.apply_to(found)
     assert found.keys() == expected.keys()
     for key, state in expected.items():
         state.settle(settled)

@@ -27,13 +27,13 @@ from tondo.features import FeatureView, Source
 from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.kernel import AS_OF, features_as_of
+from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import REASON_COLUMN
-from tondo.features.offline.lake import OFFSET, PARTITION
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.materialize import view_id
-from tondo.features.stream.screen import OUTCOMES
+from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
@@ -62,10 +62,10 @@ def check_online(
     algebra = ViewAlgebra(view)
     blobs = [blob for blob in (answer_.tail, *answer_.heads) if blob is not None]
     cells = [OpenCell(algebra.slots, blob) for blob in blobs]
-    plan = ViewPlan.of(view.name, view, ("k",), tuple(view.features))
+    plan = ViewPlan.from_view(view.name, view, ("k",), tuple(view.features))
     expected = answer(plan, rows, (name,), q)
     values = aggregate(list(enumerate(algebra.slots)), cells, q, view.ttl)
-    spine = pa.table({"k": pa.array([name]), AS_OF: pa.array([q], to_arrow("time"))})
+    spine = pa.table({"k": pa.array([name]), AS_OF_COLUMN: pa.array([q], to_arrow("time"))})
     kernel = features_as_of(plan, events_table(view.source, _columns(view, rows)), spine)
     states = {"absent", "empty"} if cells else {"absent"}
     for slot, value in zip(algebra.slots, values, strict=True):
@@ -100,9 +100,9 @@ def test_every_event_is_counted_and_lands_once(
         for partition, told in enumerate(stats):
             assert told["read"] == sum(told[o] for o in OUTCOMES) == found.log.end(partition)
             assert told["landed"] == told["offset"] == told["read"]
-        rows = [row for row in found.landed(made.table) if row[OFFSET] is not None]
+        rows = [row for row in found.landed(made.table) if row[OFFSET_COLUMN] is not None]
         letters = found.landed("lake.src_dead_letters")
-        places = [(row[PARTITION], row[OFFSET]) for row in (*rows, *letters)]
+        places = [(row[PARTITION_COLUMN], row[OFFSET_COLUMN]) for row in (*rows, *letters)]
         assert len(set(places)) == len(places)
         assert len(rows) == sum(told["accepted"] for told in stats)
         dead = sum(told[o] for told in stats for o in ("late", "malformed", "refused"))
@@ -114,8 +114,10 @@ def test_every_event_is_counted_and_lands_once(
             for partition in range(made.partitions)
             for event in found.log.read(partition, 0, 1_000)
         }
-        assert all(row["known"] == appended[row[PARTITION], row[OFFSET]] for row in rows)
-        ids = [(row[PARTITION], *(row[name] for name in made.id_columns)) for row in rows]
+        assert all(
+            row["known"] == appended[row[PARTITION_COLUMN], row[OFFSET_COLUMN]] for row in rows
+        )
+        ids = [(row[PARTITION_COLUMN], *(row[name] for name in made.id_columns)) for row in rows]
         known = [one for one in ids if made.event_id is not None and None not in one]
         assert len(set(known)) == len(known)
 

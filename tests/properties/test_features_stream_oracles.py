@@ -27,7 +27,7 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.errors import Conflict
-from tondo.features.offline.lake import OFFSET, source_table
+from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.store import Version
@@ -118,7 +118,7 @@ def test_of_two_owners_one_lands(monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(Conflict):
             two.processor(0).land()
         assert two.processor(0).land() == 2
-        assert [found[OFFSET] for found in one.landed(made.table)] == [0, 1, 2, 3, 4]
+        assert [found[OFFSET_COLUMN] for found in one.landed(made.table)] == [0, 1, 2, 3, 4]
 
 
 EDGES = Source("edges", table="lake.edges", stream="edges", event_time="at", available_at="known",
@@ -150,7 +150,7 @@ def test_boundaries(at: int, q: int, expected: tuple[Any, ...]) -> None:
         with world(source(1, None, None), []) as found:
             found.source, found.views = EDGES, (EDGE_VIEW, EDGE_VIEW)
             found.clock.set(at)
-            found.lake.create(source_table(EDGES))
+            found.lake.create(source_table_spec(EDGES))
             found.log.append(0, [{"k": "p", "x": 2.5, "at": at}])
             if not is_streamed:
                 found.processor(0).catch_up(1, 0)

@@ -35,10 +35,10 @@ from tondo.features import Entity, FeatureView, Source, col, count, last
 from tondo.features import sum as total
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.classifier import PROBLEM_FIELD, EventClassifier
 from tondo.features.stream.log import Event
 from tondo.features.stream.rows import pack_rows, unpack_row
-from tondo.features.stream.screen import PROBLEM, EventClassifier
-from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.conversion import KafkaMessage
 
 
 class Kind(NamedTuple):
@@ -117,7 +117,7 @@ SCHEMA = {name: kind.declared for name, kind in KINDS.items()}
 ROW = st.fixed_dictionaries(
     {name: k.values | st.none() if name in NULLABLE else k.values for name, k in KINDS.items()}
 )
-Write = Callable[[dict[str, Any]], Message]
+Write = Callable[[dict[str, Any]], KafkaMessage]
 
 
 def unscaled(number: Decimal) -> bytes:
@@ -171,7 +171,7 @@ def official_writers(url: str, conf: dict[str, Any]) -> list[Write]:
     ]
 
 
-def write_connect(row: dict[str, Any]) -> Message:
+def write_connect(row: dict[str, Any]) -> KafkaMessage:
     """JSON in Kafka Connect's envelope."""
     schema = {"type": "struct", "fields": [{"field": n, **k.connect} for n, k in KINDS.items()]}
     return message({"schema": schema, "payload": mapped(for_connect, row)})
@@ -218,7 +218,7 @@ def test_every_format_gives_the_features_of_a_parquet_file(
     )
     block = screen([Event(n, 0, unpack_row(*row)) for n, row in enumerate(packed)])
     assert not block.reasons
-    actual = block.accepted.select(list(SCHEMA)).to_pylist()
+    actual = block.accepted_events.select(list(SCHEMA)).to_pylist()
     assert list(map(repr, actual)) == list(map(repr, expected)) * len(writers)
 
     features = {f"last_{name}": last(col(name)) for name in sorted(NULLABLE)}
@@ -254,4 +254,4 @@ def test_a_message_does_not_depend_on_its_batch(
     messages = [message(b"\xff" + v if isinstance(v, bytes) else {"x": v}) for v in values]
     rows = [row for (row,) in convert(messages)]
     assert pack_rows(rows) == pack_rows([convert([each])[0][0] for each in messages])
-    assert all((PROBLEM in row) != ("x" in row) for row in rows)
+    assert all((PROBLEM_FIELD in row) != ("x" in row) for row in rows)

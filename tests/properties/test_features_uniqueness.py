@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.conftest import Tondo
-from tondo.app.data.service.load_lock import id_lock
+from tondo.app.data.service.load_lock import table_ingest_lock
 from tondo.app.installation.compose import open_platform
 from tondo.features import DefinitionError, Expect, Source, col
 from tondo.features.definitions.serial import from_data, to_data
@@ -124,7 +124,7 @@ def test_concurrent_loads_wait_for_each_other(tmp_path: Path) -> None:
 
     def load(number: int) -> int:
         file = write(tmp_path / f"{number}.parquet", [(NOW, 1, number, 0, "a")])
-        with id_lock(platform, sales):
+        with table_ingest_lock(platform, sales):
             return ingest(IcebergLake(tmp_path / "lake"), sales, [file]).rows
 
     with ThreadPoolExecutor(4) as pool:

@@ -22,10 +22,10 @@ from tondo.training.gallery import (
     index,
 )
 from tondo.training.gallery.database import Database
-from tondo.training.gallery.search import Fact, normalize_value, searchable_attributes
+from tondo.training.gallery.search import SearchAttribute, normalize_value, searchable_attributes
 from tondo.training.gallery.sql import SqlGallery
 
-Known = list[tuple[ModelVersion, set[Fact]]]
+Known = list[tuple[ModelVersion, set[SearchAttribute]]]
 
 VALUES = (0, 1, 2, 0.5, "eta", "Zeta", "b", "2")
 NAMES = ("auc", "depth", "team", "table", "parent", "alias", "family", "version", "created")
@@ -81,7 +81,7 @@ def look(known: Known, search: Search) -> tuple[ModelVersion, ...]:
     return tuple(matches[: search.limit])
 
 
-def holds(condition: Condition, facts: set[Fact]) -> bool:
+def holds(condition: Condition, facts: set[SearchAttribute]) -> bool:
     """Whether the facts about a version satisfy a condition."""
     values = [value for name, value in facts if name == condition.name]
     value, signs = normalize_value(condition.value), {"<": "lt", "<=": "le", ">": "gt", ">=": "ge"}
@@ -121,7 +121,7 @@ def test_the_index_agrees_with_a_full_look(
 ) -> None:
     """Whichever way it takes, it finds the same versions in the same order, page by page."""
     known, gallery = both
-    monkeypatch.setattr(index, "_FEW", few)
+    monkeypatch.setattr(index, "_MAX_SORTED_MATCHES", few)
     found = look(known, search)
     assert gallery.search(search) == found
     if found:

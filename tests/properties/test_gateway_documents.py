@@ -17,11 +17,11 @@ from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.guardrails.documents import CachingVisitor, filter_document, redact_request
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
-from tondo.genai_gateway.guardrails.schema_words import (
-    ANSWER_NAMES,
+from tondo.genai_gateway.guardrails.schema_keywords import (
+    KEYWORD_FIELDS,
     MEDIA_FIELDS,
     REQUEST_FIELDS,
-    WORD_FIELDS,
+    RESPONSE_IDENTIFIER_FIELDS,
 )
 from tondo.genai_gateway.guardrails.steps import Guard, GuardrailReport, InputVisitor, OutputVisitor
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
@@ -55,7 +55,9 @@ VALUES: list[Any] = [
 ]
 NAMES = st.one_of(
     st.sampled_from([PERSON, CARD, "logprobs", "odd_field", "arguments", "args", "parameters"]),
-    st.sampled_from(sorted(ANSWER_NAMES | REQUEST_FIELDS | WORD_FIELDS | MEDIA_FIELDS)),
+    st.sampled_from(
+        sorted(RESPONSE_IDENTIFIER_FIELDS | REQUEST_FIELDS | KEYWORD_FIELDS | MEDIA_FIELDS)
+    ),
 )
 
 
@@ -113,7 +115,7 @@ def answers() -> list[Json]:
 def test_every_placeholder_comes_back(number: int, data: st.DataObject) -> None:
     """Whatever a field is called and wherever it stands; tool calls are not changed otherwise."""
     vault = Vault()
-    hidden = vault.hide("EMAIL", "jane@example.com")
+    hidden = vault.placeholder_for("EMAIL", "jane@example.com")
     guard = Guard(Policy("p", 1, (Step("pii", "replace", ("input",)),)))
     document = deepcopy(answers()[number])
     whole = orjson.dumps(document).decode()

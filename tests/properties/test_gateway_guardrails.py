@@ -16,25 +16,25 @@ from hypothesis import strategies as st
 from tests.support.genai_gateway.documents import SURFACES, Strict
 from tondo.genai_gateway.conversation import Answer, ChatRequest, Choice, Text, Usage
 from tondo.genai_gateway.events import (
+    ChoiceFinished,
     Event,
-    Finished,
-    Started,
     Stream,
+    StreamStarted,
     TextDelta,
     ToolDelta,
     ToolStarted,
-    fold,
+    events_to_response,
 )
 from tondo.genai_gateway.exchange import Exchange, Reply
 from tondo.genai_gateway.guardrails.detector import Detector, replace_findings, run_detectors
 from tondo.genai_gateway.guardrails.documents import redact_request
 from tondo.genai_gateway.guardrails.layer import GuardrailLayer
-from tondo.genai_gateway.guardrails.personal import personal_detector
+from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
 from tondo.genai_gateway.guardrails.placeholders import PlaceholderRestorer, Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
 from tondo.genai_gateway.guardrails.scanning import StreamScanner
-from tondo.genai_gateway.guardrails.secrets import secrets_detector
+from tondo.genai_gateway.guardrails.secrets import create_secrets_detector
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 from tondo.genai_gateway.upstreams.routing import Route, Target
@@ -67,8 +67,8 @@ NOISE = st.sampled_from([*_HALVES, *_BEHIND, *_OTHERS, *_ESCAPES, "for", "bidden
 WORDS = st.lists(st.one_of(NOISE, st.sampled_from(SECRETS + PERSONAL)), max_size=14)
 PHRASES = ("forbidden word", "坏词")
 # What looks at streams, alone and together; with personal data, which is never innocent.
-ON_STREAMS = (secrets_detector(), PhraseDetector(PHRASES))
-STACKS = st.sampled_from([(personal_detector(), *ON_STREAMS), ON_STREAMS, *zip(ON_STREAMS)])
+ON_STREAMS = (create_secrets_detector(), PhraseDetector(PHRASES))
+STACKS = st.sampled_from([(create_pii_detector(), *ON_STREAMS), ON_STREAMS, *zip(ON_STREAMS)])
 
 
 def cut(text: str, places: Sequence[int]) -> list[str]:
@@ -112,14 +112,14 @@ def test_nothing_begins_in_an_innocent_text(
     """What is shown at once has no part in a finding, whatever comes after it."""
     text, rest = ("".join(each).encode("ascii", "ignore").decode() for each in (words, more))
     for end in range(len(text) + 1):
-        if detector.is_innocent(text[:end]):
+        if detector.can_skip(text[:end]):
             assert all(found.start >= end for found in detector.find(text[:end] + rest))
 
 
 @given(st.sampled_from(SECRETS + PERSONAL), st.lists(st.integers(0, 400), max_size=12))
 def test_no_secret_passes_a_stream(secret: str, places: list[int]) -> None:
     """A secret between ordinary words never reaches the client, in no piece and in no sum."""
-    detectors = (personal_detector(), *ON_STREAMS)
+    detectors = (create_pii_detector(), *ON_STREAMS)
     shown = scanned(cut(f"well, here: {secret} and so on", places), detectors)
     assert secret not in shown
     assert shown.startswith("well, here: ")
@@ -134,7 +134,7 @@ def test_restoring_does_not_depend_on_chunks(
 ) -> None:
     """Placeholders come back as their values however the stream is cut, and nothing else does."""
     vault = Vault.for_text("".join(words))
-    names = [vault.hide("EMAIL", value) for value in values]
+    names = [vault.placeholder_for("EMAIL", value) for value in values]
     tokens = data.draw(st.lists(st.sampled_from([*names, *words, "ANONYMIZED", "_1", "7"])))
     text = "".join(tokens)
     pieces = cut(text, data.draw(st.lists(st.integers(0, 300), max_size=12)))
@@ -147,13 +147,13 @@ def test_restoring_does_not_depend_on_chunks(
 def test_the_hold_is_no_longer_than_a_placeholder(value: str, size: int) -> None:
     """What is held back never grows beyond the longest placeholder."""
     vault = Vault()
-    name = vault.hide("EMAIL", value)
+    name = vault.placeholder_for("EMAIL", value)
     text = f"so I write to {name} at once, {name[:-3]} and ANONYMIZED things " * 3
     restorer, fed, shown = PlaceholderRestorer(vault), 0, 0
     for n in range(0, len(text), size):
         fed += len(text[n : n + size])
         shown += len(restorer.feed(text[n : n + size]).replace(value, name))
-        assert fed - shown <= vault.longest
+        assert fed - shown <= vault.max_placeholder_length
 
 
 async def together(events: Iterator[Event], chance: random.Random) -> Stream:
@@ -182,13 +182,13 @@ class Upstream:
         return together(self._events(words), self._chance)
 
     def _events(self, words: str) -> Iterator[Event]:
-        yield Started("1", "m", 1)
+        yield StreamStarted("1", "m", 1)
         for piece in cut_at_random(words, self._chance):
             yield TextDelta(piece)
         yield ToolStarted(0, "c", "f")
         for piece in cut_at_random(orjson.dumps({"said": words}).decode(), self._chance):
             yield ToolDelta(0, piece)
-        yield Finished("tools")
+        yield ChoiceFinished("tools")
 
 
 def _strings(value: Any) -> list[str]:
@@ -208,7 +208,7 @@ def through(request: ChatRequest, policy: Policy, inner: Any) -> Any:
         reply = await GuardrailLayer(inner, {policy.name: policy})(exchange)
         if isinstance(reply, Answer):
             return reply
-        return fold([event async for events in reply for event in events])
+        return events_to_response([event async for events in reply for event in events])
 
     return asyncio.run(run())
 
@@ -235,7 +235,7 @@ def test_values_never_reach_the_model_and_all_come_back(
     upstream = Upstream(seed)
     answer = through(request, PII, upstream)
     assert value not in upstream.seen
-    assert not run_detectors((personal_detector(),), upstream.seen)
+    assert not run_detectors((create_pii_detector(),), upstream.seen)
     said = "".join(part.text for part in answer.choices[0].parts if isinstance(part, Text))
     assert "ANONYMIZED" not in said
     assert said.count(value) >= 5
@@ -257,12 +257,12 @@ def test_a_refusing_step_shows_the_same_text_for_every_stream(
         return together(events(), chance)
 
     def events() -> Iterator[Event]:
-        yield Started("1", "m", 1)
+        yield StreamStarted("1", "m", 1)
         if tools:
             yield ToolStarted(0, "c", "f")
         for piece in cut_at_random(text, chance):
             yield ToolDelta(0, piece) if tools else TextDelta(piece)
-        yield Finished("stop")
+        yield ChoiceFinished("stop")
 
     route = Route("m", (Target("p", "m"),), policy="p")
     request = ChatSurface().read({"model": "m", "messages": [{"role": "user", "content": "x"}]})

@@ -16,7 +16,7 @@ from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Batch, LedgerEntry, Meter
-from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
+from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
 
 
 def open_books(replicas: int = 1) -> tuple[ManualClock, SqliteLedger, list[Allowance]]:
@@ -69,7 +69,7 @@ def test_everything_that_was_spent_is_settled(amounts: list[int], count: int) ->
             reservation = await who.reserve(f"q{n}", {budget: 60})
             who.settle(reservation, {"usd": amount, "tokens": 0, "requests": 1})
         for replica in replicas:
-            await replica.give_back()
+            await replica.release_all()
         (balance,) = await ledger.balances()
         assert (balance.settled, balance.held) == (sum(amounts), 0)
         ledger.close()
@@ -102,7 +102,7 @@ def test_what_was_dearer_than_thought_is_settled_in_full(amounts: list[int], cou
                 await who.flush()
         await who.reserve("free", {budget: 0})
         for replica in replicas:
-            await replica.give_back()
+            await replica.release_all()
         (balance,) = await ledger.balances()
         assert (balance.settled, balance.held) == (spent, 0)
         ledger.close()
@@ -134,11 +134,11 @@ def test_a_request_replayed_after_a_crash_is_charged_once(order: str) -> None:
         await dead.reserve("same", {budget: 500})
         await dead.flush()
         if order == "expiry first":
-            clock.advance(LEASE / 1e6 + 1)
+            clock.advance(LEASE_DURATION / 1e6 + 1)
         reservation = await alive.reserve("same", {budget: 500})
         alive.settle(reservation, {"usd": 30, "tokens": 0, "requests": 1})
         await alive.flush()
-        clock.advance(LEASE / 1e6 + 1)
+        clock.advance(LEASE_DURATION / 1e6 + 1)
         await alive.reserve("other", {budget: 8_000})
         (balance,) = await ledger.balances()
         return balance.settled, balance.held
@@ -156,7 +156,7 @@ def test_a_request_that_nobody_repeats_is_settled_at_what_was_set_aside() -> Non
         budget = Meter("p", "usd", 10_000)
         await dead.reserve("lost", {budget: 500})
         await dead.flush()
-        clock.advance(LEASE / 1e6 + 1)
+        clock.advance(LEASE_DURATION / 1e6 + 1)
         await alive.reserve("other", {budget: 1})
         return (await ledger.balances())[0].settled
 

@@ -47,7 +47,7 @@ def test_the_order_of_tiers_never_inverts(steps: list[tuple[str, int, int | str]
                 inside.pop(number % len(inside)).end(int(more))
             elif what == "wait":
                 now = door.clock.advance(number * MILLISECOND)
-                door.admission.shedding.heard(int(more), now)
+                door.admission.shedding.record_wait(int(more), now)
 
     asyncio.run(run())
     for admitted in inside:

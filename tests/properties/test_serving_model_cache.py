@@ -71,7 +71,7 @@ class Cached(RuleBasedStateMachine):
     def ask(self, name: str, hold: bool) -> None:
         """The right model, once loaded; or its own error; or no room, and then it is said."""
         # A thread lets go of what it loaded last when it takes the next thing up.
-        self.cache._threads.submit(int).result(10)
+        self.cache._executor.submit(int).result(10)
         was_there = self.cache.get(name) is not None
         before = len(self.tries)
         wanted = Wanted(name, SIZES[name])
@@ -119,7 +119,7 @@ class Cached(RuleBasedStateMachine):
     @invariant()
     def within_the_budget(self) -> None:
         """What lives is what is counted, and never more than there may be."""
-        self.cache._threads.submit(int).result(10)
+        self.cache._executor.submit(int).result(10)
         counts = self.cache.counts()
         assert counts.bytes == sum(model.wanted.bytes for model in self.alive) <= BUDGET
         assert counts.loads + counts.failures == len(self.tries)

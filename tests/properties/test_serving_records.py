@@ -13,9 +13,9 @@ from tests.support.logged import logged
 from tondo.features.online import Served
 from tondo.features.online.served import Position
 from tondo.serving.inputs.degradation import Degradation
-from tondo.serving.inputs.fields import field
+from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
 
 INTS = st.integers(-(2**63), 2**63 - 1)
@@ -32,8 +32,8 @@ VALUES = {
 }
 PLAN = RequestShape(
     "svc",
-    (field("k", "str"),),
-    (field("n", "int"), field("x", "float")),
+    (compile_field("k", "str"),),
+    (compile_field("n", "int"), compile_field("x", "float")),
     tuple(f"v__{i}" for i in range(len(VALUES))),
     tuple(VALUES),
     ("v",) * len(VALUES),
@@ -75,7 +75,7 @@ def test_a_record_is_what_was_answered(answers: list[Any], times: int) -> None:
 def _entry(number: int, answer: list[Any]) -> PredictionEntry:
     rows, served, predictions = (list(column) for column in zip(*answer, strict=True))
     scored = ScoreResult(predictions, served, Degradation(2, {}))
-    return PredictionEntry(f"r{number}", Version("f", 3, "a"), PLAN, rows, 7, scored, 9)
+    return PredictionEntry(f"r{number}", RespondingVersion("f", 3, "a"), PLAN, rows, 7, scored, 9)
 
 
 def _plain(table: pa.Table) -> list[dict[str, Any]]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.projects.service.loading.paths import import_folders, load_model
+from tondo.app.projects.service.loading.paths import find_import_roots, load_model
 from tondo.training.caching.code import trace_code
 
 FUNCTIONS = 8
@@ -53,7 +53,7 @@ def digest(texts: list[str]) -> str:
         file = Path(folder, MODULES[0])
         prepare = load_model(file).prepare
         assert prepare is not None
-        return trace_code(prepare, file, import_folders(file)).digest
+        return trace_code(prepare, file, find_import_roots(file)).digest
 
 
 @given(CALLS, PLACES, st.integers(0, FUNCTIONS - 1))

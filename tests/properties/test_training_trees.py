@@ -12,7 +12,12 @@ import xgboost
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from tondo.training.package.parity import TOLERANCE, decide_parity, difference, with_edge_cases
+from tondo.training.package.parity import (
+    TOLERANCE,
+    decide_parity,
+    max_score_difference,
+    with_edge_cases,
+)
 from tondo.training.package.runtimes import open_runtime
 from tondo.training.package.runtimes.trees import CompiledTrees, TreesRuntime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
@@ -103,7 +108,7 @@ def test_arrays_give_what_xgboost_gives(
     native, trees = (open_runtime(kind, folder).predict(asked) for kind in ("xgboost", "trees"))
     if OBJECTIVE_TRANSFORMS[objective] == "none":
         np.testing.assert_array_equal(native, trees)
-    assert difference(native, trees, OBJECTIVE_TRANSFORMS[objective]) <= TOLERANCE
+    assert max_score_difference(native, trees, OBJECTIVE_TRANSFORMS[objective]) <= TOLERANCE
     check_compiled(folder / "trees.safetensors", asked)
 
 
@@ -181,9 +186,9 @@ def test_large_exponential_scores_may_differ_as_their_exponents_may() -> None:
     """An exponent of 10 has ten times the error of 1; a score of another leaf is still noticed."""
     scores = np.exp([-5.0, 0.0, 1.0, 10.0])
     allowed = np.array([100.0, 1.0, 1.0, 10.0]) * TOLERANCE
-    assert difference(scores, scores * (1 + 0.9 * allowed), "exp") <= TOLERANCE
+    assert max_score_difference(scores, scores * (1 + 0.9 * allowed), "exp") <= TOLERANCE
     for place in range(len(scores)):
         wrong = scores.copy()
         wrong[place] *= 1 + 2 * allowed[place]
-        assert difference(scores, wrong, "exp") > TOLERANCE
-    assert difference(scores, scores * (1 + 0.9 * allowed)) > TOLERANCE
+        assert max_score_difference(scores, wrong, "exp") > TOLERANCE
+    assert max_score_difference(scores, scores * (1 + 0.9 * allowed)) > TOLERANCE

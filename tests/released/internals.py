@@ -28,7 +28,7 @@ def run_command(arguments: Sequence[str]) -> int:
 
 def skip_port_checks() -> AbstractContextManager[Any]:
     """Keeps ``tondo doctor`` from probing the ports of this machine."""
-    return patch("tondo.app.diagnostics.service.doctor.is_free", return_value=True)
+    return patch("tondo.app.diagnostics.service.doctor.is_port_free", return_value=True)
 
 
 def command_tree() -> Any:
@@ -57,20 +57,20 @@ def setting_variables() -> dict[str, str]:
 def resource_schemas() -> dict[str, Any]:
     """The JSON Schema of the spec of each kind that users write in YAML."""
     from tondo.app.catalog.resources import YAML_KINDS
-    from tondo.app.catalog.specs import SPECS
+    from tondo.app.catalog.specs import SPEC_TYPES
 
-    return {kind: SPECS[kind].model_json_schema() for kind in YAML_KINDS}
+    return {kind: SPEC_TYPES[kind].model_json_schema() for kind in YAML_KINDS}
 
 
 def gateway_config_keys(config: Mapping[str, Any]) -> set[tuple[str, str]]:
     """Every key that the gateway looks for in a configuration, with the path of its section."""
     from tondo.genai_gateway.config import read_config
-    from tondo.genai_gateway.reading import Fields
+    from tondo.genai_gateway.reading import FieldReader
 
     keys = set()
 
     def traced(method: Any) -> Any:
-        def read(fields: Fields, name: str, *args: Any, **kwargs: Any) -> Any:
+        def read(fields: FieldReader, name: str, *args: Any, **kwargs: Any) -> Any:
             keys.add((fields.where, name))
             return method(fields, name, *args, **kwargs)
 
@@ -88,8 +88,8 @@ def gateway_config_keys(config: Mapping[str, Any]) -> set[tuple[str, str]]:
         "number",
         "text",
     }
-    readers = {name: traced(method) for name, method in vars(Fields).items() if name in names}
-    with patch.multiple(Fields, **readers):
+    readers = {name: traced(method) for name, method in vars(FieldReader).items() if name in names}
+    with patch.multiple(FieldReader, **readers):
         read_config(config)
     return keys
 
@@ -104,16 +104,16 @@ def service_routes() -> list[str]:
 def gateway_routes() -> list[str]:
     """The methods and paths of the gateway."""
     from tondo.genai_gateway.errors import GatewayError
-    from tondo.genai_gateway.http import PREFIX
+    from tondo.genai_gateway.http import PATH_PREFIX
     from tondo.genai_gateway.surfaces import registry
 
-    routes = [f"POST {PREFIX}{path}" for path in registry._POST_ENDPOINTS]
+    routes = [f"POST {PATH_PREFIX}{path}" for path in registry._POST_ENDPOINTS]
     for path in ("/health", "/healthz", "/v1/models", "/v1/models/{model}"):
         try:
             registry.resolve_endpoint("GET", path)
         except GatewayError:
             continue
-        routes.append(f"GET {PREFIX}{path}")
+        routes.append(f"GET {PATH_PREFIX}{path}")
     return routes
 
 
@@ -180,10 +180,10 @@ def reconcile() -> None:
 
 def add_prompt_evaluation(prompt: str) -> None:
     """Stores scores for the first version of a prompt, as ``tondo llm evaluate`` does."""
-    from tondo.app.llm.service.assembly import open_runs
+    from tondo.app.llm.service.assembly import open_run_store
 
     platform = open_platform()
-    runs = open_runs(platform)
+    runs = open_run_store(platform)
     run_class = import_module(type(runs).__module__).EvaluationRun  # moved between releases
     runs.add(run_class(prompt, 1, "measure", platform.clock.now(), (1.0, 0.5), 0, "echo"))
 

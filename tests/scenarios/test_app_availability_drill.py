@@ -39,14 +39,14 @@ from tests.support.app.installation import (
 )
 from tests.support.app.shop import DEPLOYMENT, FAMILY, PROJECT, Body, prepare_home, replace_in
 from tests.support.app.steady_client import RATE, Outcome, SteadyClient
-from tondo.app.alerts.policy.findings import PAUSES
+from tondo.app.alerts.policy.findings import REOPEN_WINDOWS
 from tondo.app.catalog.platform_parts import FRONT_DOOR, PREDICTORS
 from tondo.app.errors import Unavailable
 from tondo.features.durations import SECOND
 
 LENGTH_S = 60 * float(os.environ.get("DRILL_MINUTES", "0"))
 PATIENCE_S = 300
-FLAPPING_S = PAUSES["replicas"] / SECOND
+FLAPPING_S = REOPEN_WINDOWS["replicas"] / SECOND
 """If an alert returns within this time, its next resolution is held back for as long."""
 
 pytestmark = [

@@ -32,7 +32,7 @@ from tests.support.app.shop import (
     order,
 )
 from tests.support.app.traffic import Traffic
-from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
@@ -95,7 +95,7 @@ def test_metrics_tell_what_happens(
         "tondo_stream_behind_seconds",
         "tondo_reconcile_actions_total",
     }
-    known = {name for metrics in known_metrics().values() for name in metrics}
+    known = {name for metrics in load_metric_descriptions().values() for name in metrics}
     wanted |= {name for name in known if not RARE.match(name)}
 
     def are_exported() -> bool:

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.installation import Installation, wait_until
 from tests.support.app.shop import TODAY, replace_in
-from tondo.app.starter.service.templates import make_project
+from tondo.app.starter.service.templates import create_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 READ = """
@@ -109,7 +109,7 @@ def stop_mlflow(platform: Installation) -> None:
 def deployed_team(platform: Installation) -> Installation:
     """Starts the tracking server, and deploys a new project."""
     folder = platform.folder.parent / "tracked"
-    make_project(folder, "classification", TODAY)
+    create_project(folder, "classification", TODAY)
     platform.tondo("mlflow", "start")
     key = platform.api.create_key("tracked", role="owner", projects=["tracked"])
     variables = {

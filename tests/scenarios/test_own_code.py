@@ -16,7 +16,7 @@ from sklearn.preprocessing import StandardScaler
 from tests.support.app.installation import Installation, wait_until
 from tests.support.app.shop import TODAY, Body
 from tests.support.app.traffic import Traffic
-from tondo.app.starter.service.templates import make_project
+from tondo.app.starter.service.templates import create_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 RULE = """
@@ -42,7 +42,7 @@ def test_failing_code_harms_no_other_model(
     platform: Installation, bodies: Sequence[Body], tmp_path: Path
 ) -> None:
     """It raises errors, ends its process and hangs; afterwards it answers again."""
-    make_project(tmp_path / "coded", "classification", TODAY)
+    create_project(tmp_path / "coded", "classification", TODAY)
     team = Installation(platform.environment, tmp_path / "coded", platform.python)
     own = team.folder / "models" / "returns"
     (own / "rule.py").write_text(RULE)
@@ -102,7 +102,7 @@ def check_fallback_alert(team: Installation, path: str) -> None:
 
 def test_a_fitted_pipeline_is_imported(platform: Installation, tmp_path: Path) -> None:
     """By the names of its columns, and served without its library."""
-    make_project(tmp_path / "given", "classification", TODAY)
+    create_project(tmp_path / "given", "classification", TODAY)
     team = Installation(platform.environment, tmp_path / "given", platform.python)
     team.tondo("deploy")
     orders = pd.read_csv(team.folder / "data/orders.csv").dropna()

@@ -26,7 +26,7 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor
-from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint
 from tondo.features.system.clock import SystemClock
 from tondo.training.artifacts import LocalArtifacts
 
@@ -86,7 +86,7 @@ def live(folder: Path, mine: Mine, events: int) -> None:
     start = log.end(0)
     log.append(0, [_row(number) for number in range(start, start + events)])
     shared = folder / "shared"
-    snapshots = Snapshots(shared, mine.lay(LocalArtifacts(shared)))
+    snapshots = CheckpointSnapshots(shared, mine.lay(LocalArtifacts(shared)))
     checkpoint = open_checkpoint(folder / f"node-{start % 2}", snapshots)
     with closing(StreamProcessor(
         SOURCE, [VIEW], 0, log=log, checkpoint=mine.lay(checkpoint), snapshots=snapshots,

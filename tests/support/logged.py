@@ -7,14 +7,14 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.online import Served
-from tondo.serving.inputs.degradation import degradation_of
-from tondo.serving.inputs.fields import field
+from tondo.serving.inputs.degradation import compute_degradation
+from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import (
     PredictionEntry,
-    batch,
-    origin_of,
+    build_batch_origin,
+    pack_batch,
     pack_entry,
     read_batch,
 )
@@ -22,8 +22,8 @@ from tondo.serving.prediction_logs.records import (
 
 def kept(*entries: PredictionEntry) -> bytes:
     """Entries of one model as one batch."""
-    origin = origin_of(entries[0].version, entries[0].plan)
-    return batch(origin, [pack_entry(entry) for entry in entries])
+    origin = build_batch_origin(entries[0].version, entries[0].plan)
+    return pack_batch(origin, [pack_entry(entry) for entry in entries])
 
 
 def logged(*entries: PredictionEntry) -> pa.Table:
@@ -33,11 +33,11 @@ def logged(*entries: PredictionEntry) -> pa.Table:
 
 def bare(request_id: str, entities: dict[str, Any]) -> PredictionEntry:
     """One answer of a model that reads no features."""
-    keys = tuple(field(name, _DTYPES[type(value)]) for name, value in entities.items())
+    keys = tuple(compile_field(name, _DTYPES[type(value)]) for name, value in entities.items())
     plan = RequestShape("svc", keys, (), (), (), (), frozenset(), False)
     served = [Served([], [], [], {})]
-    scored = ScoreResult([0.5], served, degradation_of((), served))
-    return PredictionEntry(request_id, Version("m", 1), plan, [entities], 0, scored, 1)
+    scored = ScoreResult([0.5], served, compute_degradation((), served))
+    return PredictionEntry(request_id, RespondingVersion("m", 1), plan, [entities], 0, scored, 1)
 
 
 _DTYPES = {str: "str", int: "int"}

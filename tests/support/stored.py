@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.servers.faulty_storage import faulty_storage
 from tests.servers.storage import StorageServer
 from tondo.features.system.storage import Storage
-from tondo.training.stored import NearCopies, StoredFolders
+from tondo.training.stored import LocalCopyCache, StoredFolders
 
 
 def new_folder(server: StorageServer) -> Storage:
@@ -22,7 +22,7 @@ def new_folder(server: StorageServer) -> Storage:
 @contextmanager
 def new_folders(server: StorageServer, near: Path, *, faulty: bool) -> Iterator[StoredFolders]:
     """New folders by name, and the copies of a node; on a ``faulty`` storage or a good one."""
-    place, copies = new_folder(server), NearCopies(near, 1_000_000)
+    place, copies = new_folder(server), LocalCopyCache(near, 1_000_000)
     if not faulty:
         yield StoredFolders(place, copies)
         return

@@ -25,13 +25,13 @@ from tests.support.training.learnable_flights import START, flights_plan
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.online import Position, Served
 from tondo.features.system.deadline import NO_DEADLINE, set_deadline
-from tondo.features.system.request_caller import CALLER
+from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.logs import REQUEST_ID, JsonFormatter
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.models.model import LoadedModel, Version
+from tondo.serving.models.model import LoadedModel, RespondingVersion
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.monitoring.metrics import BatchedMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog
@@ -84,7 +84,7 @@ def _request_context() -> Iterator[None]:
     """Forgets a request that a test began outside a task, so that later tests do not inherit it."""
     yield
     REQUEST_ID.set("")
-    CALLER.set(0)
+    CURRENT_CALLER.set(0)
     set_deadline(NO_DEADLINE)
 
 
@@ -228,7 +228,7 @@ class Bench:
         if wanted.digest in self.refused:
             raise self.refused[wanted.digest]
         self.loaded.append(wanted.digest)
-        version = Version("flights.late", wanted.version)
+        version = RespondingVersion("flights.late", wanted.version)
         prepare = _first_column
         runtime = Runtime(float(wanted.version))
         return LoadedModel(

@@ -12,17 +12,17 @@ from typing import Any
 
 import orjson
 
-from tondo.features.definitions.serial import canonical
+from tondo.features.definitions.serial import to_canonical_json
 from tondo.features.errors import DamagedData
 from tondo.training.caching.values import ValueWriter, read_value
-from tondo.training.package.digest import files_of, tree_digest
+from tondo.training.package.digest import list_files, tree_digest
 
 _RECORD_FILE = "record.json"
 MAX_CACHE_BYTES = 10_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Output:
+class StepOutput:
     """A step's return value and its content digest ("" if unknown)."""
 
     value: Any
@@ -39,7 +39,7 @@ class StepCache:
     def __contains__(self, key: str) -> bool:
         return (self._folder / key).is_dir()
 
-    def get(self, key: str, packages: Path) -> Output | None:
+    def get(self, key: str, packages: Path) -> StepOutput | None:
         """Returns the cached output for ``key``, or None on a cache miss.
 
         A cached model package is copied to ``packages``. If the entry is corrupt, it is evicted and
@@ -53,7 +53,9 @@ class StepCache:
             record = orjson.loads((entry / _RECORD_FILE).read_bytes())
             if _entry_digest(entry, record["value"]) != record["digest"]:
                 raise DamagedData("its digest has changed")
-            return Output(read_value(record["value"], entry / "files", packages), record["digest"])
+            return StepOutput(
+                read_value(record["value"], entry / "files", packages), record["digest"]
+            )
         except Exception as error:
             shutil.rmtree(entry, ignore_errors=True)
             raise DamagedData(f"a cached output was damaged: {error}") from None
@@ -82,14 +84,14 @@ class StepCache:
         used_bytes = 0
         entries = [entry for entry in self._folder.glob("*") if not entry.name.startswith(".")]
         for entry in sorted(entries, key=lambda p: p.stat().st_mtime, reverse=True):
-            size = sum(file.stat().st_size for file in files_of(entry))
+            size = sum(file.stat().st_size for file in list_files(entry))
             if used_bytes + size > self._max_bytes:
                 shutil.rmtree(entry, ignore_errors=True)
             else:
                 used_bytes += size
 
 
-def family_of_output(folder: Path) -> str:
+def read_entry_family(folder: Path) -> str:
     """Returns the model family that a cache entry belongs to.
 
     Returns "" if the entry is corrupt or was written by a release that did not record the family.
@@ -101,4 +103,4 @@ def family_of_output(folder: Path) -> str:
 
 
 def _entry_digest(entry: Path, data: Any) -> str:
-    return hashlib.sha256(canonical([data, tree_digest(entry / "files")])).hexdigest()
+    return hashlib.sha256(to_canonical_json([data, tree_digest(entry / "files")])).hexdigest()

@@ -17,9 +17,9 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-from tondo.training.package.digest import files_digest, files_of
+from tondo.training.package.digest import combined_digest, list_files
 
-ALL = "*"
+ALL_NAMES = "*"
 _DYNAMIC_CALLS = frozenset({"__import__", "eval", "exec", "import_module", "run_path"})
 _DOCSTRING_NODES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _BINDING_NODES = (*_DOCSTRING_NODES, ast.Import, ast.ImportFrom, ast.Assign, ast.AnnAssign)
@@ -27,14 +27,14 @@ _BINDING_NODES = (*_DOCSTRING_NODES, ast.Import, ast.ImportFrom, ast.Assign, ast
 
 
 @dataclass(frozen=True, slots=True)
-class Code:
+class TracedCode:
     """A digest of a step's source code, and the identifiers that the code references."""
 
     digest: str = ""
     names: frozenset[str] = frozenset()
 
 
-def trace_code(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> Code:
+def trace_code(function: Callable[..., Any], file: Path, folders: Sequence[Path]) -> TracedCode:
     """Returns the code reachable from a step of the model defined in ``file``.
 
     ``folders`` are the project's import roots.
@@ -51,10 +51,10 @@ def _locate_definition(function: Callable[..., Any], file: Path) -> tuple[Path, 
     traced, since it defines or imports everything that the callable was built from.
     """
     if not isinstance(function, FunctionType) or function.__closure__ or function.__defaults__:
-        return file, ALL
+        return file, ALL_NAMES
     name, code = function.__qualname__, function.__code__
     if "<" in name or name != code.co_qualname:
-        return file, ALL
+        return file, ALL_NAMES
     return Path(code.co_filename).resolve(), name.partition(".")[0]
 
 
@@ -74,8 +74,8 @@ class _Statement:
         """Whether the statement defines or may mutate one of the ``needed_names`` names."""
         may_mutate = self.acts and self.reads & needed_names
         return (
-            ALL in needed_names
-            or ALL in self.binds
+            ALL_NAMES in needed_names
+            or ALL_NAMES in self.binds
             or bool(self.binds & needed_names or may_mutate)
         )
 
@@ -142,11 +142,11 @@ class _CodeTracer:
                 ]
                 if statement.names & _DYNAMIC_CALLS:
                     files = (file for folder in self._folders for file in folder.rglob("*.py"))
-                    imported_names += [(file.resolve(), ALL) for file in files]
+                    imported_names += [(file.resolve(), ALL_NAMES) for file in files]
                 for file, name in imported_names:
                     self.follow(file, name)
 
-    def code(self) -> Code:
+    def code(self) -> TracedCode:
         """Returns the digest and names of all code traced so far."""
         digest, names = hashlib.sha256(), set()
         for path, module in sorted(self._modules.items()):
@@ -155,9 +155,9 @@ class _CodeTracer:
                 digest.update(f"{statement.text}\n".encode())
                 names |= statement.names
             if any("__file__" in statement.names for statement in module.used.values()):
-                data_files = (f for f in files_of(path.parent) if f.suffix not in (".py", ".pyc"))
-                digest.update(files_digest(path.parent, data_files).encode())
-        return Code(digest.hexdigest(), frozenset(names))
+                data_files = (f for f in list_files(path.parent) if f.suffix not in (".py", ".pyc"))
+                digest.update(combined_digest(path.parent, data_files).encode())
+        return TracedCode(digest.hexdigest(), frozenset(names))
 
     def _relative_path(self, path: Path) -> str:
         """Returns the project-relative path, so that moving a project preserves its digest."""
@@ -171,13 +171,15 @@ class _CodeTracer:
     ) -> Iterator[tuple[Path, str]]:
         if isinstance(node, ast.Import):
             for alias in node.names:
-                yield from ((file, ALL) for file in self._module_files(self._folders, alias.name))
+                yield from (
+                    (file, ALL_NAMES) for file in self._module_files(self._folders, alias.name)
+                )
             return
         roots = [path.parents[node.level - 1]] if node.level else self._folders
         for alias in node.names:
             yield from ((file, alias.name) for file in self._module_files(roots, node.module or ""))
             submodule = ".".join(filter(None, (node.module, alias.name)))
-            yield from ((file, ALL) for file in self._module_files(roots, submodule))
+            yield from ((file, ALL_NAMES) for file in self._module_files(roots, submodule))
 
     def _module_files(self, folders: Iterable[Path], module: str) -> Iterator[Path]:
         """Yields the source files that a module name resolves to in ``folders``."""

@@ -11,12 +11,12 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from tondo.features.definitions.serial import canonical, to_data
-from tondo.training.caching.code import Code, trace_code
+from tondo.features.definitions.serial import to_canonical_json, to_data
+from tondo.training.caching.code import TracedCode, trace_code
 from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import TrainingFrame
-from tondo.training.package.digest import file_digest, files_digest, tree_digest
+from tondo.training.package.digest import combined_digest, file_digest, tree_digest
 
 _METADATA_FIELDS = (
     "owner",
@@ -51,10 +51,10 @@ class Project:
     file: Path
     folders: tuple[Path, ...]
 
-    def code(self, model: CanvasModel, step: str) -> Code:
+    def code(self, model: CanvasModel, step: str) -> TracedCode:
         """Traces the code of a custom step. Returns an empty result for a default step."""
         function = getattr(model, step, None)
-        return Code() if function is None else trace_code(function, self.file, self.folders)
+        return TracedCode() if function is None else trace_code(function, self.file, self.folders)
 
 
 def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> CanvasModel:
@@ -77,15 +77,19 @@ def model_for_step(step: str, model: CanvasModel, names: Collection[str]) -> Can
     return replace(model, **{k: v for k, v in changes.items() if k not in names})
 
 
-def step_cache_key(step: str, code: Code, model: CanvasModel, input_digests: Sequence[str]) -> str:
+def step_cache_key(
+    step: str, code: TracedCode, model: CanvasModel, input_digests: Sequence[str]
+) -> str:
     """Returns a step's cache key, given the digests of its ``input_digests``.
 
     Raises BadInput if the model cannot be serialized.
     """
-    return digest_of(step, code.digest, definition_data(model), list(input_digests))
+    return digest_with_environment(
+        step, code.digest, serialize_definition(model), list(input_digests)
+    )
 
 
-def definition_data(model: CanvasModel) -> dict[str, Any]:
+def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     """Serializes a model without its custom steps. Raises BadInput for an unsupported value."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
     data = {name: writer.data(getattr(model, name)) for name in names}
@@ -97,10 +101,10 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
     return data
 
 
-def digest_of(*parts: Any) -> str:
+def digest_with_environment(*parts: Any) -> str:
     """Hashes ``parts`` together with the Python environment and Tondo's source code."""
     return hashlib.sha256(
-        canonical([*parts, _environment_fingerprint(), _release_digest()])
+        to_canonical_json([*parts, _environment_fingerprint(), _release_digest()])
     ).hexdigest()
 
 
@@ -108,7 +112,7 @@ def frame_digest(frame: TrainingFrame) -> str:
     """Returns a digest of a training frame's rows and plan."""
     digest = frame.record.get("digest")
     files = [digest] if digest else [file_digest(path) for path in frame.paths]
-    return hashlib.sha256(canonical([files, to_data(frame.plan)])).hexdigest()
+    return hashlib.sha256(to_canonical_json([files, to_data(frame.plan)])).hexdigest()
 
 
 def _field_default(field: Any) -> Any:
@@ -130,4 +134,4 @@ def _release_digest() -> str:
     files = (
         file for package in ("features", "training") for file in (root / package).rglob("*.py")
     )
-    return files_digest(root, sorted(files))
+    return combined_digest(root, sorted(files))

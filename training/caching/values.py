@@ -20,7 +20,7 @@ import pyarrow.feather as feather
 
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.training.package import Package, load_package
 
 _MODULE_PREFIX = "tondo.training."
@@ -54,7 +54,7 @@ class ValueWriter:
         if isinstance(value, Mapping):
             return {"map": [[self.data(k), self.data(v)] for k, v in value.items()]}
         if isinstance(value, datetime):
-            return {"time": micros(value)}
+            return {"time": to_epoch_micros(value)}
         if isinstance(value, Path):
             return {"path": str(value.absolute())}
         return self._serialize_object(value)

@@ -13,22 +13,22 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.package import Package, compile_table
-from tondo.training.package.answer import SINGLE, Answer
+from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
-STUDENT_OF = "student_of"
+STUDENT_OF_KEY = "student_of"
 """The student parameter that records the teacher's version."""
-SERVED_ROWS = "served_rows"
+SERVED_ROWS_KEY = "served_rows"
 """The student parameter that records how many served rows were used for training."""
 _STUDENT_PARAMETERS: Mapping[str, Any] = {"max_depth": 5, "eta": 0.15}
-_ROUNDS, _PATIENCE = 100, 10
+_MAX_ROUNDS, _EARLY_STOPPING_ROUNDS = 100, 10
 
 
 def distillation_blocker(teacher: Package) -> str:
     """Returns the reason that a model cannot be distilled, or "" if it can."""
-    if teacher.manifest.answer.kind not in SINGLE:
+    if teacher.manifest.answer.kind not in SCALAR_KINDS:
         return "distillation supports only models that predict a single number"
     if any(column.tokenizer for column in teacher.manifest.columns):
         return "distillation does not support text columns"
@@ -43,16 +43,16 @@ def build_student(
     ``version`` is the teacher's version. The teacher scores the training rows and ``served_rows``,
     which need no labels.
     """
-    lineage = {STUDENT_OF: version} | (
-        {} if served_rows is None else {SERVED_ROWS: served_rows.num_rows}
+    lineage = {STUDENT_OF_KEY: version} | (
+        {} if served_rows is None else {SERVED_ROWS_KEY: served_rows.num_rows}
     )
     return replace(
         model,
         framework="xgboost",
         answer=model.answer_kind,
         parameters={**_STUDENT_PARAMETERS, **lineage},
-        rounds=_ROUNDS,
-        early_stopping=_PATIENCE,
+        rounds=_MAX_ROUNDS,
+        early_stopping=_EARLY_STOPPING_ROUNDS,
         train=lambda context, dataset: _distill(context, dataset, teacher, served_rows),
     )
 

@@ -13,11 +13,11 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import build_student, distillation_blocker
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
-from tondo.training.evaluation_page.worth import permutation_importances
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES
+from tondo.training.evaluation_page.importance import permutation_importances
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS
 from tondo.training.package import Package
-from tondo.training.package.contributions import feature_names, inputs_of
-from tondo.training.package.memory import profile_of
+from tondo.training.package.contributions import column_slices, feature_names
+from tondo.training.package.memory import profile_package
 from tondo.training.package.runtimes import FILES
 from tondo.training.progress import Progress
 from tondo.training.steps import RunContext
@@ -26,7 +26,7 @@ from tondo.training.trainers.port import FittedModel
 ORIGINAL, PRUNED, STUDENT, INT8 = "original", "pruned", "student", "int8"
 _PRUNING_BUDGET = 0.5
 """The fraction of the allowed loss that pruning may use, leaving a margin for the test rows."""
-_TURNS = 5
+_BENCHMARK_PASSES = 5
 _TIE_RATIO = 1.1
 """Latencies within this ratio count as a tie."""
 BuiltModel = tuple[CanvasModel, Package]
@@ -110,7 +110,7 @@ def select_variant(variants: Sequence[Variant], max_loss: float) -> tuple[Varian
 def _measure_variants(models: Mapping[str, BuiltModel], test_split: Split) -> list[Variant]:
     """Measures the models in interleaved passes, to even out noise from other processes."""
     packages = [package for _, package in models.values()]
-    passes = [[profile_of(package) for package in packages] for _ in range(_TURNS)]
+    passes = [[profile_package(package) for package in packages] for _ in range(_BENCHMARK_PASSES)]
     values = [_primary_metric(package, test_split) for package in packages]
     return [
         Variant(
@@ -164,7 +164,7 @@ def _columns_by_importance(package: Package, split: Split) -> list[str]:
         matrix,
         outcomes(split, runtime.predict(matrix)),
         package.manifest.primary_metric,
-        inputs_of(package),
+        column_slices(package),
     )
     pairs = zip(losses, feature_names(package), strict=True)
     ranked_columns = sorted((loss, name) for loss, name in pairs if loss is not None)
@@ -200,7 +200,7 @@ def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltM
 def _primary_metric(package: Package, split: Split) -> float:
     output_spec, metric = package.manifest.answer, package.manifest.primary_metric
     scores = package.open_runtime().predict(package.prepare_table(split.table))
-    value = MEASURES[output_spec.kind][metric](outcomes(split, scores), output_spec)
+    value = METRIC_FUNCTIONS[output_spec.kind][metric](outcomes(split, scores), output_spec)
     if value is None:
         raise BadInput(f"{metric} cannot be measured: all labels belong to the same class")
     return value

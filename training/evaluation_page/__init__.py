@@ -10,13 +10,13 @@ from pathlib import Path
 
 import orjson
 
-from tondo.training.evaluation_page.numbers import measured, page_numbers
+from tondo.training.evaluation_page.numbers import build_page_data, measured
 from tondo.training.evaluation_page.results import PageNumbers
 from tondo.training.evaluation_page.thresholds import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.package import read_json
 
-__all__ = ["Costs", "measured", "page_numbers", "write_numbers", "write_page"]
+__all__ = ["Costs", "build_page_data", "measured", "write_numbers", "write_page"]
 
 
 def write_numbers(path: Path, page_data: PageNumbers) -> Path:

@@ -8,12 +8,12 @@ import numpy as np
 
 from tondo.training.evaluation_page.results import AnswerSections, TargetErrors
 from tondo.training.evaluation_page.thresholds import threshold_points
-from tondo.training.metrics import Outcomes, levels
+from tondo.training.metrics import Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
-from tondo.training.scores import BINS, calibration
+from tondo.training.scores import BIN_COUNT, calibration
 
-OTHERS = "all others"
+OTHER_CLASSES_LABEL = "all others"
 _MAX_CLASSES = 12
 _HISTOGRAM_BINS = 31
 _TOP_RANKS = 10
@@ -45,7 +45,7 @@ def _multiclass_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     index[top_classes] = np.arange(len(top_classes))
     matrix = np.zeros((len(top_classes) + 1, len(top_classes) + 1), dtype=int)
     np.add.at(matrix, (index[actual], index[predicted]), 1)
-    names = [*(answer.names[k] for k in top_classes), OTHERS]
+    names = [*(answer.names[k] for k in top_classes), OTHER_CLASSES_LABEL]
     if not matrix[-1].any() and not matrix[:, -1].any():
         names, matrix = names[:-1], matrix[:-1, :-1]
     return {"confusion": {"names": names, "rows": matrix.tolist()}}
@@ -61,7 +61,7 @@ def _regression_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
 
 def _summarize_errors(name: str, label: Floats, score: Floats) -> TargetErrors:
     """Returns the means by prediction decile, and an error histogram without outliers."""
-    groups = [g for g in np.array_split(np.argsort(score, kind="stable"), BINS) if g.size]
+    groups = [g for g in np.array_split(np.argsort(score, kind="stable"), BIN_COUNT) if g.size]
     error = score - label
     low, high = np.quantile(error, [0.01, 0.99])
     counts, edges = np.histogram(error, _HISTOGRAM_BINS, (low, high) if high > low else None)
@@ -76,7 +76,7 @@ def _summarize_errors(name: str, label: Floats, score: Floats) -> TargetErrors:
 
 def _quantile_sections(rows: Outcomes, answer: Answer) -> AnswerSections:
     """Returns the fraction of labels below each quantile, and between the outermost two."""
-    quantiles, order = levels(answer), np.argsort(levels(answer))
+    quantiles, order = quantile_levels(answer), np.argsort(quantile_levels(answer))
     coverage = (rows.label[:, None] <= rows.parts).mean(axis=0)
     data: AnswerSections = {"coverage": np.stack([quantiles, coverage], axis=1)[order].tolist()}
     if len(order) > 1:

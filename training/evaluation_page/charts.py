@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 Point = tuple[float, float]
 _LEFT, _RIGHT, _TOP, _BOTTOM = 46, 340, 10, 208
 """The plot area's bounds within the 360x250 SVG view box."""
-_TICKS = 5
+_TICK_COUNT = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Axis:
 
     def ticks(self) -> list[float]:
         """Returns evenly spaced round values for the ticks."""
-        raw_step = (self.high - self.low) / _TICKS
+        raw_step = (self.high - self.low) / _TICK_COUNT
         magnitude = 10 ** math.floor(math.log10(raw_step))
         step = min(
             (magnitude * k for k in (1, 2, 2.5, 5, 10) if magnitude * k >= raw_step),
@@ -56,7 +56,7 @@ class Series:
 
 
 @dataclass(frozen=True, slots=True)
-class Mark:
+class VerticalMarker:
     """A vertical line at ``x``, styled by the CSS class ``kind``."""
 
     x: float
@@ -73,7 +73,7 @@ class Chart:
     y: Axis
     series: Sequence[Series]
     reading: str = ""
-    marks: Sequence[Mark] = field(default=())
+    marks: Sequence[VerticalMarker] = field(default=())
 
     def across(self, value: float) -> float:
         """Converts a value to an SVG x coordinate."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
-from tondo.training.evaluation_page.charts import Axis, Chart, Mark, Series, fit_axis
+from tondo.training.evaluation_page.charts import Axis, Chart, Series, VerticalMarker, fit_axis
 from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
 
 _MAX_CURVES = 2
-_METRICS = {
+_METRIC_DESCRIPTIONS = {
     "auc": ("AUC", "how often a positive row gets a higher score than a negative row: "
             "0.5 is chance, 1 is perfect"),
     "logloss": ("Log loss", "the mean negative log-likelihood of the outcomes; 0 is perfect"),
@@ -57,7 +57,7 @@ def learning_charts(page_data: PageNumbers) -> Iterator[Chart]:
                 fit_axis(title, [y for _, y in points]),
                 [Series("validation rows", points)],
                 "The vertical line marks the best round. Later rounds were discarded.",
-                [Mark(page_data["best_round"] + 1.0)],
+                [VerticalMarker(page_data["best_round"] + 1.0)],
             )
 
 
@@ -128,7 +128,7 @@ def _error_charts(errors: TargetErrors) -> Iterator[Chart]:
         Axis("rows", 0.0, max(counts) * 1.05),
         [Series("test rows, excluding the most extreme 2%", bars, bars=True)],
         "Bars right of zero are predictions that were too high.",
-        [Mark(0.0)],
+        [VerticalMarker(0.0)],
     )
 
 
@@ -161,4 +161,4 @@ def _rank_chart(ranks: list[list[float]]) -> Chart:
 
 def describe_metric(metric: str) -> tuple[str, str]:
     """Returns a metric's title and description. Custom metrics have no description."""
-    return _METRICS.get(metric, (metric, ""))
+    return _METRIC_DESCRIPTIONS.get(metric, (metric, ""))

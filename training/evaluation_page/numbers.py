@@ -12,19 +12,19 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import Evaluation, outcomes, segment_rows
 from tondo.training.evaluation_page.answers import output_sections
+from tondo.training.evaluation_page.importance import feature_importances
 from tondo.training.evaluation_page.remarks import evaluation_warnings
 from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
-from tondo.training.evaluation_page.worth import feature_importances
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Ints
-from tondo.training.package.contributions import unit_of
+from tondo.training.package.contributions import raw_output_unit
 from tondo.training.promotion import Decision, Promote
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.trainers.port import FittedModel
 
-FORMAT = 1
+FORMAT_VERSION = 1
 _SAMPLE_ROWS = 2_000
 _BOOTSTRAP_SAMPLES = 100
 _MAX_ROWS, _MIN_ROWS, _MAX_CELLS = 5_000, 500, 50_000
@@ -35,7 +35,7 @@ _Z_95 = 1.96
 def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeasurements:
     """Measures a package's margins of error, feature importance and other page details."""
     runtime, answer = evaluation_runtime(package, retrieval_items(dataset)), dataset.answer
-    splits = dataset.read_by(package).splits()
+    splits = dataset.for_package(package).splits()
     test_outcomes = outcomes(dataset.test, runtime.predict(splits["test"].matrix))
     samples = {k: _sample_split(splits[k]) for k in ("train", "validate")}
     sample_outcomes = {
@@ -45,20 +45,20 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeas
         "rows": {k: len(split.label) for k, split in splits.items()},
         "periods": {k: _date_range(split, model.spine.time) for k, split in splits.items()},
         "margins": {
-            k: margins(rows, answer, of=len(splits[k].label))
+            k: bootstrap_margins(rows, answer, of=len(splits[k].label))
             for k, rows in (sample_outcomes | {"test": test_outcomes}).items()
         },
         "segments": _measure_segments(model, dataset, test_outcomes),
         "features": feature_importances(
             package, runtime, splits["test"].matrix, test_outcomes, model.metric
         ),
-        "unit": unit_of(package),
+        "unit": raw_output_unit(package),
         "remarks": evaluation_warnings(model, dataset, package),
         **output_sections(test_outcomes, answer),
     }
 
 
-def page_numbers(
+def build_page_data(
     model: CanvasModel,
     package: Package,
     measurements: PageMeasurements,
@@ -70,7 +70,7 @@ def page_numbers(
 ) -> PageNumbers:
     """Combines the measurements with the training run's results into the page's data."""
     return {
-        "format": FORMAT,
+        "format": FORMAT_VERSION,
         **measurements,
         "answer": package.manifest.answer.data(),
         "metric": model.metric,
@@ -112,12 +112,12 @@ def _measure_segments(
     for column in model.segments:
         for value, rows in segment_rows(dataset.test.table, column):
             segment = test_outcomes.take(np.asarray(rows))
-            margin = margins(segment, dataset.answer, [model.metric]).get(model.metric)
+            margin = bootstrap_margins(segment, dataset.answer, [model.metric]).get(model.metric)
             segments[f"{column}={value}"] = {"rows": len(rows), "margin": margin}
     return segments
 
 
-def margins(
+def bootstrap_margins(
     rows: Outcomes, answer: Answer, metrics: Collection[str] = (), of: int = 0
 ) -> dict[str, float | None]:
     """Returns each metric's 95% margin of error, by bootstrapping with a fixed seed.
@@ -128,7 +128,7 @@ def margins(
     resample, fraction = _row_sampler(rows, np.random.default_rng(0))
     fraction *= len(rows.label) / (of or len(rows.label))
     metric_functions = {
-        k: v for k, v in MEASURES[answer.kind].items() if not metrics or k in metrics
+        k: v for k, v in METRIC_FUNCTIONS[answer.kind].items() if not metrics or k in metrics
     }
     samples = [resample() for _ in range(_BOOTSTRAP_SAMPLES)] if metric_functions else []
     widths: dict[str, float | None] = {}
@@ -145,7 +145,7 @@ def paired_difference(a: Outcomes, b: Outcomes, answer: Answer, metric: str) -> 
 
     The bootstrap is paired, because a row that is hard for one model is hard for both.
     """
-    compute_metric = MEASURES[answer.kind][metric]
+    compute_metric = METRIC_FUNCTIONS[answer.kind][metric]
     (draw_a, fraction), (draw_b, _) = (
         _row_sampler(rows, np.random.default_rng(0)) for rows in (a, b)
     )

@@ -15,15 +15,15 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.leaks import LEAK_THRESHOLD, describe_leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
-from tondo.training.package.contributions import feature_names, inputs_of
+from tondo.training.package.contributions import column_slices, feature_names
 from tondo.training.package.own_code.main import NUMBER
-from tondo.training.package.own_code.values import drift_encoder, kinds_of
+from tondo.training.package.own_code.values import column_kinds, drift_encoder
 from tondo.training.precision import label_precision_warning, precision_loss_warning
 from tondo.training.target_remarks import noisy_metric_remarks
 
 _SAMPLE_ROWS = 5_000
 _MIN_TEST_ROWS = 200
-_NEAR_PERFECT = 0.995
+_NEAR_PERFECT_SCORE = 0.995
 
 
 def evaluation_warnings(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]:
@@ -41,7 +41,7 @@ def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
     An imported model may order its columns differently from the dataset.
     """
     if not package.has_own_code:
-        return dataset.read_by(package)
+        return dataset.for_package(package)
     columns = package.manifest.columns
     encode = drift_encoder(package.plan, columns)
     return dataset.reading(columns, lambda split: encode(package.prepare_table(split.table)))
@@ -56,8 +56,10 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
         labels = (labels == np.arange(len(dataset.answer.names))).astype(np.float64)
     request_views = {request.view.name for request in dataset.plan.requests}
     columns = package.manifest.columns
-    kinds = kinds_of(package.plan, columns)
-    for name, span, column in zip(feature_names(package), inputs_of(package), columns, strict=True):
+    kinds = column_kinds(package.plan, columns)
+    for name, span, column in zip(
+        feature_names(package), column_slices(package), columns, strict=True
+    ):
         if package.has_own_code and kinds[column.name] != NUMBER and column.categories is None:
             continue  # lists and free text have no numeric values to check
         if warning := precision_loss_warning(
@@ -68,7 +70,7 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
             yield from _value_warnings(name, {k: s.matrix[:, span] for k, s in splits.items()})
         values = train.matrix[sample, span]
         # Historical features are point-in-time correct, so only near-perfect ones are suspect.
-        limit = LEAK_THRESHOLD if name.partition(":")[0] in request_views else _NEAR_PERFECT
+        limit = LEAK_THRESHOLD if name.partition(":")[0] in request_views else _NEAR_PERFECT_SCORE
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)

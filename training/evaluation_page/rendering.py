@@ -11,9 +11,8 @@ from typing import Final
 import jinja2
 
 from tondo.features.errors import DamagedData
-from tondo.training.elsewhere import IMPORTED, UNTIL
 from tondo.training.evaluation_page.drawing import describe_metric, learning_charts, output_charts
-from tondo.training.evaluation_page.numbers import FORMAT
+from tondo.training.evaluation_page.numbers import FORMAT_VERSION
 from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
 from tondo.training.evaluation_page.thresholds import (
     Costs,
@@ -21,14 +20,15 @@ from tondo.training.evaluation_page.thresholds import (
     threshold_table,
 )
 from tondo.training.gallery import ModelVersion
-from tondo.training.splits import ENDS
+from tondo.training.import_leakage import CUTOFF_KEY, IMPORTED_KEY
+from tondo.training.splits import SPLIT_END_SETTINGS
 
 _OUTPUT_TITLES = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 
 def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
     """Renders a version's evaluation page. Raises DamagedData for an unknown data format."""
-    if page_data.get("format") != FORMAT:
+    if page_data.get("format") != FORMAT_VERSION:
         raise DamagedData(
             f"the evaluation of {version.name} has an unknown format",
             "Upgrade Tondo if it was created by a newer release.",
@@ -48,16 +48,16 @@ def render(page_data: PageNumbers, version: ModelVersion, costs: Costs | None = 
         "ratios": best_thresholds_by_ratio(points) if points else [],
         "segments": _segment_rows(page_data),
         "about": _lineage_fields(page_data, version),
-        "imported": version.lineage.parameters.get(IMPORTED, ""),
-        "learned_until": version.lineage.parameters.get(UNTIL, ""),
+        "imported": version.lineage.parameters.get(IMPORTED_KEY, ""),
+        "learned_until": version.lineage.parameters.get(CUTOFF_KEY, ""),
         **_per_output_context(page_data),
         **_feature_context(page_data["features"]),
     }
-    return template(Path(__file__).with_name("page.html")).render(page)
+    return load_template(Path(__file__).with_name("page.html")).render(page)
 
 
 @cache
-def template(path: Path) -> jinja2.Template:
+def load_template(path: Path) -> jinja2.Template:
     """Loads a Jinja template, which may extend ``frame.html`` and import ``chart.html``."""
     loader = jinja2.FileSystemLoader([path.parent, Path(__file__).parent])
     environment = jinja2.Environment(
@@ -138,7 +138,9 @@ def _lineage_fields(page_data: PageNumbers, version: ModelVersion) -> dict[str, 
         "feature service": version.service,
         "framework": version.framework,
         **periods,
-        "parameters": ", ".join(f"{k} {v}" for k, v in lineage.parameters.items() if k not in ENDS),
+        "parameters": ", ".join(
+            f"{k} {v}" for k, v in lineage.parameters.items() if k not in SPLIT_END_SETTINGS
+        ),
         "run": lineage.run_id,
         "commit": f"{lineage.commit}{' with uncommitted changes' if lineage.dirty else ''}"
         if lineage.commit

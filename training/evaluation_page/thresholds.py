@@ -10,9 +10,9 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats
 
-_POINTS = 120
+_GRID_SIZE = 120
 _FLAGGED_FRACTIONS = (0.001, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 1.0)
-RATIOS = (1, 2, 5, 10, 20, 50, 100)
+COST_RATIOS = (1, 2, 5, 10, 20, 50, 100)
 """The false negative to false positive cost ratios shown on the evaluation page."""
 
 
@@ -33,7 +33,7 @@ def threshold_points(label: Floats, score: Floats) -> list[list[float | None]]:
     order = np.argsort(-score, kind="stable")
     sorted_scores, is_positive = score[order], label[order] == 1
     tie_ends = np.append(np.flatnonzero(np.diff(sorted_scores)), len(sorted_scores) - 1)
-    grids = [np.linspace(0, 1, _POINTS), np.geomspace(1 / len(tie_ends), 1, _POINTS)]
+    grids = [np.linspace(0, 1, _GRID_SIZE), np.geomspace(1 / len(tie_ends), 1, _GRID_SIZE)]
     indexes = np.unique(np.rint(np.concatenate(grids) * (len(tie_ends) - 1)).astype(int))
     cutoffs = tie_ends[indexes]
     points = np.stack(
@@ -58,9 +58,9 @@ def threshold_table(points: Sequence[Sequence[float]], costs: Costs) -> list[dic
 
 
 def best_thresholds_by_ratio(points: Sequence[Sequence[float]]) -> list[dict[str, Any]]:
-    """Returns the cheapest threshold for each cost ratio in ``RATIOS``."""
+    """Returns the cheapest threshold for each cost ratio in ``COST_RATIOS``."""
     best_rows = []
-    for ratio in RATIOS:
+    for ratio in COST_RATIOS:
         rows = [_threshold_metrics(point, points[-1], Costs(1.0, ratio)) for point in points]
         best_rows.append({"ratio": ratio, **min(rows, key=lambda row: float(row["cost"]))})
     return best_rows

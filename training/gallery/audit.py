@@ -11,7 +11,7 @@ import orjson
 
 from tondo.features.errors import DamagedData
 
-GENESIS = "0" * 64
+GENESIS_HASH = "0" * 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ def next_entry(
 ) -> AuditEntry:
     """Creates the audit entry that follows ``last_entry``."""
     position, previous_hash = (
-        (last_entry.position + 1, last_entry.hash) if last_entry else (1, GENESIS)
+        (last_entry.position + 1, last_entry.hash) if last_entry else (1, GENESIS_HASH)
     )
     digest = _hash_entry(previous_hash, position, at, actor, action, subject, data)
     return AuditEntry(position, at, actor, action, subject, data, previous_hash, digest)
@@ -50,7 +50,7 @@ def next_entry(
 
 def verify_chain(entries: Iterable[AuditEntry]) -> int:
     """Verifies and counts the entries. Raises DamagedData if any was modified or removed."""
-    position, previous_hash = 0, GENESIS
+    position, previous_hash = 0, GENESIS_HASH
     for entry in entries:
         position += 1
         digest = _hash_entry(

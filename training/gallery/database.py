@@ -41,7 +41,7 @@ class QueryCursor(Protocol):
         ...
 
 
-class Connection(Protocol):
+class SqlConnection(Protocol):
     """A connection to a store's database. Outside a transaction, each statement autocommits."""
 
     dialect: Dialect
@@ -81,7 +81,7 @@ class Connection(Protocol):
         ...
 
 
-Upgrade = Callable[[Connection], object]
+Upgrade = Callable[[SqlConnection], object]
 
 
 class Database(Protocol):
@@ -91,24 +91,24 @@ class Database(Protocol):
         """Returns whether the database has been created."""
         ...
 
-    def reader(self, schema: DialectSql) -> Connection:
+    def reader(self, schema: DialectSql) -> SqlConnection:
         """Opens a read-only connection, which sees empty tables if the database is missing."""
         ...
 
-    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
+    def open_writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> SqlConnection:
         """Opens the exclusive write connection, and runs ``upgrade`` in a transaction.
 
         Raises Conflict, naming the lock holder, if another writer is connected.
         """
         ...
 
-    def holder(self) -> str:
+    def lock_holder(self) -> str:
         """Returns the name of the current writer, or "" if there is none."""
         ...
 
 
 def copy_store(
-    source: Connection, target: Connection, audit_table: str, tables: Iterable[str]
+    source: SqlConnection, target: SqlConnection, audit_table: str, tables: Iterable[str]
 ) -> bool:
     """Copies all rows of a store. ``audit_table`` is the name of its audit log table.
 

@@ -9,18 +9,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tondo.training.gallery.database import Connection, Database, DialectSql, QueryCursor, Upgrade
+from tondo.training.gallery.database import (
+    Database,
+    DialectSql,
+    QueryCursor,
+    SqlConnection,
+    Upgrade,
+)
 from tondo.training.gallery.lock import WriterLock
 
 _TIMEOUT_S = 10.0
 
 
-def database_at(location: Path | Database) -> Database:
+def resolve_database(location: Path | Database) -> Database:
     """Returns the SQLite database for a path; a ``Database`` is returned unchanged."""
     return SqliteFile(location) if isinstance(location, Path) else location
 
 
-class _SqliteConnection(Connection):
+class _SqliteConnection(SqlConnection):
     """A connection to SQLite. A writer's connection holds ``lock`` until it is closed."""
 
     dialect = "sqlite"
@@ -86,16 +92,16 @@ class MemoryDatabase(Database):
     def exists(self) -> bool:
         return True
 
-    def reader(self, schema: DialectSql) -> Connection:
-        return empty_tables(schema)
+    def reader(self, schema: DialectSql) -> SqlConnection:
+        return open_empty_database(schema)
 
-    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
-        db = empty_tables(schema)
+    def open_writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> SqlConnection:
+        db = open_empty_database(schema)
         with db.transaction():
             upgrade(db)
         return db
 
-    def holder(self) -> str:
+    def lock_holder(self) -> str:
         return ""
 
 
@@ -111,12 +117,12 @@ class SqliteFile(Database):
     def exists(self) -> bool:
         return self.path.exists()
 
-    def reader(self, schema: DialectSql) -> Connection:
+    def reader(self, schema: DialectSql) -> SqlConnection:
         if not self.exists():
-            return empty_tables(schema)
+            return open_empty_database(schema)
         return _SqliteConnection(f"{self.path.absolute().as_uri()}?mode=ro")
 
-    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
+    def open_writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> SqlConnection:
         lock = WriterLock(self.path.with_suffix(".lock"), who)
         try:
             db = self._connect(schema)
@@ -128,7 +134,7 @@ class SqliteFile(Database):
         db.lock = lock
         return db
 
-    def holder(self) -> str:
+    def lock_holder(self) -> str:
         lock_path = self.path.with_suffix(".lock")
         return lock_path.read_text().strip() if lock_path.exists() else ""
 
@@ -140,7 +146,7 @@ class SqliteFile(Database):
         return db
 
 
-def empty_tables(schema: DialectSql) -> Connection:
+def open_empty_database(schema: DialectSql) -> SqlConnection:
     """Returns a connection to an empty in-memory database with the given schema."""
     db = _SqliteConnection(":memory:")
     db.driver.executescript(schema["sqlite"])

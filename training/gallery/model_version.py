@@ -10,9 +10,9 @@ from typing import Any
 from tondo.features.errors import BadInput, Conflict, DamagedData
 from tondo.training.results import ModelInputs, ModelOrigin
 
-_DIGEST = re.compile(r"[0-9a-f]{64}")
-_FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)*")
-_ALIAS = re.compile(r"[a-z][a-z0-9_-]*")
+_DIGEST_PATTERN = re.compile(r"[0-9a-f]{64}")
+_FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)*")
+_ALIAS_PATTERN = re.compile(r"[a-z][a-z0-9_-]*")
 _MAX_VERSION_DIGITS = 18
 """The maximum number of digits in a version number, so that it fits in 64 bits."""
 
@@ -126,7 +126,7 @@ class AliasMove:
     reason: str = ""
 
 
-def check_whole(version: ModelVersion) -> None:
+def check_not_pruned(version: ModelVersion) -> None:
     """Raises Conflict if a version's package has been pruned."""
     if version.pruned_at is not None:
         raise Conflict(
@@ -144,12 +144,12 @@ def check_draft(draft: ModelVersion) -> None:
         )
     if draft.labels or draft.pruned_at is not None:
         raise BadInput("a draft cannot have labels", "Label the version once it is registered.")
-    if not _FAMILY.fullmatch(draft.family):
+    if not _FAMILY_PATTERN.fullmatch(draft.family):
         raise BadInput(
             f"{draft.family!r} is not a valid model family",
             "Use a lowercase name of the form project.problem.",
         )
-    if not _DIGEST.fullmatch(draft.digest):
+    if not _DIGEST_PATTERN.fullmatch(draft.digest):
         raise BadInput(
             f"{draft.family}: {draft.digest!r} is not a package digest",
             "Store the package first, then pass its SHA-256 digest.",
@@ -158,7 +158,7 @@ def check_draft(draft: ModelVersion) -> None:
 
 def check_alias(alias: str) -> None:
     """Raises BadInput if a name is not a valid alias."""
-    if not _ALIAS.fullmatch(alias):
+    if not _ALIAS_PATTERN.fullmatch(alias):
         raise BadInput(
             f"{alias!r} is not a valid alias",
             "Use lower-case letters, digits, - and _, and start with a letter.",

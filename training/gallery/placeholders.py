@@ -8,7 +8,7 @@ def placeholders(count: int, start: int = 1) -> str:
     return ", ".join(f"${number}" for number in range(start, start + count))
 
 
-class Parameters:
+class BindParameters:
     """Collects bind parameters for a SQL statement that is built from several parts.
 
     The parts can be joined in any order, but PostgreSQL requires every placeholder to be used.

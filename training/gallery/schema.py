@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.training.gallery.database import Connection, DialectSql
+from tondo.training.gallery.database import DialectSql, SqlConnection
 
 _SQLITE_TABLES = """
 CREATE TABLE IF NOT EXISTS versions (
@@ -82,7 +82,7 @@ _POSTGRES_FORMAT_2 = (
 )
 
 # Older registries have these tables, which only duplicate data in versions.content.
-_DROP_UNUSED = "DROP TABLE IF EXISTS metrics; DROP TABLE IF EXISTS lineage;"
+_DROP_UNUSED_TABLES = "DROP TABLE IF EXISTS metrics; DROP TABLE IF EXISTS lineage;"
 
 
 def _append_only_triggers(template: str) -> str:
@@ -94,16 +94,16 @@ def _append_only_triggers(template: str) -> str:
 
 
 SCHEMA = DialectSql(
-    sqlite=_SQLITE_TABLES + _append_only_triggers(_SQLITE_TRIGGER) + _DROP_UNUSED,
-    postgres=_POSTGRES_TABLES + _append_only_triggers(_POSTGRES_TRIGGER) + _DROP_UNUSED,
+    sqlite=_SQLITE_TABLES + _append_only_triggers(_SQLITE_TRIGGER) + _DROP_UNUSED_TABLES,
+    postgres=_POSTGRES_TABLES + _append_only_triggers(_POSTGRES_TRIGGER) + _DROP_UNUSED_TABLES,
 )
 """Creates any missing tables, indexes and triggers of format 1."""
 
-CONTENT_BYTES = DialectSql(sqlite="CAST(content AS BLOB)", postgres="content")
+CONTENT_BYTES_SQL = DialectSql(sqlite="CAST(content AS BLOB)", postgres="content")
 """``versions.content`` as bytes. In SQLite, a manual edit can leave text in a BLOB column."""
 
 
-def create_format_2_tables(db: Connection, *, read_only: bool = False) -> None:
+def create_format_2_tables(db: SqlConnection, *, read_only: bool = False) -> None:
     """Creates the tables that format 2 adds: labels, pruned versions and the search index.
 
     A ``read_only`` SQLite connection gets temporary tables. PostgreSQL readers never need them,

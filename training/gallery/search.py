@@ -11,19 +11,19 @@ from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery.model_version import ModelVersion
 
-Value = str | int | float
-Fact = tuple[str, Value]
+AttributeValue = str | int | float
+SearchAttribute = tuple[str, AttributeValue]
 """The name and value of a version's searchable attribute."""
-MULTI_VALUED = frozenset({"alias", "fingerprint", "parent", "snapshot", "table", "view"})
+MULTI_VALUED_FIELDS = frozenset({"alias", "fingerprint", "parent", "snapshot", "table", "view"})
 """The attributes that can have multiple values per version."""
-FIELDS = MULTI_VALUED | {
+FIELDS = MULTI_VALUED_FIELDS | {
     *("code", "commit", "created", "description", "digest", "dirty", "expires", "family"),
     *("framework", "metric", "owner", "pruned", "run", "runtime", "service", "set", "version"),
 }
 """The built-in attributes, as opposed to metrics, parameters and labels."""
-COMPARISONS = ("<", "<=", ">", ">=")
+RANGE_OPERATORS = ("<", "<=", ">", ">=")
 _NUMBER_START = frozenset("-0123456789")
-_NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?(e[+-]?[0-9]+)?")
+_NUMBER_PATTERN = re.compile(r"-?[0-9]+(\.[0-9]+)?(e[+-]?[0-9]+)?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Condition:
 
     name: str
     sign: str
-    value: Value
+    value: AttributeValue
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +54,12 @@ class Search:
     after: tuple[str, int] | None = None
 
 
-def having(name: str, value: Value) -> Search:
+def having(name: str, value: AttributeValue) -> Search:
     """Returns a search for the versions whose attribute ``name`` equals ``value``."""
     return Search((Condition(name, "=", value),))
 
 
-def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[Fact]:
+def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[SearchAttribute]:
     """Returns a version's searchable attributes, with metrics from the whole test split."""
     lineage = version.lineage
     scalar_fields = {
@@ -92,16 +92,18 @@ def searchable_attributes(version: ModelVersion, aliases: Iterable[str]) -> set[
         *(("table", table) for table in lineage.snapshots),
         *(("view", view) for view in lineage.features),
     ]
-    pairs = ((name, value) for name, value in scalar_fields.items() if name not in MULTI_VALUED)
+    pairs = (
+        (name, value) for name, value in scalar_fields.items() if name not in MULTI_VALUED_FIELDS
+    )
     return {(name, normalize_value(v)) for name, v in (*pairs, *list_fields) if _has_value(v)}
 
 
-def normalize_value(value: object) -> Value:
+def normalize_value(value: object) -> AttributeValue:
     """Normalizes a value for comparison: a number if possible, else a lower-case string."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         return value if abs(value) < 2**63 else float(value)
     text = str(value).lower()
-    if text[:1] not in _NUMBER_START or not _NUMBER.fullmatch(text):
+    if text[:1] not in _NUMBER_START or not _NUMBER_PATTERN.fullmatch(text):
         return text
     return int(text) if text.lstrip("-").isdecimal() and len(text) < 19 else float(text)
 
@@ -113,11 +115,11 @@ def _has_value(value: object) -> bool:
 def check_search(search: Search) -> None:
     """Raises BadInput for an unknown operator or a multi-valued sort attribute."""
     for condition in search.conditions:
-        if condition.sign not in (*COMPARISONS, "=", "!=", "~"):
+        if condition.sign not in (*RANGE_OPERATORS, "=", "!=", "~"):
             raise BadInput(
                 f"{condition.sign!r} is not a comparison operator", "Use = != < <= > >= ~."
             )
-    if search.sort in MULTI_VALUED:
+    if search.sort in MULTI_VALUED_FIELDS:
         raise BadInput(
             f"cannot sort versions by {search.sort}: the attribute can have several values",
             "Sort by a metric, a parameter or created.",

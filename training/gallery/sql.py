@@ -21,32 +21,32 @@ from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Una
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import index
 from tondo.training.gallery.audit import AuditEntry, next_entry, recorded_state, verify_chain
-from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
-from tondo.training.gallery.database_file import MemoryDatabase, database_at
+from tondo.training.gallery.database import NO_LIMIT, Database, SqlConnection, copy_store
+from tondo.training.gallery.database_file import MemoryDatabase, resolve_database
 from tondo.training.gallery.model_version import (
     AliasMove,
     ModelVersion,
     check_alias,
     check_draft,
-    check_whole,
+    check_not_pruned,
     from_data,
     to_data,
 )
-from tondo.training.gallery.placeholders import Parameters, placeholders
+from tondo.training.gallery.placeholders import BindParameters, placeholders
 from tondo.training.gallery.port import Audit, Gallery
-from tondo.training.gallery.schema import CONTENT_BYTES, SCHEMA, create_format_2_tables
+from tondo.training.gallery.schema import CONTENT_BYTES_SQL, SCHEMA, create_format_2_tables
 from tondo.training.gallery.search import FIELDS, Search, check_names, check_search
 
-_FORMAT = 2
-_LABEL = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
-_AUDIT = "SELECT position, at, actor, action, subject, data, previous, hash FROM audit"
-_VERSIONS = """SELECT content,
+_FORMAT_VERSION = 2
+_LABEL_PATTERN = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
+_SELECT_AUDIT = "SELECT position, at, actor, action, subject, data, previous, hash FROM audit"
+_SELECT_VERSIONS = """SELECT content,
     (SELECT json_group_object(name, value) FROM labels l
         WHERE (l.family, l.version) = (v.family, v.version)),
     (SELECT at FROM pruned p WHERE (p.family, p.version) = (v.family, v.version))
 FROM versions v"""
 _WHERE_VERSION = "WHERE family = $1 AND version = $2"
-_MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
+_SELECT_MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +85,15 @@ class SqlGallery(Gallery, Audit):
         read_only: bool = False,
     ) -> None:
         self._clock = clock
-        self._database = database_at(path)
+        self._database = resolve_database(path)
         self._mutex = threading.RLock()
         self._waiting = deque[_PendingDraft]()
-        with self._errors():
-            self._db = self._reader() if read_only else self._database.writer(SCHEMA, who, _upgrade)
+        with self._translate_errors():
+            self._db = (
+                self._open_reader()
+                if read_only
+                else self._database.open_writer(SCHEMA, who, _upgrade)
+            )
             self._is_indexed = _has_index(self._db)
 
     def __enter__(self) -> SqlGallery:
@@ -103,7 +107,7 @@ class SqlGallery(Gallery, Audit):
         with self._mutex:
             self._db.close()
 
-    def _reader(self) -> Connection:
+    def _open_reader(self) -> SqlConnection:
         if not self._database.exists():
             message = f"model registry not found at {self._database}"
             raise NotFound(message, "Train a model: tondo train MODEL.")
@@ -140,7 +144,10 @@ class SqlGallery(Gallery, Audit):
 
     def _register(self, drafts: Sequence[ModelVersion]) -> list[ModelVersion]:
         """Registers a batch of drafts, reading and writing each table once."""
-        latest_numbers, versions_by_run = self._numbers(drafts), self._versions_by_run(drafts)
+        latest_numbers, versions_by_run = (
+            self._latest_version_numbers(drafts),
+            self._versions_by_run(drafts),
+        )
         now, versions, new_versions, changes = self._clock.now(), [], [], []
         for draft in drafts:
             run_key = draft.family, draft.lineage.run_id
@@ -168,10 +175,10 @@ class SqlGallery(Gallery, Audit):
             digest = hashlib.sha256(content).hexdigest()
             data = {"digest": version.digest, "content": digest, "run": version.lineage.run_id}
             changes.append(_AuditChange(now, version.owner, "create", version.name, data))
-        self._record(*changes)
+        self._append_audit_entries(*changes)
         return versions
 
-    def _numbers(self, drafts: Iterable[ModelVersion]) -> dict[str, int]:
+    def _latest_version_numbers(self, drafts: Iterable[ModelVersion]) -> dict[str, int]:
         """Returns the latest version number for each draft's family, omitting new families."""
         families = sorted({draft.family for draft in drafts})
         select_sql = "SELECT family, max(version) FROM versions"
@@ -186,9 +193,9 @@ class SqlGallery(Gallery, Audit):
         families = sorted({draft.family for draft in drafts})
         if not run_ids:
             return {}
-        params = Parameters()
+        params = BindParameters()
         where = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*run_ids)})"
-        rows = self._db.execute(f"{_VERSIONS} WHERE {where} AND run != ''", params.values)
+        rows = self._db.execute(f"{_SELECT_VERSIONS} WHERE {where} AND run != ''", params.values)
         return {(v.family, v.lineage.run_id): v for v in map(_version_from_row, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
@@ -196,22 +203,23 @@ class SqlGallery(Gallery, Audit):
             number = reference
             if isinstance(reference, str):
                 number = self._resolve_alias(family, reference) or 0
-            versions = self._read([(family, number)])
+            versions = self._read_versions([(family, number)])
             if not versions:
                 raise self._not_found_error(family, reference)
             return versions[0]
 
-    def _read(self, names: Iterable[tuple[str, int | str]]) -> tuple[ModelVersion, ...]:
+    def _read_versions(self, names: Iterable[tuple[str, int | str]]) -> tuple[ModelVersion, ...]:
         """Reads the given versions, skipping any that do not exist."""
         rows = (
-            self._db.execute(f"{_VERSIONS} {_WHERE_VERSION}", name).fetchone() for name in names
+            self._db.execute(f"{_SELECT_VERSIONS} {_WHERE_VERSION}", name).fetchone()
+            for name in names
         )
         return tuple(_version_from_row(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
         where, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
         with self._read_access():
-            rows = self._db.execute(f"{_VERSIONS} {where} ORDER BY family, version", values)
+            rows = self._db.execute(f"{_SELECT_VERSIONS} {where} ORDER BY family, version", values)
             return tuple(map(_version_from_row, rows))
 
     def families(self) -> tuple[str, ...]:
@@ -223,12 +231,12 @@ class SqlGallery(Gallery, Audit):
         check_search(search)
         with self._read_access():
             if not self._is_indexed:
-                fill_index(self._db)  # in the memory of this reader
+                index_all_versions(self._db)  # in the memory of this reader
                 self._is_indexed = True
             names = index.find(self._db, search)
             if not names:
-                check_names(search, index.names(self._db))
-            return self._read(names)
+                check_names(search, index.attribute_names(self._db))
+            return self._read_versions(names)
 
     def label(
         self, family: str, version: int, labels: Mapping[str, str | None], *, actor: str = ""
@@ -245,7 +253,9 @@ class SqlGallery(Gallery, Audit):
             self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
             self._reindex(family, version)
             data = {"labels": dict(labels)}
-            self._record(_AuditChange(self._clock.now(), actor, "label", new_version.name, data))
+            self._append_audit_entries(
+                _AuditChange(self._clock.now(), actor, "label", new_version.name, data)
+            )
             return new_version
 
     def prune(self, versions: Iterable[tuple[str, int]], *, actor: str = "") -> None:
@@ -264,7 +274,9 @@ class SqlGallery(Gallery, Audit):
                     )
                     self._reindex(family, number)
                     data = {"digest": version.digest}
-                    self._record(_AuditChange(now, actor, "prune", version.name, data))
+                    self._append_audit_entries(
+                        _AuditChange(now, actor, "prune", version.name, data)
+                    )
 
     def restore(self, family: str, version: int, *, actor: str = "") -> None:
         with self._transaction():
@@ -273,7 +285,7 @@ class SqlGallery(Gallery, Audit):
                 self._db.execute(f"DELETE FROM pruned {_WHERE_VERSION}", (family, version))
                 self._reindex(family, version)
                 data = {"digest": model_version.digest}
-                self._record(
+                self._append_audit_entries(
                     _AuditChange(self._clock.now(), actor, "restore", model_version.name, data)
                 )
 
@@ -290,7 +302,7 @@ class SqlGallery(Gallery, Audit):
         check_alias(alias)
         with self._transaction():
             if to is not None:
-                check_whole(self.get(family, to))
+                check_not_pruned(self.get(family, to))
             old_target = self._resolve_alias(family, alias)
             if old_target != expect:
                 raise Conflict(
@@ -304,16 +316,18 @@ class SqlGallery(Gallery, Audit):
                 if number is not None:
                     self._reindex(family, number)
             data = {"alias": alias, "to": to, "from": old_target, "reason": reason}
-            self._record(_AuditChange(move.at, actor, "move_alias", family, data))
+            self._append_audit_entries(_AuditChange(move.at, actor, "move_alias", family, data))
             return move
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
         with self._read_access():
-            rows = self._db.execute(f"{_MOVES} WHERE family = $1 ORDER BY position", (family,))
+            rows = self._db.execute(
+                f"{_SELECT_MOVES} WHERE family = $1 ORDER BY position", (family,)
+            )
             return tuple(AliasMove(*row) for row in rows)
 
     def entries(self, after: int = 0, limit: int | None = None) -> tuple[AuditEntry, ...]:
-        query = f"{_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
+        query = f"{_SELECT_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
         with self._read_access():
             rows = self._db.execute(query, (after, NO_LIMIT if limit is None else limit))
             return tuple(_entry_from_row(row) for row in rows)
@@ -341,7 +355,7 @@ class SqlGallery(Gallery, Audit):
     def _state(self) -> dict[tuple[str, Any], Any]:
         """Reads the actual registry state, in the same form as ``recorded_state``."""
         state: dict[tuple[str, Any], Any] = {}
-        query = f"SELECT family, version, {CONTENT_BYTES[self._db.dialect]} FROM versions"
+        query = f"SELECT family, version, {CONTENT_BYTES_SQL[self._db.dialect]} FROM versions"
         for family, number, content in self._db.execute(query):
             state["version", f"{family}:{number}"] = hashlib.sha256(content).hexdigest()
         for family, alias, number in self._db.execute("SELECT family, alias, version FROM aliases"):
@@ -372,9 +386,9 @@ class SqlGallery(Gallery, Audit):
             f"INSERT INTO alias_moves VALUES ({next_position}, $1, $2, $3, $4, $5, $6, $7)", row
         )
 
-    def _record(self, *changes: _AuditChange) -> None:
+    def _append_audit_entries(self, *changes: _AuditChange) -> None:
         """Appends changes to the audit log."""
-        row = self._db.execute(f"{_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
+        row = self._db.execute(f"{_SELECT_AUDIT} ORDER BY position DESC LIMIT 1").fetchone()
         last_entry, rows = _entry_from_row(row) if row else None, []
         for change in changes:
             entry = last_entry = next_entry(
@@ -416,16 +430,16 @@ class SqlGallery(Gallery, Audit):
 
     @contextmanager
     def _read_access(self) -> Iterator[None]:
-        with self._mutex, self._errors():
+        with self._mutex, self._translate_errors():
             yield
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        with self._mutex, self._errors(), self._db.transaction():
+        with self._mutex, self._translate_errors(), self._db.transaction():
             yield
 
     @contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.OperationalError as error:
@@ -455,38 +469,38 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
     Raises Conflict if the database has other versions.
     """
 
-    def copy_tables(db: Connection) -> None:
+    def copy_tables(db: SqlConnection) -> None:
         _upgrade(db)
         if copy_store(source_db, db, "audit", _TABLES_TO_COPY):
-            fill_index(db)
+            index_all_versions(db)
 
     writer_name = "a registry copy operation"
     with SqlGallery(source, clock, who=writer_name), closing(source.reader(SCHEMA)) as source_db:
-        target.writer(SCHEMA, writer_name, copy_tables).close()
+        target.open_writer(SCHEMA, writer_name, copy_tables).close()
 
 
 _TABLES_TO_COPY = ("versions", "aliases", "alias_moves", "labels", "pruned")
 """The tables to copy in addition to the audit log. The search index is rebuilt."""
 
 
-def _upgrade(db: Connection) -> None:
+def _upgrade(db: SqlConnection) -> None:
     """Upgrades a format 1 database by building its search index."""
     if not _has_index(db):
         create_format_2_tables(db)
-        fill_index(db)
-        db.set_format_version(_FORMAT)
+        index_all_versions(db)
+        db.set_format_version(_FORMAT_VERSION)
 
 
-def _has_index(db: Connection) -> bool:
-    return db.format_version() >= _FORMAT
+def _has_index(db: SqlConnection) -> bool:
+    return db.format_version() >= _FORMAT_VERSION
 
 
-def fill_index(db: Connection) -> None:
+def index_all_versions(db: SqlConnection) -> None:
     """Indexes all versions."""
     aliases: dict[tuple[str, int], list[str]] = {}
     for family, alias, version in db.execute("SELECT family, alias, version FROM aliases"):
         aliases.setdefault((family, version), []).append(alias)
-    rows = db.execute(f"{_VERSIONS} ORDER BY created_at, family, version").fetchall()
+    rows = db.execute(f"{_SELECT_VERSIONS} ORDER BY created_at, family, version").fetchall()
     for version in map(_version_from_row, rows):
         index.upsert(db, version, aliases.get((version.family, version.version), ()))
 
@@ -494,7 +508,7 @@ def fill_index(db: Connection) -> None:
 def _check_labels(names: Iterable[str]) -> None:
     """Raises BadInput for an invalid or reserved label name."""
     for name in names:
-        if name in FIELDS or not _LABEL.fullmatch(name):
+        if name in FIELDS or not _LABEL_PATTERN.fullmatch(name):
             raise BadInput(
                 f"{name!r} is not a valid label name",
                 "Use letters, digits, - and _. These names are reserved: "

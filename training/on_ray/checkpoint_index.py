@@ -13,10 +13,10 @@ import orjson
 from pyarrow.fs import FileSystem
 from ray.train import UserCallback
 
-from tondo.features.system.storage import new_file
+from tondo.features.system.storage import open_new_file
 
-INDEX = "checkpoint_manager_snapshot.json"
-BACKUP = f"{INDEX}.backup"
+INDEX_FILE = "checkpoint_manager_snapshot.json"
+BACKUP_FILE = f"{INDEX_FILE}.backup"
 _log = logging.getLogger(__name__)
 
 
@@ -25,8 +25,8 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
 
     def __init__(self, files: FileSystem, folder: str) -> None:
         self._files = files
-        self._index = f"{folder}/{INDEX}"
-        self._backup = f"{folder}/{BACKUP}"
+        self._index = f"{folder}/{INDEX_FILE}"
+        self._backup_path = f"{folder}/{BACKUP_FILE}"
 
     def after_report(self, run_context: Any, metrics: Any, checkpoint: Any) -> None:
         """Backs up the index. Ray calls this in the controller after updating it."""
@@ -39,15 +39,15 @@ class CheckpointIndex(UserCallback):  # type: ignore[misc]
         If neither file is valid, the index is deleted and training restarts from scratch.
         """
         if index := self._read_if_valid(self._index):
-            self._write(self._backup, index)
-        elif backup := self._read_if_valid(self._backup):
+            self._write(self._backup_path, index)
+        elif backup := self._read_if_valid(self._backup_path):
             self._write(self._index, backup)
         elif self._files.get_file_info(self._index).is_file:
             _log.warning("%s is damaged, so training restarts from round 0", self._index)
             self._files.delete_file(self._index)
 
     def _write(self, path: str, content: bytes) -> None:
-        with new_file(self._files, path) as stream:
+        with open_new_file(self._files, path) as stream:
             stream.write(content)
 
     def _read_if_valid(self, path: str) -> bytes | None:

@@ -22,20 +22,20 @@ from ray.train import TrainingFailedError
 
 from tondo.features.errors import TondoError, Unavailable, is_transient
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count
-from tondo.features.system.lake_files import file_system
-from tondo.features.system.ray_internals import is_draining, lean_trainer
-from tondo.features.system.storage import copy_all
+from tondo.features.system.lake_files import resolve_file_system
+from tondo.features.system.ray_internals import create_trainer_class, is_draining
+from tondo.features.system.storage import copy_recursive
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex
-from tondo.training.on_ray.notes import (
+from tondo.training.on_ray.remote_rows import RemoteRows
+from tondo.training.on_ray.worker_store import (
     FileWorkerStore,
     PreemptionNotice,
     RayWorkerStore,
     WorkerStore,
 )
-from tondo.training.on_ray.remote_rows import RemoteRows
-from tondo.training.progress import Progress, Report, silent
+from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
@@ -44,14 +44,14 @@ from tondo.training.trainers.resumable import (
     write_checkpoint,
 )
 
-_PROGRESS, _ERROR, _ATTEMPTS, _USAGE = "progress", "error", "attempts", "taken"
-_FROM_DISK = "from-disk"
+_PROGRESS_KEY, _ERROR_KEY, _ATTEMPTS_KEY, _USAGE_KEY = "progress", "error", "attempts", "taken"
+_FROM_DISK_KEY = "from-disk"
 _POLL_SECONDS = 0.25
 _DRAIN_POLL_SECONDS = 2.0
-_PREEMPTED = threading.Event()
+_PREEMPTION_EVENT = threading.Event()
 """Set in a worker whose process or node is about to be terminated."""
 _OOM_MESSAGE = "low on memory"
-_ENVIRONMENT = {
+_RAY_TRAIN_ENV = {
     # A report waits until the controller next polls its workers, by default every 2 s.
     "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.05",
     # Workers detect a draining node on their own. Ray's watcher is an extra process, which
@@ -83,7 +83,7 @@ class RayTrainer(Trainer):
         labels: Mapping[str, str] | None = None,
         framework: str = "xgboost",
     ) -> None:
-        self._is_shared = isinstance(storage, Path)
+        self._has_shared_disk = isinstance(storage, Path)
         self._storage = str(storage.absolute() if isinstance(storage, Path) else storage)
         self._workers = workers
         resources = {"CPU": cpus, "GPU": gpus, "memory": memory}
@@ -93,9 +93,9 @@ class RayTrainer(Trainer):
         self._failures = failures
         self._framework = framework
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time, store = time.perf_counter(), self._open_store(job)
-        store.remove(_ERROR)
+        store.remove(_ERROR_KEY)
         job = replace(
             job,
             train=job.train.absolute(),
@@ -103,8 +103,8 @@ class RayTrainer(Trainer):
             memory=job.memory or int(self._resources.get("memory", 0)),
         )
         with _ray_train_environment(), _forward_progress(store, report), _record_usage(store):
-            result = self._result(job, store, self._failures)
-        if error := store.read(_ERROR):
+            result = self._fit_with_retries(job, store, self._failures)
+        if error := store.read(_ERROR_KEY):
             message, hint, is_transient = error
             raise (Unavailable if is_transient else TrainingError)(message, hint)
         if result.checkpoint is None:
@@ -113,43 +113,43 @@ class RayTrainer(Trainer):
                 f"See the files in {self._storage}/{job.name}.",
             )
         checkpoint, seconds = _load_checkpoint(result.checkpoint), time.perf_counter() - start_time
-        attempts = len(store.read(_ATTEMPTS))
+        attempts = len(store.read(_ATTEMPTS_KEY))
         fitted_model = local_trainer(self._framework).finish(job, checkpoint, seconds, attempts)
-        return replace(fitted_model, from_disk=bool(store.read(_FROM_DISK)))
+        return replace(fitted_model, from_disk=bool(store.read(_FROM_DISK_KEY)))
 
     def _open_store(self, job: TrainingJob) -> WorkerStore:
-        if not self._is_shared:
+        if not self._has_shared_disk:
             return RayWorkerStore(job.name)
         folder = Path(self._storage) / job.name
         folder.mkdir(parents=True, exist_ok=True)
         return FileWorkerStore(folder)
 
-    def _result(self, job: TrainingJob, store: WorkerStore, retries: int) -> Any:
+    def _fit_with_retries(self, job: TrainingJob, store: WorkerStore, retries: int) -> Any:
         try:
             result = self._build_trainer(job, store).fit()
             # Preempted workers return True. Resume the run on new workers.
-            return self._result(job, store, retries) if result.return_value else result
+            return self._fit_with_retries(job, store, retries) if result.return_value else result
         except TrainingFailedError as error:
             raise _to_training_error(job, error) from error
         except RayActorError as error:
             # Ray restarts dead workers, but not their controller.
             if not retries:
                 raise _to_training_error(job, error) from error
-        return self._result(job, store, retries - 1)
+        return self._fit_with_retries(job, store, retries - 1)
 
     def _build_trainer(self, job: TrainingJob, store: WorkerStore) -> Any:
         node_id = ray.get_runtime_context().get_node_id()
         config = {
             "job": job,
-            "read": read_parts if self._is_shared else RemoteRows(node_id),
+            "read": read_parts if self._has_shared_disk else RemoteRows(node_id),
             "notes": store,
             "framework": self._framework,
             "gpus": self._resources.get("GPU", 0),
         }
-        storage, path = file_system(self._storage)
+        storage, path = resolve_file_system(self._storage)
         index = CheckpointIndex(storage, f"{path}/{job.name}")
         index.repair()
-        return lean_trainer(
+        return create_trainer_class(
             _ray_trainer_class(self._workers, self._framework), _install_sigterm_handler
         )(
             _train_worker,
@@ -164,7 +164,7 @@ class RayTrainer(Trainer):
             run_config=ray.train.RunConfig(
                 name=job.name,
                 storage_path=path,
-                storage_filesystem=None if self._is_shared else storage,
+                storage_filesystem=None if self._has_shared_disk else storage,
                 failure_config=ray.train.FailureConfig(max_failures=self._failures),
                 checkpoint_config=ray.train.CheckpointConfig(num_to_keep=2),
                 callbacks=[index],
@@ -203,9 +203,9 @@ def _install_sigterm_handler() -> None:
     previous_handler = signal.getsignal(signal.SIGTERM)
 
     def on_sigterm(signum: int, frame: Any) -> None:
-        if _PREEMPTED.is_set() and callable(previous_handler):
+        if _PREEMPTION_EVENT.is_set() and callable(previous_handler):
             previous_handler(signum, frame)  # a second SIGTERM stops the process
-        _PREEMPTED.set()
+        _PREEMPTION_EVENT.set()
 
     signal.signal(signal.SIGTERM, on_sigterm)
 
@@ -213,9 +213,9 @@ def _install_sigterm_handler() -> None:
 def _watch_node() -> None:
     """Signals preemption when this worker's node starts draining."""
     node_id = ray.get_runtime_context().get_node_id()
-    while not _PREEMPTED.wait(_DRAIN_POLL_SECONDS):
+    while not _PREEMPTION_EVENT.wait(_DRAIN_POLL_SECONDS):
         if is_draining(node_id):
-            _PREEMPTED.set()
+            _PREEMPTION_EVENT.set()
 
 
 class _Preempted(Exception):
@@ -231,13 +231,13 @@ def _train_worker(config: dict[str, Any]) -> bool:
     job, store, meter = config["job"], config["notes"], ComputeMeter(config["gpus"])
     context = ray.train.get_context()
     rank, world_size = context.get_world_rank(), context.get_world_size()
-    if store.read(_ERROR):
+    if store.read(_ERROR_KEY):
         return False
     latest_checkpoint = ray.train.get_checkpoint()
     start = _load_checkpoint(latest_checkpoint) if latest_checkpoint else Checkpoint()
     if rank == 0:
-        attempts = store.read(_ATTEMPTS) or []
-        store.write(_ATTEMPTS, [*attempts, [os.getpid(), start.rounds]])
+        attempts = store.read(_ATTEMPTS_KEY) or []
+        store.write(_ATTEMPTS_KEY, [*attempts, [os.getpid(), start.rounds]])
     # XGBoost and LightGBM would spend seconds importing sklearn, which only estimators need.
     sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
     trainer = local_trainer(config["framework"], "cuda" if config["gpus"] else "cpu")
@@ -245,25 +245,25 @@ def _train_worker(config: dict[str, Any]) -> bool:
         job = _with_network_parameters(job)
     # Workers of an earlier attempt may still be shutting down.
     attempt_id = ray.get_runtime_context().get_placement_group_id()
-    notice = PreemptionNotice(store, f"notice-{attempt_id}", world_size, _PREEMPTED.is_set)
+    notice = PreemptionNotice(store, f"notice-{attempt_id}", world_size, _PREEMPTION_EVENT.is_set)
     threading.Thread(target=_watch_node, daemon=True).start()
 
     def save_checkpoint(checkpoint: Checkpoint) -> None:
-        store.write(f"{_USAGE}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
+        store.write(f"{_USAGE_KEY}-{rank}-{os.getpid()}", asdict(meter.elapsed()))
         _report_checkpoint(checkpoint, job, store, rank)
-        if notice.is_over(checkpoint.rounds):
+        if notice.has_reached_last_round(checkpoint.rounds):
             raise _Preempted
 
     try:
         read_shard: ReadParts = config["read"]
         rows = trainer.load_rows(job, rank, world_size, read_shard)
         if rows.from_disk:
-            store.write(_FROM_DISK, True)
-        trainer.train(rows, job, start, save_checkpoint, notice.is_last)
+            store.write(_FROM_DISK_KEY, True)
+        trainer.train(rows, job, start, save_checkpoint, notice.should_stop_after)
     except _Preempted:
         return True
     except TondoError as error:
-        store.write(_ERROR, [error.what, error.hint, is_transient(error)])
+        store.write(_ERROR_KEY, [error.what, error.hint, is_transient(error)])
         if world_size > 1:  # otherwise the other workers would hang
             raise
     return False
@@ -291,14 +291,14 @@ def _report_checkpoint(
         ray.train.report(
             metrics, checkpoint=ray_checkpoint, checkpoint_upload_fn=_upload_checkpoint
         )
-    store.write(_PROGRESS, [checkpoint.rounds, job.rounds, metrics])
+    store.write(_PROGRESS_KEY, [checkpoint.rounds, job.rounds, metrics])
 
 
 def _upload_checkpoint(checkpoint: Any, name: str) -> Any:
     """Uploads a checkpoint to Ray Train's storage. Ray's own upload can swallow errors."""
     storage = ray.train.get_context().get_storage()
     path = storage.build_checkpoint_path_from_name(name)
-    copy_all(checkpoint.filesystem, checkpoint.path, storage.storage_filesystem, path)
+    copy_recursive(checkpoint.filesystem, checkpoint.path, storage.storage_filesystem, path)
     return ray.train.Checkpoint(path, storage.storage_filesystem)
 
 
@@ -314,14 +314,14 @@ def _record_usage(store: WorkerStore) -> Iterator[None]:
         yield
     finally:
         for name in store.names():
-            if name.startswith(_USAGE):
+            if name.startswith(_USAGE_KEY):
                 count(ComputeTime(**store.read(name)))
 
 
 @contextmanager
-def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
+def _forward_progress(store: WorkerStore, report: ProgressReporter) -> Iterator[None]:
     """Forwards worker progress to ``report`` until the block exits."""
-    if report is silent:
+    if report is ignore_progress:
         yield
         return
     stop_event = threading.Event()
@@ -330,7 +330,7 @@ def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
         last_progress, is_stopped = None, False
         while not is_stopped:
             is_stopped = stop_event.wait(_POLL_SECONDS)
-            progress = store.read(_PROGRESS)
+            progress = store.read(_PROGRESS_KEY)
             if progress != last_progress:
                 last_progress = progress
                 report(Progress("train", *progress))
@@ -347,8 +347,8 @@ def _forward_progress(store: WorkerStore, report: Report) -> Iterator[None]:
 @contextmanager
 def _ray_train_environment() -> Iterator[None]:
     """Sets the environment variables that Ray Train reads when it starts a run."""
-    previous_env = {name: os.environ.get(name) for name in _ENVIRONMENT}
-    os.environ.update(_ENVIRONMENT)
+    previous_env = {name: os.environ.get(name) for name in _RAY_TRAIN_ENV}
+    os.environ.update(_RAY_TRAIN_ENV)
     try:
         yield
     finally:

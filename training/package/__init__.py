@@ -12,7 +12,7 @@ from tondo.training.package.columns import (
 from tondo.training.package.digest import file_digest, tree_digest
 from tondo.training.package.manifest import Manifest, Parity
 from tondo.training.package.package import Package, load_package
-from tondo.training.package.runtimes import Runtime, foresee_runtime, open_runtime
+from tondo.training.package.runtimes import Runtime, open_runtime, preload_runtime
 from tondo.training.package.validation import Validation, validate_in_child
 from tondo.training.package.writer import PackageContent, write_package
 
@@ -30,12 +30,12 @@ __all__ = [
     "compile_rows",
     "compile_table",
     "file_digest",
-    "foresee_runtime",
     "input_names",
     "load_package",
     "matrix_columns",
     "narrowed",
     "open_runtime",
+    "preload_runtime",
     "tree_digest",
     "validate_in_child",
     "write_package",

@@ -16,12 +16,12 @@ from tondo.features.values.dtypes import DType, from_arrow
 from tondo.training.package.arrays import Floats
 from tondo.training.results import ModelAnswer
 
-SINGLE = ("probability", "value", "ranking", "retrieval")
+SCALAR_KINDS = ("probability", "value", "ranking", "retrieval")
 """Output kinds that consist of a single number."""
-NAMED = ("classes", "values", "quantiles")
+NAMED_OUTPUT_KINDS = ("classes", "values", "quantiles")
 """Output kinds with a name for each number."""
 EMBEDDING = "embedding"
-KINDS = (*SINGLE, *NAMED, EMBEDDING)
+OUTPUT_KINDS = (*SCALAR_KINDS, *NAMED_OUTPUT_KINDS, EMBEDDING)
 _MIN_PROBABILITY, _MAX_PROBABILITY = -1e-6, 1 + 1e-6
 """The valid probability range, with a tolerance for rounding."""
 _SUM_TOLERANCE = 0.011
@@ -47,14 +47,19 @@ class Answer:
     width: int = 0
 
     def __post_init__(self) -> None:
-        is_valid_by_kind = {EMBEDDING: self.width > 0, **dict.fromkeys(SINGLE, not self.names)}
-        if self.kind not in KINDS or not is_valid_by_kind.get(self.kind, len(self.names) > 0):
+        is_valid_by_kind = {
+            EMBEDDING: self.width > 0,
+            **dict.fromkeys(SCALAR_KINDS, not self.names),
+        }
+        if self.kind not in OUTPUT_KINDS or not is_valid_by_kind.get(
+            self.kind, len(self.names) > 0
+        ):
             raise DamagedData(f"invalid model output: kind {self.kind!r} with names {self.names}")
 
     @property
     def is_single(self) -> bool:
         """Whether the output is a single number. This includes a single quantile."""
-        return self.kind in SINGLE or len(self.names) == 1
+        return self.kind in SCALAR_KINDS or len(self.names) == 1
 
     def shape(self, rows: int) -> tuple[int, ...]:
         """Returns the shape of the scores for the given number of rows."""
@@ -62,7 +67,7 @@ class Answer:
 
     def check(self, scores: Floats) -> None:
         """Raises DamagedData if the scores should be probabilities but are not."""
-        invalid_score = self._first_invalid(scores)
+        invalid_score = self._first_invalid_score(scores)
         if invalid_score is None:
             if problem := self._normalization_error(scores):
                 raise DamagedData(
@@ -86,7 +91,7 @@ class Answer:
 
     def validation_error(self, scores: Floats) -> str:
         """Returns an error message if the scores are invalid probabilities, or "" otherwise."""
-        invalid_score = self._first_invalid(scores)
+        invalid_score = self._first_invalid_score(scores)
         if invalid_score is not None:
             return f"predict returned {invalid_score:.4g}, not a probability"
         problem = self._normalization_error(scores)
@@ -102,7 +107,7 @@ class Answer:
                 return f"class probabilities that add up to {total:.4g}, not 1"
         return ""
 
-    def _first_invalid(self, scores: Floats) -> float | None:
+    def _first_invalid_score(self, scores: Floats) -> float | None:
         if self.kind not in ("probability", "classes"):
             return None
         if scores.size > _MAX_LOOP_SIZE:
@@ -123,18 +128,18 @@ class Answer:
             return scores
         sorted_scores = np.sort(scores, axis=1)
         sorted_scores[np.isnan(sorted_scores[:, -1])] = np.nan
-        return np.take(sorted_scores, self._ranks(), axis=1)
+        return np.take(sorted_scores, self._quantile_ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
         """Maps an index in the sorted quantiles back to the model's output index."""
         if self.kind != "quantiles" or self.is_single:
             return place
-        return int(np.argsort(scores, kind="stable")[self._ranks()[place]])
+        return int(np.argsort(scores, kind="stable")[self._quantile_ranks()[place]])
 
-    def _ranks(self) -> npt.NDArray[np.intp]:
+    def _quantile_ranks(self) -> npt.NDArray[np.intp]:
         return np.argsort(np.argsort([float(level) for level in self.names]))
 
-    def plain(self, scores: Floats) -> list[Any]:
+    def to_json(self, scores: Floats) -> list[Any]:
         """Returns each row's prediction as JSON data: a number, an object or a list."""
         rows: list[Any] = scores.tolist()
         if self.is_single or not self.names:
@@ -213,7 +218,9 @@ class Answer:
 PROBABILITY = Answer()
 
 
-def columns_of(predictions: Sequence[Any], classes: Sequence[str | None]) -> dict[str, pa.Array]:
+def build_prediction_columns(
+    predictions: Sequence[Any], classes: Sequence[str | None]
+) -> dict[str, pa.Array]:
     """Builds the prediction and predicted-class Arrow columns from JSON predictions."""
     dtype = pa.list_(pa.float64()) if isinstance(predictions[0], list) else pa.float64()
     if isinstance(predictions[0], dict):

@@ -17,16 +17,16 @@ import pyarrow.compute as pc
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import OTHER, as_floats, input_values
+from tondo.training.package.columns import OTHER_CATEGORY, as_floats, input_values
 
 _DECILES = np.arange(1, 10) / 10
 _MIN_BIN_FRACTION = 0.01
 """The minimum fraction of rows that a category needs to get its own bin."""
 _MIN_BIN_SIZE = 20
 """The minimum number of values per bin. Below this, a category may look frequent by chance."""
-_MARGIN = 0.04
+_RANGE_MARGIN = 0.04
 """Each end of the range is extended by this fraction of its distance from the median."""
-_PRECISION = 1e-6
+_RELATIVE_PRECISION = 1e-6
 """The relative tolerance for rounding errors at the range limits."""
 _MAX_OUTLIER_FRACTION, _MIN_OUTLIER_GAP = 0.005, 2
 """The maximum outlier fraction at each end, and the minimum gap relative to the inlier range."""
@@ -34,7 +34,7 @@ _MAX_CODES, _ROWS_PER_CODE = 256, 10
 _MAX_NEW_CODE_RATE = 0.05
 """The maximum rate of new values for an integer column to count as categorical."""
 _MAX_FLOAT64 = float(np.finfo(np.float64).max)
-Limits = tuple[float, float]
+RangeLimits = tuple[float, float]
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ class Bins:
     edges: tuple[float, ...]
     counts: tuple[int, ...]
     missing: int = 0
-    limits: Limits | None = None
+    limits: RangeLimits | None = None
     outside: int = 0
     has_texts: bool = False
     commonest: int = 0
@@ -197,12 +197,14 @@ def _compute_edges(values: Floats) -> Floats:
     return np.array(sorted(edges), np.float64)
 
 
-def _compute_limits(sorted_values: Floats) -> Limits:
+def _compute_limits(sorted_values: Floats) -> RangeLimits:
     """Returns the padded value range. The padding does not extend across zero."""
     low, median, high = sorted_values[[0, len(sorted_values) // 2, -1]].tolist()
-    tolerance = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
-    lower_margin = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
-    upper_margin = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
+    tolerance = min(_RELATIVE_PRECISION * max(abs(low), abs(high), _RELATIVE_PRECISION), 0.5)
+    lower_margin = min(_RANGE_MARGIN * median - _RANGE_MARGIN * low, low if low >= 0 else math.inf)
+    upper_margin = min(
+        _RANGE_MARGIN * high - _RANGE_MARGIN * median, -high if high <= 0 else math.inf
+    )
     lower_limit = min(low - max(lower_margin, tolerance), math.nextafter(low, -math.inf))
     return max(lower_limit, -_MAX_FLOAT64), min(high + max(upper_margin, tolerance), _MAX_FLOAT64)
 
@@ -247,10 +249,10 @@ def text_codes(strings: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
 
 
 def _known_categories(categories: tuple[str, ...]) -> tuple[str, ...]:
-    return categories[:-1] if categories[-1:] == (OTHER,) else categories
+    return categories[:-1] if categories[-1:] == (OTHER_CATEGORY,) else categories
 
 
-def binned_values(
+def values_for_binning(
     rows: pa.Table, name: str, categories: tuple[str, ...] | None, has_texts: bool
 ) -> Floats:
     """Returns an output's values for binning. Without ``has_texts``, unknown strings are NaN."""

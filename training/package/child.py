@@ -15,26 +15,30 @@ from tondo.features.errors import DamagedData, Unfinished
 from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.extras import install_hint
-from tondo.training.package.reasons import reason
+from tondo.training.package.reasons import summarize_error
 
 CHILD_TIMEOUT_S = 120.0
 MAX_CHILD_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
-_ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
+_SINGLE_THREAD_ENV = {
+    "OMP_NUM_THREADS": "1",
+    "OPENBLAS_NUM_THREADS": "1",
+    "CUDA_VISIBLE_DEVICES": "",
+}
 """Disables thread pools and GPUs, whose memory would count toward the limit."""
-ATTEMPTS = 3
+MAX_ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")
 _FAILURE_STATUS = 3
 """The exit status of a child whose output is a ChildFailure."""
-_MAIN = f"from {__name__} import answer_parent; answer_parent()"
+_CHILD_SCRIPT = f"from {__name__} import answer_parent; answer_parent()"
 
 
 class StepTimedOut(DamagedData):
     """Raised when a single step in a child process exceeds its timeout."""
 
 
-def ask_child(
+def run_in_subprocess(
     function: str, *arguments: str, timeout: float = CHILD_TIMEOUT_S, memory: int = MAX_CHILD_BYTES
 ) -> bytes:
     """Calls ``function`` (``module:name``) in a child process and returns the resulting bytes.
@@ -44,11 +48,11 @@ def ask_child(
     memory runs out.
     """
     limits = str(memory), str(int(max(timeout, CHILD_TIMEOUT_S)))
-    command = [sys.executable, "-c", _MAIN, *limits, function, *arguments]
+    command = [sys.executable, "-c", _CHILD_SCRIPT, *limits, function, *arguments]
     try:
         child = subprocess.run(
             command,
-            env=with_tondo_on_path(os.environ) | _ONE_THREAD,
+            env=with_tondo_on_path(os.environ) | _SINGLE_THREAD_ENV,
             capture_output=True,
             timeout=timeout,
             check=False,
@@ -74,14 +78,14 @@ def ask_child(
 
 
 def with_retries(operation: Callable[[], T]) -> T:
-    """Calls ``operation`` and retries on Unfinished, for at most ``ATTEMPTS`` attempts."""
-    for _ in range(ATTEMPTS - 1):
+    """Calls ``operation`` and retries on Unfinished, for at most ``MAX_ATTEMPTS`` attempts."""
+    for _ in range(MAX_ATTEMPTS - 1):
         with suppress(Unfinished):
             return operation()
     return operation()
 
 
-def answer_parent() -> None:
+def child_main() -> None:
     """Runs the function named in argv under resource limits (the child's entry point)."""
     memory_bytes, cpu_seconds, function, *arguments = sys.argv[1:]
     _set_limits(int(memory_bytes), int(cpu_seconds))
@@ -92,9 +96,9 @@ def answer_parent() -> None:
         try:
             parent_pipe.write(getattr(import_module(module), name)(*arguments))
         except Exception as error:
-            message, hint = reason(error), install_hint(error)
+            message, hint = summarize_error(error), install_hint(error)
             parent_pipe.write(
-                ChildFailure.of(error, default_what=message, default_hint=hint).encode()
+                ChildFailure.from_exception(error, default_what=message, default_hint=hint).encode()
             )
             sys.exit(_FAILURE_STATUS)
 

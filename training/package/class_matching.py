@@ -69,7 +69,7 @@ def match_classes(
     if answer.kind == "probability":
         return _match_positive(classes or (0, 1), options)
     if answer.kind == "classes":
-        return _match_all(classes or range(len(answer.names)), answer.names, options)
+        return _match_multiclass(classes or range(len(answer.names)), answer.names, options)
     return None
 
 
@@ -126,18 +126,18 @@ def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
 
 
 def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:
-    names, keys = [str(each) for each in classes], [class_key(each) for each in classes]
+    names, keys = [str(each) for each in classes], [normalize_class_name(each) for each in classes]
     if len(classes) < 2:
         raise BadInput(f"the model has only one class: {names[0]}", "Train it on both classes.")
     if options.positive:
-        index = _index_of(options.positive, names)
+        index = _find_class_index(options.positive, names)
         if index is None:
             raise BadInput(
                 f"the model has no class {options.positive!r}",
                 f"Set --positive-class to one of {join_names(names)}.",
             )
         return ClassMatch((index,), is_chosen=True)
-    label_matches = true_classes(options.label, classes)
+    label_matches = positive_class_indexes(options.label, classes)
     if sorted(keys) == ["0", "1"]:
         if options.signed:
             return ClassMatch(options.signed)
@@ -157,7 +157,7 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
     )
 
 
-def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
+def positive_class_indexes(label: Expr | None, classes: Sequence[object]) -> list[int]:
     """Returns the indexes of classes that satisfy a label like ``col("status") == "fraud"``."""
     if label is None or isinstance(label, Col) or len(set(label.names())) != 1:
         return []
@@ -171,7 +171,7 @@ def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
     return []
 
 
-def _match_all(
+def _match_multiclass(
     classes: Sequence[object], family_classes: Sequence[str], options: ClassOptions
 ) -> ClassMatch:
     names = [str(each) for each in classes]
@@ -189,10 +189,12 @@ def _match_all(
                 _classes_hint(family_classes),
             )
         return ClassMatch(tuple(map(options.classes.index, family_classes)), is_chosen=True)
-    indexes = [index for name in family_classes if (index := _index_of(name, names)) is not None]
+    indexes = [
+        index for name in family_classes if (index := _find_class_index(name, names)) is not None
+    ]
     if len(set(indexes)) == len(family_classes):
         return ClassMatch(tuple(indexes))
-    if [class_key(name) for name in names] == [str(code) for code in range(len(names))]:
+    if [normalize_class_name(name) for name in names] == [str(code) for code in range(len(names))]:
         return ClassMatch(options.signed or tuple(range(len(names))), is_assumed=not options.signed)
     raise BadInput(
         f"the model's classes are {join_names(names)}, but the family's training data contains "
@@ -209,15 +211,19 @@ def _classes_hint(family_classes: Sequence[str]) -> str:
     )
 
 
-def _index_of(name: str, names: Sequence[str]) -> int | None:
+def _find_class_index(name: str, names: Sequence[str]) -> int | None:
     """Returns the index of a name, falling back to a unique equivalent such as 1.0 for 1."""
     if name in names:
         return names.index(name)
-    matches = [index for index, other in enumerate(names) if class_key(other) == class_key(name)]
+    matches = [
+        index
+        for index, other in enumerate(names)
+        if normalize_class_name(other) == normalize_class_name(name)
+    ]
     return matches[0] if len(matches) == 1 else None
 
 
-def class_key(name: object) -> str:
+def normalize_class_name(name: object) -> str:
     """Normalizes a class name: True, "true", 1 and 1.0 all become "1"."""
     text = str(name).strip().lower()
     with suppress(ValueError):

@@ -31,30 +31,30 @@ from tondo.features.errors import (
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Call, Col, Expr, QueryTime, Ref, walk
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.features.system.extras import install_hint
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.conversions import Conversion
-from tondo.training.package.reasons import reason
-from tondo.training.package.unknown import UNKNOWN
+from tondo.training.package.reasons import summarize_error
+from tondo.training.package.unknown import UNKNOWN_CATEGORY
 
-Values = Sequence[object]
-PrepareRows = Callable[[Sequence[Values]], Matrix]
+RowValues = Sequence[object]
+PrepareRows = Callable[[Sequence[RowValues]], Matrix]
 PrepareTable = Callable[[pa.Table], Matrix]
 Tokenize = Callable[[str | None], list[int] | None]
-ReadTexts = Callable[[Sequence[str | None]], Matrix]
-NUMERIC = ("bool", "int", "float")
-LISTS = tuple(f"list<{dtype}>" for dtype in NUMERIC)
-TEXT = "str"
+TextEncoder = Callable[[Sequence[str | None]], Matrix]
+NUMERIC_DTYPES = ("bool", "int", "float")
+LIST_DTYPES = tuple(f"list<{dtype}>" for dtype in NUMERIC_DTYPES)
+STRING_DTYPE = "str"
 MAX_CATEGORIES = 1_000
 """The maximum number of categories per column. Less frequent values are treated as missing."""
 MAX_EMBEDDING_KEYS = 100_000
 """The category limit for neural networks, which also embed keys such as users and items."""
 CATEGORY_DROPOUT = 0.05
 """The fraction of training rows whose category is masked, so the model can handle unseen ones."""
-OTHER = "\x00 any other text"
+OTHER_CATEGORY = "\x00 any other text"
 """A catch-all last category. If present, unknown strings map to it instead of to missing."""
 _MIN_CATEGORY_ROWS = 2
 """The minimum number of rows in which a string must occur to become a category."""
@@ -94,7 +94,7 @@ def matrix_columns(
     reads an unknown output.
     """
     train = rows if train is None else train
-    expressions = _readable_outputs(plan, train, max_categories) if columns is None else columns
+    expressions = _supported_outputs(plan, train, max_categories) if columns is None else columns
     input_columns = _build_columns(plan, expressions, rows, train, max_categories)
     if not input_columns:
         raise DefinitionError(
@@ -112,11 +112,11 @@ def token_columns(
     Raises DefinitionError if a declared column is not a string, or if there are no string columns.
     """
     schema = output_types(plan)
-    string_outputs = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
+    string_outputs = {name: Col(name) for name, dtype in schema.items() if dtype == STRING_DTYPE}
     input_columns = []
     for name, declared_expr in (string_outputs if columns is None else columns).items():
         expr = convert_output_units(plan, _resolve_refs(declared_expr))
-        if _validate_column(name, expr, schema, plan.name) != TEXT:
+        if _validate_column(name, expr, schema, plan.name) != STRING_DTYPE:
             raise DefinitionError(
                 f"column {name!r} is not a string, but text models only accept strings",
                 "Remove the column, or convert it with cast(str).",
@@ -131,16 +131,16 @@ def token_columns(
 
 def numeric_outputs(plan: ServicePlan, rows: pa.Table | None) -> tuple[MatrixColumn, ...]:
     """Returns a column for each numeric or boolean output, including lists."""
-    return _build_columns(plan, _readable_outputs(plan, None), rows, None)
+    return _build_columns(plan, _supported_outputs(plan, None), rows, None)
 
 
-def _readable_outputs(
+def _supported_outputs(
     plan: ServicePlan, train_rows: pa.Table | None, max_categories: int = MAX_CATEGORIES
 ) -> dict[str, Expr]:
     """Returns the numeric, boolean, list and categorical outputs."""
     is_supported_by_name = {
-        name: dtype in (*NUMERIC, *LISTS)
-        or (dtype == TEXT and _is_categorical(train_rows, name, max_categories))
+        name: dtype in (*NUMERIC_DTYPES, *LIST_DTYPES)
+        or (dtype == STRING_DTYPE and _is_categorical(train_rows, name, max_categories))
         for name, dtype in output_types(plan).items()
     }
     return {name: Col(name) for name, is_supported in is_supported_by_name.items() if is_supported}
@@ -150,8 +150,8 @@ def _is_categorical(train_rows: pa.Table | None, name: str, max_categories: int)
     """Returns whether frequent categories cover most of a string column's values."""
     if train_rows is None:
         return False
-    values = _column(train_rows, name).drop_null()
-    is_category = pc.is_in(values, pa.array(frequent_texts(values, max_categories), pa.string()))
+    values = _get_column(train_rows, name).drop_null()
+    is_category = pc.is_in(values, pa.array(frequent_strings(values, max_categories), pa.string()))
     return 2 * (pc.sum(is_category).as_py() or 0) > len(values)
 
 
@@ -173,16 +173,16 @@ def category_codes(columns: Sequence[MatrixColumn]) -> dict[str, dict[str, int]]
     }
 
 
-def text_readers(columns: Sequence[MatrixColumn]) -> dict[str, ReadTexts]:
+def text_encoders(columns: Sequence[MatrixColumn]) -> dict[str, TextEncoder]:
     """Returns a function for each tokenized column that converts strings to matrix inputs."""
 
-    def build_encoder(column: MatrixColumn) -> ReadTexts:
+    def build_encoder(column: MatrixColumn) -> TextEncoder:
         return lambda texts: narrowed(_encode_column(column, pa.array(texts, pa.string())))
 
     return {column.name: build_encoder(column) for column in columns if column.tokenizer}
 
 
-def text_outputs(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
+def string_output_categories(columns: Sequence[MatrixColumn]) -> dict[str, tuple[str, ...]]:
     """Returns the categories of each string output that the model reads unchanged."""
     return {
         column.expr.name: column.categories
@@ -208,7 +208,7 @@ def output_types(plan: ServicePlan) -> dict[str, DType]:
 def compile_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     """Compiles a function that converts rows of service outputs to an input matrix."""
     has_lists = any(column.length is not None for column in columns)
-    to_matrix = _matrix_with_lists(plan, columns) if has_lists else matrix_of_rows
+    to_matrix = _compile_list_flattener(plan, columns) if has_lists else matrix_from_rows
     if any(column.categories is not None or column.tokenizer for column in columns):
         to_matrix = _with_encoding(columns, to_matrix)
     return compile_row_converter(plan, columns, to_matrix)
@@ -221,8 +221,8 @@ def compile_row_converter(
     names = list(output_types(plan))
     if all(isinstance(column.expr, Col) for column in columns):
         indexes = [names.index(column.expr.name) for column in columns]  # type: ignore[attr-defined]
-        return _copy_rows(indexes, len(names), to_matrix)
-    return _compute_rows(plan, columns, to_matrix)
+        return _compile_row_selector(indexes, len(names), to_matrix)
+    return _compile_row_evaluator(plan, columns, to_matrix)
 
 
 def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareTable:
@@ -233,7 +233,7 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
     width = len(input_names(columns))
 
     def prepare(table: pa.Table) -> Matrix:
-        arrays = {name: _column(table, name) for name in source_names}
+        arrays = {name: _get_column(table, name) for name in source_names}
         null_times = pa.nulls(table.num_rows, pa.timestamp("us", tz="UTC"))
         matrix = np.empty((table.num_rows, width), dtype=np.float32)
         start = 0
@@ -247,7 +247,7 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
     return prepare
 
 
-def matrix_of_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array]) -> Floats:
+def matrix_from_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array]) -> Floats:
     """Builds a float64 matrix from precomputed column values."""
     return np.hstack([_encode_column(*pair) for pair in zip(columns, values, strict=True)])
 
@@ -272,11 +272,11 @@ def _build_columns(
     for name, declared_expr in columns.items():
         expr = convert_output_units(plan, _resolve_refs(declared_expr))
         dtype = _validate_column(name, expr, schema, plan.name)
-        length = _max_list_length(plan, expr.names()[0], rows) if dtype in LISTS else None
+        length = _max_list_length(plan, expr.names()[0], rows) if dtype in LIST_DTYPES else None
         categories = None
-        if dtype == TEXT:
+        if dtype == STRING_DTYPE:
             strings = None if train_rows is None else compute_column(expr, schema, train_rows)
-            categories = () if strings is None else frequent_texts(strings, max_categories)
+            categories = () if strings is None else frequent_strings(strings, max_categories)
         if length != 0 or rows is None:
             input_columns.append(MatrixColumn(name, expr, length, categories))
     return tuple(input_columns)
@@ -284,12 +284,12 @@ def _build_columns(
 
 def compute_column(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Array:
     """Evaluates an expression over a table."""
-    arrays = {name: _column(rows, name) for name in expr.names()}
+    arrays = {name: _get_column(rows, name) for name in expr.names()}
     null_times = pa.nulls(rows.num_rows, pa.timestamp("us", tz="UTC"))
     return compile_columns(expr, schema)(arrays, null_times).values
 
 
-def frequent_texts(values: pa.Array, limit: int) -> tuple[str, ...]:
+def frequent_strings(values: pa.Array, limit: int) -> tuple[str, ...]:
     """Returns the strings that occur more than once, most frequent first."""
     counts = pc.value_counts(values.drop_null())
     pairs = zip(counts.field("counts").to_pylist(), counts.field("values").to_pylist(), strict=True)
@@ -304,7 +304,9 @@ def _max_list_length(plan: ServicePlan, output: str, rows: pa.Table | None) -> i
             max_length = aggregation.k or len(aggregation.quantiles)
             if max_length and output == f"{view.role}__{feature}":
                 return max_length
-    return 0 if rows is None else pc.max(pc.list_value_length(_column(rows, output))).as_py() or 0
+    return (
+        0 if rows is None else pc.max(pc.list_value_length(_get_column(rows, output))).as_py() or 0
+    )
 
 
 def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
@@ -319,8 +321,10 @@ def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service
                 f"{subject} reads {output!r}, which service {service!r} does not return",
                 did_you_mean(output, schema, "outputs"),
             )
-    dtype = infer(expr, schema)
-    if dtype not in (*NUMERIC, TEXT) and not (dtype in LISTS and isinstance(expr, Col)):
+    dtype = infer_dtype(expr, schema)
+    if dtype not in (*NUMERIC_DTYPES, STRING_DTYPE) and not (
+        dtype in LIST_DTYPES and isinstance(expr, Col)
+    ):
         raise DefinitionError(
             f"{subject} has type {dtype}, which a model cannot read",
             "Convert the value to a number with a comparison, hash_bucket(), length() or cast().",
@@ -328,7 +332,7 @@ def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service
     return dtype
 
 
-def _copy_rows(indexes: list[int], width: int, to_matrix: PrepareRows) -> PrepareRows:
+def _compile_row_selector(indexes: list[int], width: int, to_matrix: PrepareRows) -> PrepareRows:
     if indexes == list(range(width)):
         return to_matrix
     if len(indexes) == 1:
@@ -338,14 +342,14 @@ def _copy_rows(indexes: list[int], width: int, to_matrix: PrepareRows) -> Prepar
     return lambda rows: to_matrix([take(row) for row in rows])
 
 
-def _compute_rows(
+def _compile_row_evaluator(
     plan: ServicePlan, columns: Sequence[MatrixColumn], to_matrix: PrepareRows
 ) -> PrepareRows:
     schema = output_types(plan)
     evaluators = [_null_on_error(compile_row(column.expr, schema)) for column in columns]
     names = tuple(schema)
 
-    def prepare(rows: Sequence[Values]) -> Matrix:
+    def prepare(rows: Sequence[RowValues]) -> Matrix:
         records = (dict(zip(names, row, strict=True)) for row in rows)
         return to_matrix([[evaluate(row) for evaluate in evaluators] for row in records])
 
@@ -364,7 +368,7 @@ def _null_on_error(
     return evaluate_or_null
 
 
-def matrix_of_rows(rows: Sequence[Values]) -> Matrix:
+def matrix_from_rows(rows: Sequence[RowValues]) -> Matrix:
     """Converts rows of numbers, bools and None to a float32 matrix."""
     if native is not None and rows:
         matrix = np.empty((len(rows), len(rows[0])), np.float32)
@@ -389,7 +393,7 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
         if column.tokenizer
     ]
 
-    def prepare(rows: Sequence[Values]) -> Matrix:
+    def prepare(rows: Sequence[RowValues]) -> Matrix:
         encoded_rows = [list(row) for row in rows]
         for row in encoded_rows:
             for index, encode in encoders:
@@ -401,7 +405,7 @@ def _with_encoding(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> P
 
 def category_encoder(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
     """Returns an ordinal encoder for strings. None is preserved and unknown strings become NaN."""
-    fallback_code = codes.get(OTHER, UNKNOWN)
+    fallback_code = codes.get(OTHER_CATEGORY, UNKNOWN_CATEGORY)
     return lambda text: None if text is None else codes.get(text, fallback_code)
 
 
@@ -420,7 +424,7 @@ def load_tokenizer(data: str, max_length: int) -> Tokenize:
         tokenizer.encode("")
     except Exception as error:  # the library raises no narrower type
         raise DamagedData(
-            f"the tokenizer cannot be loaded: {reason(error)}", install_hint(error)
+            f"the tokenizer cannot be loaded: {summarize_error(error)}", install_hint(error)
         ) from error
 
     def tokenize(text: str | None) -> list[int] | None:
@@ -442,7 +446,7 @@ def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type
     ]
 
 
-def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
+def _compile_list_flattener(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
     error_classes = error_types(plan, columns)
 
     def flatten_row(row: Sequence[Any]) -> list[object]:
@@ -456,12 +460,12 @@ def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Pr
             inputs += (*items, *[None] * (column.length - len(items)))
         return inputs
 
-    return lambda rows: matrix_of_rows([flatten_row(row) for row in rows])
+    return lambda rows: matrix_from_rows([flatten_row(row) for row in rows])
 
 
 def _encode_categories(values: Any, categories: tuple[str, ...]) -> Any:
     codes = pc.index_in(values, pa.array(categories, pa.string()), skip_nulls=True)
-    if categories[-1:] != (OTHER,):
+    if categories[-1:] != (OTHER_CATEGORY,):
         return codes
     is_other = pc.and_(pc.is_valid(values), pc.is_null(codes))
     return pc.if_else(is_other, pa.scalar(len(categories) - 1, codes.type), codes)
@@ -501,7 +505,7 @@ def narrowed(values: Floats) -> Matrix:
     return values.astype(np.float32)
 
 
-def _column(table: pa.Table, name: str) -> pa.Array:
+def _get_column(table: pa.Table, name: str) -> pa.Array:
     if name not in table.column_names:
         raise BadInput(
             f"the table has no column {name!r}", did_you_mean(name, table.column_names, "columns")

@@ -25,8 +25,8 @@ from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 
 PERMUTATIONS = 128
 """The number of column permutations sampled per row; half are the reverse of the others."""
-_TREES = ("lightgbm", "xgboost")
-_UNITS = {"logistic": "log-odds", "softmax": "log-odds", "exp": "logarithm"}
+_TREE_LIBRARIES = ("lightgbm", "xgboost")
+_UNIT_BY_LINK = {"logistic": "log-odds", "softmax": "log-odds", "exp": "logarithm"}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -49,9 +49,9 @@ class Contributions:
         return np.asarray(self.base + self.values.sum(axis=2), dtype=np.float64)
 
 
-def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contributions:
+def compute_contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contributions:
     """Computes each row's feature contributions. A list counts as a single feature."""
-    columns = inputs_of(package)
+    columns = column_slices(package)
     shap_values = _tree_contributions(package, matrix)
     if shap_values is None:
         return _sample_contributions(
@@ -63,12 +63,12 @@ def contributions(package: Package, runtime: Runtime, matrix: Matrix) -> Contrib
 
 def tree_library(package: Package) -> ModuleType | None:
     """Returns the runtime module for a package's tree library, or None for other models."""
-    if package.manifest.framework not in _TREES:
+    if package.manifest.framework not in _TREE_LIBRARIES:
         return None
     return import_module(f"tondo.training.package.runtimes.{package.manifest.framework}")
 
 
-def gains(package: Package, inputs: int) -> Floats | None:
+def gain_fractions(package: Package, inputs: int) -> Floats | None:
     """Returns each input's fraction of the total split gain, or None for non-tree models."""
     library = tree_library(package)
     if library is None:
@@ -81,15 +81,15 @@ def _model_path(package: Package) -> Path:
     return package.path / FILES[package.manifest.framework]
 
 
-def unit_of(package: Package) -> str:
+def raw_output_unit(package: Package) -> str:
     """Returns the unit of the trees' raw output, or "" if it is the score's unit."""
     library = tree_library(package)
     if library is not None:  # an imported model may have another objective than its family
-        return _UNITS.get(library.transform_of(_model_path(package)), "")
-    return _UNITS.get(OBJECTIVE_TRANSFORMS.get(package.manifest.objective, "none"), "")
+        return _UNIT_BY_LINK.get(library.transform_of(_model_path(package)), "")
+    return _UNIT_BY_LINK.get(OBJECTIVE_TRANSFORMS.get(package.manifest.objective, "none"), "")
 
 
-def inputs_of(package: Package) -> list[slice]:
+def column_slices(package: Package) -> list[slice]:
     """Returns each model column's slice of the matrix; a list spans several inputs."""
     slices, start = [], 0
     for column in package.manifest.columns:
@@ -117,7 +117,7 @@ def _tree_contributions(package: Package, matrix: Matrix) -> Contributions | Non
     )
     if values is None:
         return None
-    return Contributions(values[:, :, :-1], values[:, :, -1], unit_of(package))
+    return Contributions(values[:, :, :-1], values[:, :, -1], raw_output_unit(package))
 
 
 def _sample_contributions(

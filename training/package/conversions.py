@@ -92,11 +92,11 @@ def _dtype_range(dtype: str) -> tuple[bool, float, float]:
 def _parse_number(text: str) -> Any:
     """Parses a number as the feature language does; returns None if the string is not numeric."""
     try:
-        return _parser()({"text": text}, 0)
+        return _number_parser()({"text": text}, 0)
     except ValueStateError:
         return None
 
 
 @cache
-def _parser() -> Callable[..., Any]:
+def _number_parser() -> Callable[..., Any]:
     return compile_row(Col("text").cast(float), {"text": "str"})

@@ -25,12 +25,12 @@ def tree_digest(path: Path) -> str:
     return _hash_files(path, sorted(_walk_files(path))) if path.is_dir() else file_digest(path)
 
 
-def files_digest(root: Path, files: Iterable[Path]) -> str:
+def combined_digest(root: Path, files: Iterable[Path]) -> str:
     """Returns a combined digest of files under ``root``, including their relative paths."""
     return _hash_files(root, (file.relative_to(root).as_posix() for file in files))
 
 
-def files_of(path: Path) -> list[Path]:
+def list_files(path: Path) -> list[Path]:
     """Lists a folder's regular files recursively, sorted by relative path."""
     return [path / name for name in sorted(_walk_files(path))]
 

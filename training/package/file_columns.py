@@ -10,11 +10,11 @@ from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col
 from tondo.training.package.columns import MatrixColumn
 
-_ITEM = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
+_LIST_ITEM_PATTERN = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
 """Matches the name of a list item. XGBoost does not allow brackets in names."""
 _DEFAULT_PREFIXES = ("f", "Column_", "")
 """The prefixes that libraries use when generating names for unnamed columns."""
-_GENERIC = re.compile(
+_GENERIC_NAME_PATTERN = re.compile(
     r".*(input|feature|tensor|matrix|placeholder|onnx::|serving_default).*"
     r"|(l_)?([a-z]|xs|xb|in|inp|args?|batch|data|feats?|obs|rows?|samples?|src|values?|x_(in|train|test))?[\W\d_]*",
     re.IGNORECASE,
@@ -31,7 +31,7 @@ def are_default_names(names: Sequence[str]) -> bool:
     return not names or list(names) in default_names
 
 
-def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
+def has_meaningful_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
     """Returns whether a model file has meaningful column names.
 
     Auto-generated names such as ``f0`` count only if the family also uses them.
@@ -41,9 +41,9 @@ def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
     )
 
 
-def is_generic(tensor: str) -> bool:
+def is_generic_tensor_name(tensor: str) -> bool:
     """Returns whether a tensor name is empty or a generic placeholder such as ``X``."""
-    return bool(_GENERIC.fullmatch(tensor))
+    return bool(_GENERIC_NAME_PATTERN.fullmatch(tensor))
 
 
 def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> list[str]:
@@ -57,7 +57,7 @@ def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> li
         return []
     if column.length is not None:
         return [f"{name}[{item}]" for item in range(width or 1)]
-    return [name] if width == 1 or not (width or is_generic(name)) else []
+    return [name] if width == 1 or not (width or is_generic_tensor_name(name)) else []
 
 
 def match_columns(
@@ -133,7 +133,7 @@ def _resolve_input(
     column = columns_by_name.get(name)
     if column is not None and column.length is None:
         return column, 0
-    item_match = _ITEM.fullmatch(name)
+    item_match = _LIST_ITEM_PATTERN.fullmatch(name)
     column = columns_by_name.get(item_match[1]) if item_match else None
     if item_match is None or column is None or column.length is None:
         return None

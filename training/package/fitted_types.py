@@ -16,14 +16,20 @@ import pyarrow.compute as pc
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr, fits_int64
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType, to_arrow
-from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, compute_column, output_types
+from tondo.training.package.columns import (
+    NUMERIC_DTYPES,
+    STRING_DTYPE,
+    MatrixColumn,
+    compute_column,
+    output_types,
+)
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.input_checks import check_table
 
-_BOOLS = {"true": 1, "false": 0}
+_BOOL_CODES = {"true": 1, "false": 0}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -35,20 +41,20 @@ class FamilyRows:
 
     def dtype(self, column: MatrixColumn) -> DType:
         """Infers a column's type."""
-        return infer(column.expr, output_types(self.plan))
+        return infer_dtype(column.expr, output_types(self.plan))
 
     def values(self, column: MatrixColumn) -> pa.Array:
         """Evaluates a column on the sample rows."""
         return compute_column(column.expr, output_types(self.plan), self.table)
 
-    def distinct(self, column: MatrixColumn) -> list[Any]:
+    def distinct_values(self, column: MatrixColumn) -> list[Any]:
         """Returns a column's distinct non-null values."""
         return list(pc.unique(self.values(column).drop_null()).to_pylist())
 
 
 def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
     """Converts a column to numbers. Raises BadInput if it contains non-numeric strings."""
-    if rows.dtype(column) != TEXT:
+    if rows.dtype(column) != STRING_DTYPE:
         return column
     numeric_column = replace(column, expr=column.expr.cast(float), categories=None)
     invalid_values = rows.values(column).filter(pc.is_null(rows.values(numeric_column))).drop_null()
@@ -82,16 +88,16 @@ def as_type(
     return column
 
 
-def as_texts(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
+def as_strings(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
     """Converts a column to strings. Raises BadInput unless it holds strings or integers."""
     dtype = rows.dtype(column)
-    if dtype not in (TEXT, "int"):
+    if dtype not in (STRING_DTYPE, "int"):
         raise BadInput(
             f"the model reads {column.name} as text, but the family has values of type {dtype}, "
             "whose string format is ambiguous",
             "Use columns= in model.py to produce the strings that the model was trained on.",
         )
-    return column if dtype == TEXT else replace(column, expr=column.expr.cast(str))
+    return column if dtype == STRING_DTYPE else replace(column, expr=column.expr.cast(str))
 
 
 def as_categories(
@@ -102,25 +108,33 @@ def as_categories(
     Raises BadInput if the column cannot hold these categories.
     """
     dtype, expr = rows.dtype(column), column.expr
-    if dtype == TEXT and all(isinstance(each, str) for each in categories):
+    if dtype == STRING_DTYPE and all(isinstance(each, str) for each in categories):
         return replace(column, categories=tuple(categories))
-    if dtype == TEXT and all(isinstance(each, bool) for each in categories):
+    if dtype == STRING_DTYPE and all(isinstance(each, bool) for each in categories):
         category_names = tuple(str(each).lower() for each in categories)
         return replace(column, expr=expr.lower(), categories=category_names)
-    if dtype == TEXT:
+    if dtype == STRING_DTYPE:
         dtype = "int" if all(isinstance(each, int) for each in categories) else "float"
         expr = expr.cast(dtype)
-    values = [_convert_category(each, dtype) if dtype in NUMERIC else None for each in categories]
+    values = [
+        _convert_category(each, dtype) if dtype in NUMERIC_DTYPES else None for each in categories
+    ]
     valid_values = [value for value in values if value is not None]
     if valid_values:
         table = pa.table({"value": pa.array(values, to_arrow(dtype))})
-        keys = compute_column(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
+        keys = compute_column(
+            _cast_to_string(Col("value"), dtype), {"value": dtype}, table
+        ).to_pylist()
         # A category that the column cannot hold still takes up its code.
         category_names = tuple(
             key or f"not {each!r}" for key, each in zip(keys, categories, strict=True)
         )
-        string_column = replace(column, expr=_as_text(expr, dtype), categories=category_names)
-        is_convertible = bool(rows.distinct(string_column)) or not rows.distinct(column)
+        string_column = replace(
+            column, expr=_cast_to_string(expr, dtype), categories=category_names
+        )
+        is_convertible = bool(rows.distinct_values(string_column)) or not rows.distinct_values(
+            column
+        )
         if is_convertible and len(set(category_names)) == len(category_names):
             return string_column
     raise BadInput(
@@ -131,14 +145,14 @@ def as_categories(
     )
 
 
-def _as_text(expr: Expr, dtype: DType) -> Expr:
+def _cast_to_string(expr: Expr, dtype: DType) -> Expr:
     return (expr + 0.0 if dtype == "float" else expr).cast(str)  # adding turns -0.0 into 0.0
 
 
 def _convert_category(category: Any, dtype: DType) -> float | None:
     """Converts a category to a numeric type, or returns None if that is not possible."""
     if isinstance(category, str):
-        category = _BOOLS.get(category.lower(), category)
+        category = _BOOL_CODES.get(category.lower(), category)
     with suppress(TypeError, ValueError, OverflowError):
         number = float(category)
         if dtype == "float":

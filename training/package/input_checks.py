@@ -14,7 +14,7 @@ from tondo.training.package.columns import (
     MatrixColumn,
     PrepareRows,
     PrepareTable,
-    Values,
+    RowValues,
     compile_row_converter,
     compute_column,
     error_types,
@@ -61,13 +61,13 @@ def with_row_checks(
     sources = [MatrixColumn(name, conversion.source) for name, conversion in conversions.items()]
     checks = list(zip(conversions.items(), error_types(plan, sources), strict=True))
 
-    def check(rows: Sequence[Values]) -> Any:
+    def check(rows: Sequence[RowValues]) -> Any:
         for index, ((name, conversion), error) in enumerate(checks):
             conversion.check(name, [row[index] for row in rows], error)
 
     check_sources = compile_row_converter(plan, sources, check)
 
-    def check_and_prepare(rows: Sequence[Values]) -> Matrix:
+    def check_and_prepare(rows: Sequence[RowValues]) -> Matrix:
         check_sources(rows)
         return prepare(rows)
 

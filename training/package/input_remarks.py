@@ -9,7 +9,7 @@ from typing import Any
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.training.package.columns import MatrixColumn, output_types
-from tondo.training.package.file_columns import is_generic, join_names
+from tondo.training.package.file_columns import is_generic_tensor_name, join_names
 from tondo.training.package.fitted_types import FamilyRows
 
 _MAX_UNKNOWN_FRACTION = 0.05
@@ -24,7 +24,7 @@ def position_warning(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor:
     if len(columns) != 1:
         column_list = join_names(column.name for column in columns)
         return f"the model has no input names, so columns are passed in this order: {column_list}"
-    if is_generic(tensor):
+    if is_generic_tensor_name(tensor):
         return ""
     (column,), name = columns, tensor.replace(":", "__")
     features = [
@@ -48,8 +48,10 @@ def unknown_categories_warning(
     unseen_counts = Counter(
         {value: count for value, count in counts.items() if value not in known_categories}
     )
-    normalized_categories = {_normalize(value) for value in known_categories}
-    has_near_match = any(_normalize(value) in normalized_categories for value in unseen_counts)
+    normalized_categories = {_normalize_category(value) for value in known_categories}
+    has_near_match = any(
+        _normalize_category(value) in normalized_categories for value in unseen_counts
+    )
     if not has_near_match and unseen_counts.total() <= _MAX_UNKNOWN_FRACTION * counts.total():
         return ""
     return (
@@ -58,5 +60,5 @@ def unknown_categories_warning(
     )
 
 
-def _normalize(value: object) -> str:
+def _normalize_category(value: object) -> str:
     return str(value).strip().casefold()

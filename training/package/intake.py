@@ -15,13 +15,13 @@ from tondo.features.errors import BadInput, DamagedData, NotFound, Unfinished
 from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.child import ask_child, with_retries
+from tondo.training.package.child import run_in_subprocess, with_retries
 from tondo.training.package.parity import with_edge_cases
-from tondo.training.package.reasons import reason
+from tondo.training.package.reasons import summarize_error
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure, read_booster
 
-KINDS = {
+FRAMEWORK_BY_SUFFIX = {
     ".ubj": "xgboost",
     ".json": "xgboost",
     ".onnx": "onnx",
@@ -33,7 +33,7 @@ KINDS = {
 """The framework for each file extension."""
 _ALL_SCORES = Answer("embedding", width=1)
 """An output description that makes a runtime return all of a row's scores."""
-_EXTREME = 1e30
+_EXTREME_VALUE = 1e30
 _TORCH_SUFFIXES = (".bin", ".ckpt", ".pt", ".pt2", ".pth")
 _TORCH_HINT = (
     "Export the network with torch.onnx.export, save it with mlflow.pytorch, or load it in a "
@@ -99,10 +99,10 @@ def ingest_model_file(path: Path, spec: ImportSpec) -> ExternalModel:
     if the file is damaged, malicious or expects different columns.
     """
     content = _check_in_child(path, orjson.dumps(asdict(spec)).decode())
-    return ExternalModel(KINDS[path.suffix.lower()], content)
+    return ExternalModel(FRAMEWORK_BY_SUFFIX[path.suffix.lower()], content)
 
 
-def inputs_of(path: Path) -> FileInputs:
+def read_file_inputs(path: Path) -> FileInputs:
     """Checks the structure of a model file in a child process, and reads its inputs.
 
     Raises the same errors as ``ingest_model_file``. A file that passes is safe to parse.
@@ -112,24 +112,25 @@ def inputs_of(path: Path) -> FileInputs:
 
 
 def _check_in_child(path: Path, *arguments: str) -> bytes:
-    if path.suffix.lower() not in KINDS:
+    if path.suffix.lower() not in FRAMEWORK_BY_SUFFIX:
         raise BadInput(
             f"{path.name} is not a supported type of model file",
             _TORCH_HINT
             if path.suffix.lower() in _TORCH_SUFFIXES
-            else f"Save the model as one of {', '.join(KINDS)}, or with joblib as .joblib.",
+            else f"Save the model as one of {', '.join(FRAMEWORK_BY_SUFFIX)}, or with "
+            "joblib as .joblib.",
         )
     if not path.is_file():
         raise NotFound(f"file {path} not found")
     try:
         return with_retries(
-            lambda: ask_child(f"{__name__}:_in_child", str(path.absolute()), *arguments)
+            lambda: run_in_subprocess(f"{__name__}:_in_child", str(path.absolute()), *arguments)
         )
     except Unfinished as error:
         raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
         hint = error.hint or "Resave the model with its original library. Nothing was registered."
-        if KINDS[path.suffix.lower()] == "torch" and "module" in error.what:
+        if FRAMEWORK_BY_SUFFIX[path.suffix.lower()] == "torch" and "module" in error.what:
             hint = _TORCH_HINT
         raise DamagedData(
             f"{path.name} was rejected: {error.what.replace(path.name, 'it', 1)}",
@@ -139,13 +140,13 @@ def _check_in_child(path: Path, *arguments: str) -> bytes:
 
 def read_input_names(path: Path) -> list[str]:
     """Reads a model file's input names. Call this only in a child process."""
-    kind = KINDS[path.suffix.lower()]
+    kind = FRAMEWORK_BY_SUFFIX[path.suffix.lower()]
     if kind == "onnx":
         from tondo.training.package.onnx_inputs import named_inputs
 
         return named_inputs(path.read_bytes())
     if kind == "lightgbm":
-        return lightgbm_files.field(path.read_text("utf-8", "replace"), "feature_names")
+        return lightgbm_files.read_field(path.read_text("utf-8", "replace"), "feature_names")
     if kind != "xgboost":
         return []
     try:
@@ -159,7 +160,7 @@ def inspect_model_file(path: Path) -> FileInputs:
 
     Call this only in a child process.
     """
-    kind, names = KINDS[path.suffix.lower()], read_input_names(path)
+    kind, names = FRAMEWORK_BY_SUFFIX[path.suffix.lower()], read_input_names(path)
     count = len(names)
     _reject_unsupported(kind, path)
     if kind == "onnx":
@@ -182,7 +183,7 @@ def verify_model_file(path: Path, spec: ImportSpec) -> bytes:
 
     Call this only in a child process.
     """
-    kind = KINDS[path.suffix.lower()]
+    kind = FRAMEWORK_BY_SUFFIX[path.suffix.lower()]
     if spec.fill is not None and kind != "onnx":
         raise DamagedData(f"{kind} models handle missing values natively", "Remove --fill.")
     with tempfile.TemporaryDirectory() as folder:
@@ -204,7 +205,7 @@ def _write_native(framework: str, path: Path, file: Path, spec: ImportSpec) -> N
 
         learner = read_booster(path)["learner"]
         categorical_indexes = {index for index, size in enumerate(spec.categories) if size}
-        if xgboost_files.category_splits(learner) - categorical_indexes:
+        if xgboost_files.categorical_input_indexes(learner) - categorical_indexes:
             raise DamagedData(
                 "it splits by category but does not store the category names",
                 "Train on pandas categoricals with XGBoost 3.1 or later, which saves the names.",
@@ -213,7 +214,7 @@ def _write_native(framework: str, path: Path, file: Path, spec: ImportSpec) -> N
         convert_booster(path, file, classes if class_count_matches else (), spec.rounds)
     elif framework == "lightgbm":
         text = path.read_text("utf-8")
-        class_count_matches = lightgbm_files.field(text, "num_tree_per_iteration") == [
+        class_count_matches = lightgbm_files.read_field(text, "num_tree_per_iteration") == [
             str(len(classes))
         ]
         file.write_bytes(
@@ -225,9 +226,9 @@ def _write_native(framework: str, path: Path, file: Path, spec: ImportSpec) -> N
 
 def _validate_onnx(path: Path, folder: Path, spec: ImportSpec) -> bytes:
     """Merges an ONNX model's inputs into one, validates it, and returns its bytes."""
-    from tondo.training.package.onnx_inputs import with_one_input
+    from tondo.training.package.onnx_inputs import with_single_input
 
-    content = with_one_input(path.read_bytes(), spec.columns, spec.missing_texts)
+    content = with_single_input(path.read_bytes(), spec.columns, spec.missing_texts)
     merged_path = folder / path.name  # errors name the file
     merged_path.write_bytes(content)
     check_structure("onnx", merged_path, spec.columns)
@@ -235,7 +236,7 @@ def _validate_onnx(path: Path, folder: Path, spec: ImportSpec) -> bytes:
 
 
 def _write_onnx(path: Path, file: Path, spec: ImportSpec) -> None:
-    from tondo.training.package.onnx_models import with_classes, with_fill, with_scores_last
+    from tondo.training.package.onnx_models import with_classes, with_imputer, with_scores_last
 
     answer = spec.answer
     content = with_scores_last(_validate_onnx(path, file.parent, spec), answer, spec.outputs)
@@ -244,7 +245,7 @@ def _write_onnx(path: Path, file: Path, spec: ImportSpec) -> None:
         _required_fill_values(path, file.parent, spec) if spec.fills_as_needed else spec.fill
     )
     if fill_values is not None and not np.isnan(fill_values).all():
-        content = with_fill(content, fill_values)
+        content = with_imputer(content, fill_values)
         file.write_bytes(content)
     row = np.zeros((1, spec.columns), np.float32)
     width = _predict(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
@@ -262,7 +263,7 @@ def _required_fill_values(path: Path, folder: Path, spec: ImportSpec) -> tuple[f
 
     fill_values = np.array(spec.fill, np.float32)
     is_integer = np.array(
-        [each.is_whole for each in input_columns(path.read_bytes(), len(fill_values))]
+        [each.is_integral for each in input_columns(path.read_bytes(), len(fill_values))]
     )
     rows = np.tile(fill_values, (len(fill_values), 1))
     np.fill_diagonal(rows, np.where(is_integer, fill_values, np.nan))
@@ -298,7 +299,7 @@ def _smoke_test(runtime: Runtime, spec: ImportSpec) -> None:
         raise _width_error(scores.size // len(matrix), answer)
     # Skip extreme rows: they would corrupt every score of a model that mixes rows in a batch.
     incomplete_rows = matrix[
-        np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)
+        np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME_VALUE).any(axis=1)
     ]
     if not np.isfinite(_predict(runtime, incomplete_rows)).all():
         raise DamagedData(
@@ -314,7 +315,7 @@ def _predict(runtime: Runtime, matrix: Matrix) -> Floats:
         return runtime.predict(matrix)
     except Exception as error:  # each library raises different error types
         if "unknown category" not in str(error).lower():
-            raise DamagedData(f"it cannot predict: {reason(error)}") from error
+            raise DamagedData(f"it cannot predict: {summarize_error(error)}") from error
         raise DamagedData(
             "the model's OneHotEncoder fails on unknown or missing categories",
             "Fit the encoder with handle_unknown='ignore', or import the pipeline via joblib.",

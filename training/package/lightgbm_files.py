@@ -14,16 +14,16 @@ import orjson
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
+from tondo.training.package.columns import NUMERIC_DTYPES, STRING_DTYPE, MatrixColumn
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 
-_TREE, _END = "\nTree=", "\nend of trees"
+_TREE_MARKER, _END_MARKER = "\nTree=", "\nend of trees"
 _SCORE_FIELDS = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
-_ONE_VS_ALL = ("multiclassova", "multiclass_ova", "ova", "ovr")
+_ONE_VS_ALL_OBJECTIVES = ("multiclassova", "multiclass_ova", "ova", "ovr")
 _MAX_FLOAT32 = float(np.finfo(np.float32).max)
 
 
-def field(text: str, name: str) -> list[str]:
+def read_field(text: str, name: str) -> list[str]:
     """Returns the values on the first ``name=…`` line, or [] if there is no such line."""
     line = re.search(rf"^{name}=(.*)$", text, re.MULTILINE)
     return [word for word in line[1].strip().split(" ") if word] if line else []
@@ -32,12 +32,12 @@ def field(text: str, name: str) -> list[str]:
 def quantile_levels(text: str) -> list[float]:
     """Returns a quantile model's level as a one-item list, or [] for other models."""
     level = re.search(r"^\[alpha: ([\d.]+)\]", text, re.MULTILINE)
-    return [float(level[1])] if level and field(text, "objective")[:1] == ["quantile"] else []
+    return [float(level[1])] if level and read_field(text, "objective")[:1] == ["quantile"] else []
 
 
 def check_objective(objective: object, answer: Answer) -> None:
     """Rejects one-vs-all objectives for multiclass families, raising BadInput."""
-    if objective in _ONE_VS_ALL and answer.kind == "classes":
+    if objective in _ONE_VS_ALL_OBJECTIVES and answer.kind == "classes":
         raise BadInput(
             f"the model's objective {objective} scores classes independently, so its "
             "probabilities do not add up to 1",
@@ -51,7 +51,7 @@ def split_thresholds(text: str) -> dict[int, Floats]:
     thresholds = defaultdict(set)
     for tree in _split_sections(text)[1]:
         names = ("split_feature", "threshold", "decision_type")
-        for index, threshold, kind in zip(*(field(tree, name) for name in names), strict=True):
+        for index, threshold, kind in zip(*(read_field(tree, name) for name in names), strict=True):
             if not int(kind) & 1 and abs(float(threshold)) < _MAX_FLOAT32:
                 thresholds[int(index)].add(float(threshold))
     return {index: np.array(sorted(values)) for index, values in thresholds.items()}
@@ -71,7 +71,7 @@ def stored_categories(
     category_lists: list[list[Any]] = (orjson.loads(line[1]) if line else None) or []
     if not category_lists:
         return {}
-    ranges = field(text, "feature_infos")
+    ranges = read_field(text, "feature_infos")
     categorical_inputs = [
         index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"
     ]
@@ -84,13 +84,13 @@ def stored_categories(
         column = columns[index]
         if not _could_be_codes(ranges[index], len(categories)):
             return False
-        if column is None or rows.dtype(column) not in (*NUMERIC, TEXT):
+        if column is None or rows.dtype(column) not in (*NUMERIC_DTYPES, STRING_DTYPE):
             return column is None and fraction < 0
         try:
             category_column = as_categories(column, categories, rows)
         except BadInput:
             return False
-        values = set(rows.distinct(category_column))
+        values = set(rows.distinct_values(category_column))
         return len(values.intersection(category_column.categories or ())) > fraction * max(
             len(values), 1
         )
@@ -209,7 +209,7 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
         round_starts = range(0, len(trees), len(indexes))
         trees = [trees[start + index] for start in round_starts for index in indexes]
     elif list(indexes) == [0]:
-        if (objective := field(header, "objective")[0]) not in ("binary", "cross_entropy"):
+        if (objective := read_field(header, "objective")[0]) not in ("binary", "cross_entropy"):
             raise DamagedData(
                 f"its objective {objective} has no class 0", "Remove --positive-class."
             )
@@ -217,7 +217,9 @@ def rewrite_model(text: str, indexes: Sequence[int] = ()) -> str:
             trees = [_map_field(tree, name, lambda value: -value) for tree in trees]
     header = re.sub(r"\ntree_sizes=.*", "", header)  # offsets of the trees, which are optional
     return (
-        header + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + footer
+        header
+        + "".join(f"{_TREE_MARKER}{number}\n{tree}" for number, tree in enumerate(trees))
+        + footer
     )
 
 
@@ -226,12 +228,14 @@ def _round_threshold(threshold: float) -> float:
 
 
 def _map_field(tree: str, name: str, transform: Callable[[float], float]) -> str:
-    line = f"{name}=" + " ".join(f"{transform(float(word)):.17g}" for word in field(tree, name))
+    line = f"{name}=" + " ".join(
+        f"{transform(float(word)):.17g}" for word in read_field(tree, name)
+    )
     return re.sub(rf"^{name}=.*$", line, tree, flags=re.MULTILINE)
 
 
 def _split_sections(text: str) -> tuple[str, list[str], str]:
     """Splits a model file into its header, tree bodies and footer."""
-    body, end_marker, footer = text.partition(_END)
-    header, *trees = body.split(_TREE)
+    body, end_marker, footer = text.partition(_END_MARKER)
+    header, *trees = body.split(_TREE_MARKER)
     return header, [tree.partition("\n")[2] for tree in trees], end_marker + footer

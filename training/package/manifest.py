@@ -10,14 +10,14 @@ from typing import Any
 import orjson
 
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.serial import canonical, from_data, to_data
+from tondo.features.definitions.serial import from_data, to_canonical_json, to_data
 from tondo.features.errors import DamagedData
-from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_on_tzdata_mismatch
+from tondo.features.language.zones import TZDATA_VERSION, uses_zones, warn_on_tzdata_mismatch
 from tondo.training.package.answer import Answer, parse_answer
-from tondo.training.package.columns import OTHER, MatrixColumn
+from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn
 from tondo.training.package.conversions import Conversion
 
-FORMATS = (1, 2, 3)
+SUPPORTED_FORMATS = (1, 2, 3)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
@@ -55,18 +55,18 @@ class Manifest:
     answer: Answer
     parity: Parity
     primary_metric: str
-    tzdata: str = DATABASE_VERSION
+    tzdata: str = TZDATA_VERSION
     """The version of the time zone database in training; stored only if ``in_zone`` is used."""
 
     @property
     def _needs_format_3(self) -> bool:
         has_other_category = any(
-            (column.categories or ("",))[-1] == OTHER for column in self.columns
+            (column.categories or ("",))[-1] == OTHER_CATEGORY for column in self.columns
         )
         return has_other_category or self.framework == "python"
 
     def data(self) -> dict[str, Any]:
-        """Serializes the manifest to JSON data for ``manifest_of``."""
+        """Serializes the manifest to JSON data for ``parse_manifest``."""
         is_numeric_only = all(
             input_column.categories is None and input_column.tokenizer is None
             for input_column in self.columns
@@ -79,17 +79,17 @@ class Manifest:
             "output": self.answer.kind,
             **output_fields,
             "plan": to_data(self.plan),
-            "columns": [column_data(column) for column in self.columns],
+            "columns": [serialize_column(column) for column in self.columns],
             "parity": asdict(self.parity),
         }
         if conversions := {
-            c.name: _conversion_data(c.conversion) for c in self.columns if c.conversion
+            c.name: _serialize_conversion(c.conversion) for c in self.columns if c.conversion
         }:
             data["conversions"] = conversions
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
-def column_data(column: MatrixColumn) -> list[Any]:
+def serialize_column(column: MatrixColumn) -> list[Any]:
     """Serializes a column, omitting trailing None fields so that older digests stay valid."""
     data = [column.name, to_data(column.expr), column.length, column.categories, column.tokenizer]
     while data[-1] is None:
@@ -97,7 +97,7 @@ def column_data(column: MatrixColumn) -> list[Any]:
     return data
 
 
-def _conversion_data(conversion: Conversion) -> dict[str, Any]:
+def _serialize_conversion(conversion: Conversion) -> dict[str, Any]:
     data = {field.name: getattr(conversion, field.name) for field in fields(conversion)}
     if not conversion.allows_rounding:  # keeps the digests of packages without this field
         del data["allows_rounding"]
@@ -113,9 +113,9 @@ _STRING_FIELDS = (
 )
 
 
-def manifest_of(data: Mapping[str, Any]) -> Manifest:
+def parse_manifest(data: Mapping[str, Any]) -> Manifest:
     """Parses the result of ``Manifest.data``. Raises DamagedData if it is invalid."""
-    if not isinstance(data, Mapping) or data.get("format") not in FORMATS:
+    if not isinstance(data, Mapping) or data.get("format") not in SUPPORTED_FORMATS:
         raise DamagedData(
             "unsupported package manifest format",
             "Upgrade Tondo if a newer version created the package. Otherwise, retrain the model.",
@@ -130,11 +130,11 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
             for column in data["columns"]
         )
         attributes = {name: data[name] for name in _STRING_FIELDS}
-        plan, parity = stored_plan(data["plan"]), Parity(**data["parity"])
+        plan, parity = parse_stored_plan(data["plan"]), Parity(**data["parity"])
         answer = parse_answer(data)
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
-    attributes["tzdata"] = data.get("tzdata", DATABASE_VERSION)
+    attributes["tzdata"] = data.get("tzdata", TZDATA_VERSION)
     warn_on_tzdata_mismatch(attributes["family"], attributes["tzdata"])
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **attributes)
 
@@ -150,9 +150,9 @@ def _parse_column(
     return MatrixColumn(name, from_data(expr), length, category_names, tokenizer)
 
 
-def stored_plan(data: Any) -> ServicePlan:
+def parse_stored_plan(data: Any) -> ServicePlan:
     """Parses a service plan. Results are cached, so models share identical plans."""
-    return _parse_plan(canonical(data))
+    return _parse_plan(to_canonical_json(data))
 
 
 @functools.lru_cache(maxsize=1_024)

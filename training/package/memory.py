@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import psutil
 
 from tondo.training.package.columns import PrepareRows
-from tondo.training.package.digest import files_of
+from tondo.training.package.digest import list_files
 from tondo.training.package.package import Package, load_package
 from tondo.training.package.runtimes import Runtime
 from tondo.training.package.samples import to_serving_rows
@@ -18,7 +18,7 @@ from tondo.training.package.samples import to_serving_rows
 _MAX_COPIES = 32
 _TARGET_BYTES = 32 << 20
 _MIN_BYTES = 4_096
-_PROFILE_ROWS, _BATCHES = 200, 5
+_PROFILE_ROWS, _PROFILE_BATCHES = 200, 5
 _TIME_BUDGET_NS = 500_000_000
 """The time budget for profiling a slow model."""
 
@@ -30,7 +30,7 @@ def release_memory() -> None:
         trim(0)
 
 
-def resident_bytes(package: Package) -> int:
+def measure_resident_bytes(package: Package) -> int:
     """Measures the resident memory of one additional model instance (at least one page).
 
     Averages over several copies of a small model, because a single one may fit into pages that the
@@ -44,13 +44,13 @@ def resident_bytes(package: Package) -> int:
         runtime = package_copy.open_runtime()
         package_copy.warm(runtime)
         if runtime.is_apart:
-            return runtime.own_bytes()
+            return runtime.process_memory_bytes()
         copies.append((package_copy.prepare, runtime))
         rss_after = process.memory_info().rss
     return max((rss_after - rss_before) // len(copies), _MIN_BYTES)
 
 
-def profile_of(package: Package) -> dict[str, float]:
+def profile_package(package: Package) -> dict[str, float]:
     """Measures package size and median CPU time per row (µs), unbatched and batched."""
     rows = to_serving_rows(package.plan, package.samples().slice(0, _PROFILE_ROWS))
     runtime = package.shared_runtime()
@@ -67,9 +67,9 @@ def profile_of(package: Package) -> dict[str, float]:
                 break
         return statistics.median(durations) / 1e3
 
-    size = sum(file.stat().st_size for file in files_of(package.path))
+    size = sum(file.stat().st_size for file in list_files(package.path))
     return {
         "row_us": median_us([[row] for row in rows]),
-        "batch_row_us": median_us([rows] * _BATCHES),
+        "batch_row_us": median_us([rows] * _PROFILE_BATCHES),
         "package_bytes": float(size),
     }

@@ -16,16 +16,21 @@ import yaml
 
 from tondo.features.errors import BadInput, DamagedData
 
-ARCHIVE = ".mlflow"
+ARCHIVE_SUFFIX = ".mlflow"
 """The suffix of an archived MLflow model folder."""
-_DATA_ARCHIVE = ".mlflow-data"
+_DATA_ARCHIVE_SUFFIX = ".mlflow-data"
 """The suffix of a data-only model archive, which needs no permission to run code."""
 _DATA_SUFFIXES = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
-_SIGNATURE, _MODEL = "tondo-signature.json", "model"
-CODE = "mlflow-code"
+_SIGNATURE_FILE, _MODEL_FILE = "tondo-signature.json", "model"
+MLFLOW_CODE_FOLDER = "mlflow-code"
 """The folder for the modules that were logged with ``code_paths``, which a pickle may need."""
 _SAVE_AGAIN_HINT = "Save the model again with MLflow, or import the model file itself."
-_FILES = {"xgboost": "data", "lightgbm": "data", "onnx": "data", "sklearn": "pickled_model"}
+_FILE_KEY_BY_FLAVOR = {
+    "xgboost": "data",
+    "lightgbm": "data",
+    "onnx": "data",
+    "sklearn": "pickled_model",
+}
 """The MLmodel key that holds the filename, for each single-file flavor."""
 _XGBOOST_OPTIONS = (
     "approx_contribs", "base_margin", "iteration_range", "ntree_limit", "output_margin",
@@ -43,8 +48,8 @@ class MlflowSettings:
 
     ``columns`` and ``types`` come from the input signature, and ``outputs`` from the output
     signature. ``method`` is the scikit-learn method to call. ``rounds`` is the number of XGBoost
-    rounds to use: 0 for all, None for the best iteration. With ``has_code``, the ``CODE`` folder is
-    next to the file.
+    rounds to use: 0 for all, None for the best iteration. With ``has_code``, the
+    ``MLFLOW_CODE_FOLDER`` folder is next to the file.
     """
 
     columns: tuple[str, ...] = ()
@@ -66,8 +71,10 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
         metadata = yaml.safe_load((folder / "MLmodel").read_text())
         _check_layout(metadata)
         flavors = metadata["flavors"]
-        flavor = next((name for name in _FILES if name in flavors), None)
-        file = None if flavor is None else folder / str(flavors[flavor][_FILES[flavor]])
+        flavor = next((name for name in _FILE_KEY_BY_FLAVOR if name in flavors), None)
+        file = (
+            None if flavor is None else folder / str(flavors[flavor][_FILE_KEY_BY_FLAVOR[flavor]])
+        )
         settings = None if flavor is None else _parse_settings(metadata, flavor)
         code_folder = None if flavor is None else flavors[flavor].get("code")
     except FileNotFoundError:
@@ -87,7 +94,7 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
                 "Log the model as an mlflow.pyfunc.PythonModel, or import the model file itself.",
             )
         zip_path = shutil.make_archive(str(scratch / "model"), "zip", folder)
-        return Path(zip_path).rename(scratch / f"model{ARCHIVE}")
+        return Path(zip_path).rename(scratch / f"model{ARCHIVE_SUFFIX}")
     if folder.resolve() not in file.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} references a file outside of its folder")
     modules = (
@@ -99,13 +106,14 @@ def pack_mlflow_model(folder: Path, scratch: Path) -> Path:
     if settings == MlflowSettings() or not file.is_file():
         return file
     archive_path = (
-        scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA_SUFFIXES else ARCHIVE}"
+        scratch
+        / f"{file.stem}{_DATA_ARCHIVE_SUFFIX if file.suffix in _DATA_SUFFIXES else ARCHIVE_SUFFIX}"
     )
     with ZipFile(archive_path, "w", strict_timestamps=False) as archive:
-        archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(settings)}))
-        archive.write(file, _MODEL)
+        archive.writestr(_SIGNATURE_FILE, json.dumps({"file": file.name, **asdict(settings)}))
+        archive.write(file, _MODEL_FILE)
         for name, module in modules.items():
-            archive.write(module, f"{CODE}/{name}")
+            archive.write(module, f"{MLFLOW_CODE_FOLDER}/{name}")
     return archive_path
 
 
@@ -185,25 +193,27 @@ def unpack_model(file: Path) -> Iterator[tuple[Path, MlflowSettings]]:
     Any other file is returned as it is. Raises DamagedData.
     """
     with TemporaryDirectory(prefix="tondo-mlflow-") as directory:
-        is_archive = file.suffix in (ARCHIVE, _DATA_ARCHIVE) and is_zipfile(file)
-        yield _extract(file, Path(directory)) if is_archive else (file, MlflowSettings())
+        is_archive = file.suffix in (ARCHIVE_SUFFIX, _DATA_ARCHIVE_SUFFIX) and is_zipfile(file)
+        yield _extract_archive(file, Path(directory)) if is_archive else (file, MlflowSettings())
 
 
-def _extract(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
+def _extract_archive(file: Path, folder: Path) -> tuple[Path, MlflowSettings]:
     try:
         with ZipFile(file) as archive:
-            if _SIGNATURE not in archive.namelist():
+            if _SIGNATURE_FILE not in archive.namelist():
                 return file, MlflowSettings()
             if any(member.compress_type != ZIP_STORED for member in archive.infolist()):
                 raise ValueError("compressed archives are not supported")
-            metadata = json.loads(archive.read(_SIGNATURE))
+            metadata = json.loads(archive.read(_SIGNATURE_FILE))
             model = folder / Path(metadata["file"]).name
-            if file.suffix == _DATA_ARCHIVE and model.suffix not in _DATA_SUFFIXES:
+            if file.suffix == _DATA_ARCHIVE_SUFFIX and model.suffix not in _DATA_SUFFIXES:
                 raise ValueError(f"{model.name} is not a data-only format")
-            with archive.open(_MODEL) as source, model.open("wb") as target:
+            with archive.open(_MODEL_FILE) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
-            code_files = [name for name in archive.namelist() if name.startswith(f"{CODE}/")]
-            if code_files and file.suffix == _DATA_ARCHIVE:
+            code_files = [
+                name for name in archive.namelist() if name.startswith(f"{MLFLOW_CODE_FOLDER}/")
+            ]
+            if code_files and file.suffix == _DATA_ARCHIVE_SUFFIX:
                 raise ValueError("a data-only archive must not contain code")
             archive.extractall(folder, code_files)
             rounds = metadata.get("rounds")  # clients of earlier releases send only the columns

@@ -17,11 +17,11 @@ from google.protobuf.message import DecodeError
 from onnx import TensorProto, helper, numpy_helper
 
 from tondo.features.errors import DamagedData
-from tondo.training.package.columns import OTHER
+from tondo.training.package.columns import OTHER_CATEGORY
 
-_MATRIX = "tondo_matrix"
-UNSEEN = "tondo: any other text"
-_TEXT_LISTS = ("cats_strings", "keys_strings")
+_MATRIX_INPUT_NAME = "tondo_matrix"
+UNSEEN_CATEGORY = "tondo: any other text"
+_VOCABULARY_ATTRIBUTES = ("cats_strings", "keys_strings")
 _TEXT_PARSING_OPS = (
     "RegexFullMatch",
     "StringNormalizer",
@@ -29,8 +29,8 @@ _TEXT_PARSING_OPS = (
     "TfIdfVectorizer",
     "Tokenizer",
 )
-_FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
-_WIDE_INTEGERS = (TensorProto.INT32, TensorProto.INT64, TensorProto.UINT32, TensorProto.UINT64)
+_FLOAT_TYPES = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
+_WIDE_INTEGER_TYPES = (TensorProto.INT32, TensorProto.INT64, TensorProto.UINT32, TensorProto.UINT64)
 _PASSTHROUGH_OPS = (
     "ArrayFeatureExtractor",
     "Flatten",
@@ -44,7 +44,7 @@ _PASSTHROUGH_OPS = (
     "Unsqueeze",
 )
 """Operators that pass on values of their first input unchanged."""
-_READS_FLOAT32 = ("LinearClassifier", "Scaler", "SVMClassifier", "TreeEnsembleClassifier")
+_FLOAT32_INPUT_OPS = ("LinearClassifier", "Scaler", "SVMClassifier", "TreeEnsembleClassifier")
 """Operators that accept integers, and convert them to float32 first."""
 PICKLE_HINT = "Import the scikit-learn pipeline itself, saved with joblib."
 
@@ -62,9 +62,9 @@ class InputColumn:
     read_as: str = ""
 
     @property
-    def is_whole(self) -> bool:
+    def is_integral(self) -> bool:
         """Whether the column holds integers or bools, which cannot be missing."""
-        return self.texts is None and self.element_type not in _FLOATS
+        return self.texts is None and self.element_type not in _FLOAT_TYPES
 
     @property
     def dtype(self) -> str:
@@ -83,7 +83,7 @@ class InputColumn:
     @property
     def categories(self) -> tuple[str, ...]:
         """The known strings, followed by the catch-all category."""
-        return (*(self.texts or ()), OTHER)
+        return (*(self.texts or ()), OTHER_CATEGORY)
 
 
 def graph_inputs(graph: Any) -> list[Any]:
@@ -119,18 +119,18 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     inputs = graph_inputs(graph)
     names = {entry.name: _column_names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
     vocabularies = _collect_vocabularies(
-        graph, {e.name: names[e.name] for e in inputs if _is_text(e)}
+        graph, {e.name: names[e.name] for e in inputs if _is_string_input(e)}
     )
     float_cast_types = {
         e.name: _float_cast_type(graph, e.name)
         for e in inputs
-        if _element_type(e) in _WIDE_INTEGERS
+        if _element_type(e) in _WIDE_INTEGER_TYPES
     }
     return [
         InputColumn(
             name,
             _element_type(entry),
-            tuple(sorted(vocabularies[name])) if _is_text(entry) else None,
+            tuple(sorted(vocabularies[name])) if _is_string_input(entry) else None,
             float_cast_types.get(entry.name, ""),
         )
         for entry in inputs
@@ -138,7 +138,7 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     ]
 
 
-def fills_empty_texts(content: bytes) -> bool:
+def imputes_empty_strings(content: bytes) -> bool:
     """Returns whether the model appears to impute "" as a missing string."""
     graph = onnx.load_model_from_string(content).graph
     attributes = [attr for node in graph.node for attr in node.attribute]
@@ -149,7 +149,7 @@ def fills_empty_texts(content: bytes) -> bool:
     return any(list(strings) == [b""] for strings in string_lists)
 
 
-def with_one_input(
+def with_single_input(
     content: bytes,
     width: int,
     missing_markers: Mapping[str, str] | None = None,
@@ -166,7 +166,7 @@ def with_one_input(
         return content
     model = onnx.load_model_from_string(content)
     graph, inputs = model.graph, graph_inputs(model.graph)
-    if len(inputs) == 1 and columns[0].is_float32 and len(_shape(inputs[0])) != 1:
+    if len(inputs) == 1 and columns[0].is_float32 and len(_input_shape(inputs[0])) != 1:
         return content
     builder, remaining_columns = _InputBuilder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
@@ -174,7 +174,7 @@ def with_one_input(
         builder.feed(entry, remaining_columns[:count], missing_markers or {})
         del remaining_columns[:count]
     kind = TensorProto.DOUBLE if is_exact else TensorProto.FLOAT
-    matrix_input = helper.make_tensor_value_info(_MATRIX, kind, [None, len(columns)])
+    matrix_input = helper.make_tensor_value_info(_MATRIX_INPUT_NAME, kind, [None, len(columns)])
     initializer_inputs = [entry for entry in graph.input if entry not in inputs]
     nodes = [*builder.nodes, *graph.node]
     del graph.input[:], graph.node[:]
@@ -208,11 +208,11 @@ class _InputBuilder:
         missing_markers: Mapping[str, str],
     ) -> None:
         """Adds the nodes that build a graph input from (matrix index, column) pairs."""
-        is_flat = len(_shape(graph_input)) == 1
-        if not _is_text(graph_input):
+        is_flat = len(_input_shape(graph_input)) == 1
+        if not _is_string_input(graph_input):
             values = self._gather([index for index, _ in columns], is_flat)
             if columns[0][1].read_as:
-                values = self._cap(values, np.iinfo(columns[0][1].dtype).max)
+                values = self._clip_to_max(values, np.iinfo(columns[0][1].dtype).max)
             self.nodes.append(
                 helper.make_node(
                     "Cast", [values], [graph_input.name], to=_element_type(graph_input)
@@ -221,35 +221,35 @@ class _InputBuilder:
             return
         string_tensors = []
         for index, column in columns:
-            table = [*(column.texts or ()), UNSEEN, missing_markers.get(column.name, "")]
-            code = self._node("Cast", self._gather([index], is_flat), to=TensorProto.FLOAT)
-            last_code = self._constant(np.array(len(table) - 1, np.float32))
-            code = self._node("Where", self._node("IsNaN", code), last_code, code)
-            code = self._node("Cast", code, to=TensorProto.INT64)
+            table = [*(column.texts or ()), UNSEEN_CATEGORY, missing_markers.get(column.name, "")]
+            code = self._add_node("Cast", self._gather([index], is_flat), to=TensorProto.FLOAT)
+            last_code = self._add_constant(np.array(len(table) - 1, np.float32))
+            code = self._add_node("Where", self._add_node("IsNaN", code), last_code, code)
+            code = self._add_node("Cast", code, to=TensorProto.INT64)
             string_tensors.append(
-                self._node("Gather", self._constant(np.array(table, object)), code)
+                self._add_node("Gather", self._add_constant(np.array(table, object)), code)
             )
         self.nodes.append(
             helper.make_node("Concat", string_tensors, [graph_input.name], axis=0 if is_flat else 1)
         )
 
-    def _cap(self, values: str, max_value: int) -> str:
+    def _clip_to_max(self, values: str, max_value: int) -> str:
         """Clips values so that float rounding cannot overflow the integer type."""
         overflow, zero = np.array([max_value + 1.0, 0.0], self._dtype)
-        limit = self._constant(np.array(np.nextafter(overflow, zero)))
-        return self._node("Where", self._node("Greater", values, limit), limit, values)
+        limit = self._add_constant(np.array(np.nextafter(overflow, zero)))
+        return self._add_node("Where", self._add_node("Greater", values, limit), limit, values)
 
     def _gather(self, indexes: Sequence[int], is_flat: bool) -> str:
         selection = np.array(indexes[0] if is_flat else indexes, np.int64)
-        return self._node("Gather", _MATRIX, self._constant(selection), axis=1)
+        return self._add_node("Gather", _MATRIX_INPUT_NAME, self._add_constant(selection), axis=1)
 
-    def _constant(self, values: Any) -> str:
-        name = f"{_MATRIX}_constant_{len(self._graph.initializer)}"
+    def _add_constant(self, values: Any) -> str:
+        name = f"{_MATRIX_INPUT_NAME}_constant_{len(self._graph.initializer)}"
         self._graph.initializer.append(numpy_helper.from_array(values, name))
         return name
 
-    def _node(self, operator: str, *inputs: str, **attributes: Any) -> str:
-        name = f"{_MATRIX}_value_{len(self.nodes)}"
+    def _add_node(self, operator: str, *inputs: str, **attributes: Any) -> str:
+        name = f"{_MATRIX_INPUT_NAME}_value_{len(self.nodes)}"
         self.nodes.append(helper.make_node(operator, list(inputs), [name], **attributes))
         return name
 
@@ -258,13 +258,13 @@ def _float_cast_type(graph: Any, name: str) -> str:
     """Returns the widest float type an integer input is cast to, or "" if used uncast."""
     aliases, dtype = {name}, "float32"
     for node in graph.node:
-        if aliases.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
+        if aliases.isdisjoint(node.input) or node.op_type in ("Shape", *_FLOAT32_INPUT_OPS):
             continue
         target = next((attr.i for attr in node.attribute if attr.name == "to"), None)
         is_passthrough = node.op_type in _PASSTHROUGH_OPS and aliases.isdisjoint(node.input[1:])
         if is_passthrough or node.op_type == "Concat":
             aliases.update(node.output)
-        elif node.op_type != "Cast" or target not in _FLOATS:
+        elif node.op_type != "Cast" or target not in _FLOAT_TYPES:
             return ""
         elif target == TensorProto.DOUBLE:
             dtype = "float64"
@@ -296,11 +296,15 @@ def _collect_vocabularies(graph: Any, inputs: Mapping[str, Sequence[str]]) -> di
                 f"{node.op_type}, but string inputs to ONNX models must be categories",
                 PICKLE_HINT,
             )
-        string_lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]
+        string_lists = [
+            attributes[name].strings for name in _VOCABULARY_ATTRIBUTES if name in attributes
+        ]
         string_lists += [constants[name].string_data for name in node.input if name in constants]
         for column in columns:
             vocabulary[column].update(text.decode() for strings in string_lists for text in strings)
-        is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
+        is_encoder = "values_strings" not in attributes and attributes.keys() & {
+            *_VOCABULARY_ATTRIBUTES
+        }
         if not is_encoder and node.op_type not in ("Equal", "Shape"):
             output_sources = _trace_columns(node, input_sources, constants) or [columns]
             sources |= dict.fromkeys(node.output, output_sources)
@@ -326,7 +330,7 @@ def _trace_columns(
 
 def _column_names(graph_input: Any, default_width: int) -> list[str]:
     """Returns an input's column names, assuming ``default_width`` columns if it declares none."""
-    shape = _shape(graph_input)
+    shape = _input_shape(graph_input)
     width = 1 if len(shape) == 1 else (shape[1] if shape else 0) or default_width
     return (
         [graph_input.name]
@@ -335,7 +339,7 @@ def _column_names(graph_input: Any, default_width: int) -> list[str]:
     )
 
 
-def _shape(graph_input: Any) -> list[int]:
+def _input_shape(graph_input: Any) -> list[int]:
     return [size.dim_value for size in graph_input.type.tensor_type.shape.dim]
 
 
@@ -343,5 +347,5 @@ def _element_type(graph_input: Any) -> int:
     return int(graph_input.type.tensor_type.elem_type)
 
 
-def _is_text(graph_input: Any) -> bool:
+def _is_string_input(graph_input: Any) -> bool:
     return bool(_element_type(graph_input) == TensorProto.STRING)

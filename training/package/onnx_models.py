@@ -15,18 +15,18 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.onnx_inputs import graph_inputs, require_opset
 from tondo.training.package.output_matching import (
     OutputOptions,
-    check_chosen_levels,
-    chosen_outputs,
-    main_output,
+    check_selected_quantiles,
+    find_main_output,
     match_label_outputs,
     match_outputs,
+    resolve_selected_outputs,
     unmatched_outputs_error,
 )
 
-_ML = "ai.onnx.ml"
-_FILLED = "tondo_filled"
-_LABELS = ("classlabels_strings", "classlabels_int64s", "classlabels_ints")
-_FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
+_ML_DOMAIN = "ai.onnx.ml"
+_IMPUTED_TENSOR_NAME = "tondo_filled"
+_CLASS_LABEL_ATTRIBUTES = ("classlabels_strings", "classlabels_int64s", "classlabels_ints")
+_FLOAT_TYPES = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
 
 def class_labels(content: bytes) -> list[Any]:
@@ -40,7 +40,7 @@ def _find_labels(graph: Any) -> list[Any]:
     argmax_outputs = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
     for node in reversed(graph.node):
         for attribute in node.attribute:
-            if attribute.name in _LABELS:
+            if attribute.name in _CLASS_LABEL_ATTRIBUTES:
                 return [text.decode() for text in attribute.strings] or list(attribute.ints)
         is_lookup = node.op_type in ("ArrayFeatureExtractor", "Gather") and len(node.input) == 2
         if is_lookup and node.input[0] in constants and node.input[1] in argmax_outputs:
@@ -53,7 +53,7 @@ def output_names(content: bytes) -> list[str]:
     return [output.name for output in onnx.load_model_from_string(content).graph.output]
 
 
-def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> list[str]:
+def select_served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> list[str]:
     """Selects the outputs to serve: one with all scores, or one per target or class.
 
     Returns [] if the model has no float output. Raises BadInput if the names are ambiguous or
@@ -61,18 +61,19 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
     """
     graph = onnx.load_model_from_string(content).graph
     if options.chosen:
-        chosen_outputs([graph_output.name for graph_output in graph.output], options)
+        resolve_selected_outputs([graph_output.name for graph_output in graph.output], options)
         if len(options.chosen) not in (1, len(answer.names)):
             raise unmatched_outputs_error(
                 [graph_output.name for graph_output in graph.output], answer
             )
-        check_chosen_levels(answer, options)
+        check_selected_quantiles(answer, options)
         return list(options.chosen)
     zipmap_outputs = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
     widths = {
-        graph_output.name: _width(graph_output)
+        graph_output.name: _output_width(graph_output)
         for graph_output in graph.output
-        if graph_output.name in zipmap_outputs or graph_output.type.tensor_type.elem_type in _FLOATS
+        if graph_output.name in zipmap_outputs
+        or graph_output.type.tensor_type.elem_type in _FLOAT_TYPES
     }
     # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
     labels = [str(label) for label in _find_labels(graph)]
@@ -91,7 +92,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
         return columns  # their order cannot be wrong, because quantiles are sorted
     valid_widths = {0, expected_width, *((2, len(labels)) if answer.kind == "probability" else ())}
     names = [name for name, width in widths.items() if width in valid_widths] or list(widths)
-    if names and not (indexes := main_output(names, answer, options)):
+    if names and not (indexes := find_main_output(names, answer, options)):
         raise unmatched_outputs_error(list(widths), answer)
     return [names[indexes[0]]] if names else []
 
@@ -105,13 +106,13 @@ def served_classes(
     has_output_per_class = [name[1:] for name in outputs] == [str(label) for label in labels]
     if len(outputs) > 1 and (options.chosen or not has_output_per_class):
         return answer.names if answer.kind == "classes" else ()
-    is_scalar = [_width(output) for output in graph.output if output.name in outputs] == [1]
+    is_scalar = [_output_width(output) for output in graph.output if output.name in outputs] == [1]
     if is_scalar and (options.chosen or match_label_outputs(outputs, answer, options)):
         return ()
     return labels
 
 
-def _width(output: Any) -> int:
+def _output_width(output: Any) -> int:
     """Returns an output's number of values per row, or 0 if unspecified."""
     sizes = [size.dim_value for size in output.type.tensor_type.shape.dim]
     return math.prod(sizes[1:]) if sizes else 0
@@ -122,11 +123,11 @@ def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()
 
     Raises DamagedData if a classifier has no probability output.
     """
-    outputs = outputs or served_outputs(content, answer, OutputOptions())
+    outputs = outputs or select_served_outputs(content, answer, OutputOptions())
     model = onnx.load_model_from_string(content)
     graph = model.graph
     names = [each.name for each in graph.output]
-    _remove_maps(graph)
+    _remove_zipmap_nodes(graph)
     score_outputs = [graph.output[names.index(name)].name for name in outputs]
     if len(score_outputs) > 1:
         _concat_outputs(model, score_outputs)
@@ -153,10 +154,10 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
     graph = model.graph
     scores = _append_node(model, "Cast", [graph.output[-1].name], to=TensorProto.FLOAT)
     if width == 1 and list(indexes) == [0]:
-        _append_node(model, "Sub", [_constant(graph, np.array(1, np.float32)), scores])
+        _append_node(model, "Sub", [_add_constant(graph, np.array(1, np.float32)), scores])
     elif max(indexes) < width:
         _append_node(
-            model, "Gather", [scores, _constant(graph, np.array(indexes, np.int64))], axis=1
+            model, "Gather", [scores, _add_constant(graph, np.array(indexes, np.int64))], axis=1
         )
     else:
         raise DamagedData(
@@ -166,7 +167,7 @@ def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
     return bytes(model.SerializeToString())
 
 
-def with_fill(content: bytes, fill_values: Sequence[float]) -> bytes:
+def with_imputer(content: bytes, fill_values: Sequence[float]) -> bytes:
     """Prepends a node that replaces each column's missing values."""
     model = onnx.load_model_from_string(content)
     graph = model.graph
@@ -174,26 +175,28 @@ def with_fill(content: bytes, fill_values: Sequence[float]) -> bytes:
     for node in graph.node:
         for index, name in enumerate(node.input):
             if name == input_name:
-                node.input[index] = _FILLED
+                node.input[index] = _IMPUTED_TENSOR_NAME
     values = {
         "imputed_value_floats": list(map(float, fill_values)),
         "replaced_value_float": float("nan"),
     }
-    imputer = helper.make_node("Imputer", [input_name], [_FILLED], domain=_ML, **values)
+    imputer = helper.make_node(
+        "Imputer", [input_name], [_IMPUTED_TENSOR_NAME], domain=_ML_DOMAIN, **values
+    )
     graph.node.insert(0, imputer)
-    if all(opset.domain != _ML for opset in model.opset_import):
-        model.opset_import.append(helper.make_opsetid(_ML, 1))
+    if all(opset.domain != _ML_DOMAIN for opset in model.opset_import):
+        model.opset_import.append(helper.make_opsetid(_ML_DOMAIN, 1))
     return bytes(model.SerializeToString())
 
 
-def fill_of(content: bytes) -> list[float]:
-    """Returns the fill values added by ``with_fill``, or [] if there are none."""
+def read_fill_values(content: bytes) -> list[float]:
+    """Returns the fill values added by ``with_imputer``, or [] if there are none."""
     first_node = onnx.load_model_from_string(content).graph.node[0]
-    attributes = first_node.attribute if list(first_node.output) == [_FILLED] else ()
+    attributes = first_node.attribute if list(first_node.output) == [_IMPUTED_TENSOR_NAME] else ()
     return [value for attribute in attributes for value in attribute.floats]
 
 
-def _remove_maps(graph: Any) -> None:
+def _remove_zipmap_nodes(graph: Any) -> None:
     """Removes ZipMap nodes, so that the model returns a tensor instead of dictionaries."""
     for node in [node for node in graph.node if node.op_type == "ZipMap"]:
         graph.node.remove(node)
@@ -204,7 +207,7 @@ def _remove_maps(graph: Any) -> None:
 
 def _concat_outputs(model: Any, outputs: Sequence[str]) -> None:
     """Concatenates the given outputs column-wise into the model's last output."""
-    column = _constant(model.graph, np.array([-1, 1], np.int64))
+    column = _add_constant(model.graph, np.array([-1, 1], np.int64))
     float_outputs = [_append_node(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
     _append_node(
         model,
@@ -223,7 +226,7 @@ def _append_node(model: Any, operator: str, inputs: Sequence[str], **attributes:
     return name
 
 
-def _constant(graph: Any, values: Any) -> str:
+def _add_constant(graph: Any, values: Any) -> str:
     name = f"tondo_constant_{len(graph.initializer)}"
     graph.initializer.append(numpy_helper.from_array(values, name))
     return name

@@ -16,21 +16,26 @@ from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.class_matching import TRUE_WORDS, class_key, is_reversed, true_classes
+from tondo.training.package.class_matching import (
+    TRUE_WORDS,
+    is_reversed,
+    normalize_class_name,
+    positive_class_indexes,
+)
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.own_code.main import find_column
 
-_PROBABILITY = re.compile(r"p|pr|probs?|probas?|\w*probabilit(y|ies)")
-_GENERIC = re.compile(
+_PROBABILITY_WORD_PATTERN = re.compile(r"p|pr|probs?|probas?|\w*probabilit(y|ies)")
+_GENERIC_WORD_PATTERN = re.compile(
     r"class|is|output|out|pred|predicted|predictions?|scores?|values?|variable|(gp)?mean|y?hat"
 )
 """Matches generic words in output names, which do not identify the target."""
-_AUXILIARY = re.compile(
+_AUXILIARY_OUTPUT_PATTERN = re.compile(
     r"logits?|raw|margin|embeddings?|hidden|features|label|(gpcov)?std|variance"
 )
 """Matches auxiliary outputs, such as logits and variances."""
-_POSITIVE = (*TRUE_WORDS, "positive", "pos")
-_LEVEL = re.compile(
+_POSITIVE_WORDS = (*TRUE_WORDS, "positive", "pos")
+_QUANTILE_LEVEL_PATTERN = re.compile(
     r"(?<![a-z0-9.])(?:(?:q|p|pct|perc|percentile|quant|quantile|alpha|tau)[-_ =]?(\d*\.?\d+)"
     r"|(0?\.\d+)|(\d*\.?\d+)(?:%|th|pct)|^(\d+)$)"
     r"(?![a-z\d.])"
@@ -63,7 +68,7 @@ def are_numbered(names: Sequence[str]) -> bool:
     return list(names) == [str(index) for index in range(len(names))]
 
 
-def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, ...]:
+def resolve_selected_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, ...]:
     """Resolves ``--model-output`` names to output indexes. Raises BadInput for invalid names."""
     selected_names = options.chosen
     if not set(selected_names) <= set(names) or len(set(selected_names)) < len(selected_names):
@@ -75,7 +80,7 @@ def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, .
     return tuple(map(names.index, selected_names))
 
 
-def check_chosen_levels(answer: Answer, options: OutputOptions) -> None:
+def check_selected_quantiles(answer: Answer, options: OutputOptions) -> None:
     """Raises BadInput if ``--model-output`` selects quantiles that differ from the family's."""
     # Exporters give outputs bare numbers as names, and the option is the way to accept those.
     is_numbered = any(name.isdecimal() for name in options.chosen)
@@ -91,12 +96,12 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
     if options.chosen:
         if len(options.chosen) != (len(answer.names) or 1):
             raise unmatched_outputs_error(names, answer)
-        check_chosen_levels(answer, options)
-        return chosen_outputs(names, options)
+        check_selected_quantiles(answer, options)
+        return resolve_selected_outputs(names, options)
     if answer.kind == "quantiles" and (indexes := _match_levels(names, answer)):
         return indexes
     if answer.is_single:
-        return main_output(names, answer, options)
+        return find_main_output(names, answer, options)
     aliases = {
         target: label.name for target, label in options.labels.items() if isinstance(label, Col)
     }
@@ -107,17 +112,21 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
     return ()
 
 
-def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
+def find_main_output(
+    names: Sequence[str], answer: Answer, options: OutputOptions
+) -> tuple[int, ...]:
     """Returns the index of the output that holds the prediction, or () if ambiguous."""
     if len(names) == 1:
         return (0,)
     subjects = [_strip_generic_words(name) for name in names]
-    indexes = [i for i, subject in enumerate(subjects) if not _AUXILIARY.fullmatch(subject)]
+    indexes = [
+        i for i, subject in enumerate(subjects) if not _AUXILIARY_OUTPUT_PATTERN.fullmatch(subject)
+    ]
     candidates = [match_label_outputs(names, answer, options), indexes]
     if answer.kind == "probability" and len(names) == 2:
         candidates.append([i for i in indexes if _is_positive_name(names[i], options)])
     if answer.kind in ("probability", "classes"):
-        indexes = [i for i in indexes if _is_probability(names[i])] or indexes
+        indexes = [i for i in indexes if _is_probability_name(names[i])] or indexes
     candidates.append([i for i in indexes if not subjects[i]])
     return next((tuple(matches) for matches in candidates if len(matches) == 1), ())
 
@@ -147,7 +156,7 @@ def check_positive_output(
     """
     subject = _strip_generic_words(name)
     is_other_class = bool(subject) and not match_label_outputs([name], Answer(), options)
-    if is_other_class and _is_probability(name) and is_reversed(scores, labels):
+    if is_other_class and _is_probability_name(name) and is_reversed(scores, labels):
         raise BadInput(
             f"model output {name} is lower for positive rows than for negative rows, so it "
             "appears to be the probability of another class",
@@ -155,7 +164,7 @@ def check_positive_output(
         )
 
 
-def outputs_remark(names: Sequence[str], answer: Answer) -> str:
+def describe_served_outputs(names: Sequence[str], answer: Answer) -> str:
     """Returns a note on which outputs are served, and on targets matched by position."""
     if len(names) > 1:
         pairs = zip(names, answer.names, strict=True)
@@ -202,11 +211,11 @@ def match_label_outputs(names: Sequence[str], answer: Answer, options: OutputOpt
         options.labels.items(),
         [_strip_generic_words(name) for name in names],
     )
-    if answer.kind == "probability" and not true_classes(label, [_ANY_CLASS]):
+    if answer.kind == "probability" and not positive_class_indexes(label, [_ANY_CLASS]):
         for spellings in (names, subjects):
             # With a label like col("paid") == 0, classes 0 and 1 may be those of the label itself.
-            is_binary = {*map(class_key, spellings)} <= {"0", "1"}
-            if not is_binary and (positive_indexes := true_classes(label, spellings)):
+            is_binary = {*map(normalize_class_name, spellings)} <= {"0", "1"}
+            if not is_binary and (positive_indexes := positive_class_indexes(label, spellings)):
                 return positive_indexes
     targets = [name for name in (target, label.name if isinstance(label, Col) else "") if name]
     exact_matches = [index for index, name in enumerate(names) if name in targets]
@@ -222,27 +231,35 @@ def _is_positive_name(name: str, options: OutputOptions) -> bool:
     Numbered names such as ``output_1`` and classes that the label excludes do not count.
     """
     subject, label = _strip_generic_words(name), options.labels.get("")
-    is_excluded = true_classes(label, [_ANY_CLASS, subject]) == [0]
-    return class_key(subject) in _POSITIVE and not is_excluded and "output" not in _words(name)
+    is_excluded = positive_class_indexes(label, [_ANY_CLASS, subject]) == [0]
+    return (
+        normalize_class_name(subject) in _POSITIVE_WORDS
+        and not is_excluded
+        and "output" not in _split_words(name)
+    )
 
 
-def _words(name: str) -> list[str]:
+def _split_words(name: str) -> list[str]:
     return re.findall(r"(?:[^\W_]|\.(?=\d))+", name.lower())
 
 
-def _is_probability(name: str) -> bool:
-    return any(_PROBABILITY.fullmatch(word) for word in _words(name))
+def _is_probability_name(name: str) -> bool:
+    return any(_PROBABILITY_WORD_PATTERN.fullmatch(word) for word in _split_words(name))
 
 
 def _strip_generic_words(name: str) -> str:
     """Strips generic words from a name: ``p_fraud`` becomes ``fraud``, ``output`` becomes ""."""
-    words = (w for w in _words(name) if not (_PROBABILITY.fullmatch(w) or _GENERIC.fullmatch(w)))
+    words = (
+        w
+        for w in _split_words(name)
+        if not (_PROBABILITY_WORD_PATTERN.fullmatch(w) or _GENERIC_WORD_PATTERN.fullmatch(w))
+    )
     return "_".join(words)
 
 
 def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     """Returns the output index of each family quantile. Raises BadInput if the levels differ."""
-    level_strings = _level_texts(names)
+    level_strings = _extract_levels(names)
     start = int(level_strings[0]) if level_strings[0].isdecimal() else 0
     is_sequential = level_strings == [str(start + index) for index in range(len(names))]
     if is_sequential and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
@@ -263,9 +280,9 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     return ()
 
 
-def _level_texts(names: Sequence[str]) -> list[str]:
+def _extract_levels(names: Sequence[str]) -> list[str]:
     """Extracts the quantile level from each name as a string, or "" if there is none."""
-    level_strings = [_level_text(name) for name in names]
+    level_strings = [_extract_level(name) for name in names]
     # Any numbers are percentiles if they lie around the median, as in price_25 and price_75.
     numbers = ["".join(re.findall(r"\d+", name)[-1:]) for name in names]
     values = sorted(int(number) for number in numbers if number)
@@ -274,11 +291,11 @@ def _level_texts(names: Sequence[str]) -> list[str]:
     return level_strings
 
 
-def _level_text(name: str) -> str:
+def _extract_level(name: str) -> str:
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower()  # priceP90
     name = re.sub(_DECIMAL_POINT, r"\1.", name)
-    match = _LEVEL.search(name)
-    return match[match.lastindex or 0] if match else "0.5" if "median" in _words(name) else ""
+    match = _QUANTILE_LEVEL_PATTERN.search(name)
+    return match[match.lastindex or 0] if match else "0.5" if "median" in _split_words(name) else ""
 
 
 def _parse_level(text: str, parse: Callable[[str], float]) -> float | None:

@@ -15,6 +15,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, NotFound
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.baseline import Baseline, parse_baseline
+from tondo.training.package.batch_inputs import PrepareBatch, compile_batch, row_wise_converter
 from tondo.training.package.columns import (
     MatrixColumn,
     PrepareRows,
@@ -24,14 +25,13 @@ from tondo.training.package.columns import (
 )
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.input_checks import with_row_checks, with_table_checks
-from tondo.training.package.manifest import Manifest, manifest_of
-from tondo.training.package.many_rows import PrepareMany, compile_many, row_wise_converter
+from tondo.training.package.manifest import Manifest, parse_manifest
 from tondo.training.package.own_code.values import compile_value_rows, compile_value_table
 from tondo.training.package.runtimes import Runtime, open_runtime
 from tondo.training.package.samples import read_samples, to_serving_rows
 
-MANIFEST = "manifest.json"
-BASELINE = "baseline.json"
+MANIFEST_FILE = "manifest.json"
+BASELINE_FILE = "baseline.json"
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -48,7 +48,7 @@ class Package:
     manifest: Manifest
     prepare: PrepareRows
     prepare_table: PrepareTable
-    prepare_many: PrepareMany
+    prepare_many: PrepareBatch
     _shared: list[Runtime] = field(default_factory=list, init=False, repr=False)
 
     @property
@@ -71,7 +71,7 @@ class Package:
         return open_runtime(self.manifest.parity.served, self.path, self.manifest.answer)
 
     @contextmanager
-    def sharing(self, runtime: Runtime) -> Iterator[None]:
+    def share_runtime(self, runtime: Runtime) -> Iterator[None]:
         """Exposes ``runtime`` as ``shared_runtime`` within the context, and closes it on exit."""
         self._shared.append(runtime)
         try:
@@ -92,7 +92,7 @@ class Package:
 
     def baseline(self) -> Baseline:
         """Loads the training histograms used for drift monitoring."""
-        return parse_baseline(read_json(self.path / BASELINE))
+        return parse_baseline(read_json(self.path / BASELINE_FILE))
 
     def warm(self, runtime: Runtime) -> Matrix:
         """Scores one row, so that the first request does not wait for initialization.
@@ -125,14 +125,14 @@ def load_package(path: Path, expect_digest: str) -> Package:
             f"(digest {digest[:12]}…, expected {expect_digest[:12]}…)",
             "Restore it from a backup, or train the model again. It was not loaded.",
         )
-    manifest = manifest_of(read_json(path / MANIFEST))
+    manifest = parse_manifest(read_json(path / MANIFEST_FILE))
     prepare_table = compiler_for(manifest.framework)(manifest.plan, manifest.columns)
     if manifest.framework == "python":
         prepare_rows = compile_value_rows(manifest.plan, manifest.columns)
         prepare_batch = row_wise_converter(prepare_rows)
     else:
         prepare_rows = compile_rows(manifest.plan, manifest.columns)
-        prepare_batch = compile_many(manifest.plan, manifest.columns, prepare_rows)
+        prepare_batch = compile_batch(manifest.plan, manifest.columns, prepare_rows)
     if any(column.conversion for column in manifest.columns):
         prepare_table = with_table_checks(manifest.plan, manifest.columns, prepare_table)
         prepare_rows = with_row_checks(manifest.plan, manifest.columns, prepare_rows)

@@ -18,7 +18,7 @@ from tondo.training.package.runtimes import (
     open_runtime,
     xgboost_trees,
 )
-from tondo.training.package.runtimes.flattening import Forest, flatten
+from tondo.training.package.runtimes.flattening import Forest, serialize_forest
 from tondo.training.package.structure.forest import LEAF
 from tondo.training.package.structure.ubjson import read_ubjson
 
@@ -43,10 +43,10 @@ def decide_parity(
     trees_path, content = folder / FILES["trees"], (folder / FILES[kind]).read_bytes()
     try:
         if kind == "lightgbm":
-            forest = lightgbm_trees.forest_of(content, sizes)
+            forest = lightgbm_trees.parse_forest(content, sizes)
         else:
             forest = xgboost_trees.parse_forest(read_ubjson(content), sizes)
-        trees_path.write_bytes(flatten(forest, samples.shape[1]))
+        trees_path.write_bytes(serialize_forest(forest, samples.shape[1]))
     except DamagedData as error:
         # The message is stored in the manifest, so rewording it changes package digests.
         return Parity(kind, 0, None, error.what)
@@ -55,7 +55,7 @@ def decide_parity(
     )
 
     def compare(rows: Matrix) -> Parity:
-        max_difference = difference(
+        max_difference = max_score_difference(
             native_runtime.predict(rows), array_runtime.predict(rows), forest.transform
         )
         if max_difference <= TOLERANCE:
@@ -96,7 +96,7 @@ def check_parity(
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
     scores = (runtime or open_runtime(kind, folder, answer)).predict(rows)
-    max_difference = difference(answer.sort_quantiles(expected), scores)
+    max_difference = max_score_difference(answer.sort_quantiles(expected), scores)
     if max_difference > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
         raise DamagedData(
             f"the saved {kind} model's scores differ from the trainer's by {max_difference:.2g}",
@@ -105,7 +105,7 @@ def check_parity(
     return Parity(kind, len(rows), max_difference)
 
 
-def difference(a: Floats, b: Floats, transform: str = "none") -> float:
+def max_score_difference(a: Floats, b: Floats, transform: str = "none") -> float:
     """Returns the largest difference between two score arrays, relative for scores above 1.
 
     With the ``exp`` transform, the difference is also divided by the score's logarithm if that

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-_NOISE = re.compile(
+_SOURCE_LOCATION_PATTERN = re.compile(
     r"\[\d\d:\d\d:\d\d\] \S+:\d+: "  # XGBoost: time and source line
     r"|\[ONNXRuntimeError\] : \d+ : \w+ : "
     r"|/\S+:\d+ .*?\) (?=[A-Z])"  # ONNX Runtime: source line and function
@@ -14,10 +14,10 @@ _NOISE = re.compile(
 _REPLACEMENTS = {"map::at": "a part of it is missing"}
 
 
-def reason(error: BaseException) -> str:
+def summarize_error(error: BaseException) -> str:
     """Returns the first line of an error message, with source locations removed."""
     if isinstance(error, MemoryError):
         return "it needs more memory than the model limit allows"
     first_line = str(error).strip().partition("\n")[0]
-    message = _NOISE.sub("", first_line).strip()
+    message = _SOURCE_LOCATION_PATTERN.sub("", first_line).strip()
     return _REPLACEMENTS.get(message, message) or type(error).__name__

@@ -13,22 +13,25 @@ from tondo.features.errors import DamagedData
 from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Floats
 
-PREDICTION = "prediction"
-FILE = "samples.arrow"
+PREDICTION_COLUMN = "prediction"
+SAMPLES_FILE = "samples.arrow"
 
 
 def write_samples(folder: Path, outputs: pa.Table, scores: Floats) -> None:
     """Writes a package's sample rows, with their scores in a ``prediction`` column."""
     kind = pa.float64() if scores.ndim == 1 else pa.list_(pa.float64(), scores.shape[1])
-    table = outputs.append_column(PREDICTION, pa.array(scores.tolist(), kind))
-    with pa.OSFile(str(folder / FILE), "wb") as file, pa.ipc.new_file(file, table.schema) as writer:
+    table = outputs.append_column(PREDICTION_COLUMN, pa.array(scores.tolist(), kind))
+    with (
+        pa.OSFile(str(folder / SAMPLES_FILE), "wb") as file,
+        pa.ipc.new_file(file, table.schema) as writer,
+    ):
         writer.write_table(table)
 
 
 def read_samples(folder: Path) -> pa.Table:
     """Reads a package's sample rows. Raises DamagedData if the file is unreadable."""
     try:
-        with pa.OSFile(str(folder / FILE), "rb") as file:
+        with pa.OSFile(str(folder / SAMPLES_FILE), "rb") as file:
             return pa.ipc.open_file(file).read_all()
     except (pa.ArrowInvalid, OSError) as error:
         raise DamagedData(f"cannot read the package's sample rows: {error}") from error
@@ -36,7 +39,7 @@ def read_samples(folder: Path) -> pa.Table:
 
 def recorded_scores(samples: pa.Table) -> Floats:
     """Returns the samples' recorded scores in the runtime's output shape."""
-    return np.array(samples.column(PREDICTION).to_pylist(), dtype=np.float64)
+    return np.array(samples.column(PREDICTION_COLUMN).to_pylist(), dtype=np.float64)
 
 
 def select_outputs(plan: ServicePlan, table: pa.Table) -> pa.Table:
@@ -47,11 +50,11 @@ def select_outputs(plan: ServicePlan, table: pa.Table) -> pa.Table:
 
 def to_serving_rows(plan: ServicePlan, table: pa.Table) -> list[tuple[object, ...]]:
     """Converts a table to Python rows as used in serving, with timestamps in UTC µs."""
-    columns = [_values(table.column(o.column), o.dtype) for o in plan.outputs]
+    columns = [_to_python_values(table.column(o.column), o.dtype) for o in plan.outputs]
     return list(zip(*columns, strict=True))
 
 
-def _values(column: pa.ChunkedArray, dtype: str) -> list[object]:
+def _to_python_values(column: pa.ChunkedArray, dtype: str) -> list[object]:
     if dtype == "time":
         return list(pc.cast(column, pa.int64()).to_pylist())
     values = column.to_pylist()

@@ -20,7 +20,7 @@ from tondo.training.package.structure.tensors import (
 if TYPE_CHECKING:
     from tondo.training.package.writer import PackageContent
 
-SIDES = ("query", "item")
+TOWER_NAMES = ("query", "item")
 
 
 def tower_contents(content: PackageContent, model_path: Path) -> dict[str, PackageContent]:
@@ -36,7 +36,7 @@ def tower_contents(content: PackageContent, model_path: Path) -> dict[str, Packa
     query_indexes = [
         index for index in range(architecture.arguments["columns"]) if index not in item_indexes
     ]
-    tower_indexes = zip(SIDES, (query_indexes, item_indexes), strict=True)
+    tower_indexes = zip(TOWER_NAMES, (query_indexes, item_indexes), strict=True)
     return {
         tower_name: _build_tower_content(content, model_path, architecture, tower_name, indexes)
         for tower_name, indexes in tower_indexes

@@ -14,11 +14,11 @@ import orjson
 
 from tondo.features.errors import DamagedData, Unfinished
 from tondo.training.package.arrays import Floats
-from tondo.training.package.child import CHILD_TIMEOUT_S, ask_child
+from tondo.training.package.child import CHILD_TIMEOUT_S, run_in_subprocess
 from tondo.training.package.columns import input_names
-from tondo.training.package.memory import resident_bytes
+from tondo.training.package.memory import measure_resident_bytes
 from tondo.training.package.package import load_package
-from tondo.training.package.parity import RECORDED_TOLERANCE, difference
+from tondo.training.package.parity import RECORDED_TOLERANCE, max_score_difference
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores, to_serving_rows
 
@@ -42,7 +42,7 @@ def validate_in_child(path: Path, digest: str, *, timeout: float = CHILD_TIMEOUT
     from those recorded, and Unfinished if it is killed or takes longer than ``timeout`` seconds.
     """
     try:
-        output = ask_child(f"{__name__}:_compare", str(path), digest, timeout=timeout)
+        output = run_in_subprocess(f"{__name__}:_compare", str(path), digest, timeout=timeout)
     except Unfinished as error:
         raise Unfinished(f"the package could not be validated: {error.what}", error.hint) from None
     except DamagedData as error:
@@ -73,7 +73,7 @@ def compare_samples(path: Path, digest: str) -> Validation:
     )
     if max_difference > RECORDED_TOLERANCE:
         raise DamagedData(f"predictions differ from those recorded by {max_difference:.2g}")
-    return Validation(len(expected_scores), max_difference, resident_bytes(package))
+    return Validation(len(expected_scores), max_difference, measure_resident_bytes(package))
 
 
 def difference_from_recorded(expected_scores: Floats, scores: Floats) -> float:
@@ -81,7 +81,7 @@ def difference_from_recorded(expected_scores: Floats, scores: Floats) -> float:
     if expected_scores.shape != scores.shape:
         return float("inf")
     is_different = (expected_scores != scores) & ~(np.isnan(expected_scores) & np.isnan(scores))
-    return difference(expected_scores[is_different], scores[is_different])
+    return max_score_difference(expected_scores[is_different], scores[is_different])
 
 
 def _compare(path: str, digest: str) -> bytes:

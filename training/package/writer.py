@@ -19,11 +19,14 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
-from tondo.training.package.own_code.checks import check_not_classes, reject_unusable_results
+from tondo.training.package.own_code.checks import (
+    reject_class_label_output,
+    reject_unusable_results,
+)
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.package import (
-    BASELINE,
-    MANIFEST,
+    BASELINE_FILE,
+    MANIFEST_FILE,
     Package,
     compiler_for,
     load_package,
@@ -89,7 +92,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     baseline = Baseline(
         content.reference, {name: bins_of(series) for name, series in scores.items()}
     )
-    (folder / BASELINE).write_bytes(orjson.dumps(baseline.data()))
+    (folder / BASELINE_FILE).write_bytes(orjson.dumps(baseline.data()))
     manifest = Manifest(
         family=content.family,
         plan=content.plan,
@@ -101,7 +104,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
         parity=parity,
         primary_metric=content.primary_metric,
     )
-    (folder / MANIFEST).write_bytes(orjson.dumps(manifest.data()))
+    (folder / MANIFEST_FILE).write_bytes(orjson.dumps(manifest.data()))
     for name, tower_content in tower_contents(content, folder / FILES[content.framework]).items():
         write_package(folder / name, tower_content)
     return load_package(folder, tree_digest(folder))
@@ -116,7 +119,7 @@ def _score_and_validate(
     content.answer.check(holdout_scores)
     if content.framework == "python":
         check_independence(runtime, samples, sample_scores)
-        check_not_classes(folder / FILES["python"], content.answer, holdout_scores)
+        reject_class_label_output(folder / FILES["python"], content.answer, holdout_scores)
     return sample_scores, holdout_scores
 
 

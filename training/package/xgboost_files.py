@@ -14,11 +14,13 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.structure.forest import LEAF
 
 Learner = Mapping[str, Any]
-_INTEGERS = dict(enumerate((f"{u}int{bits}" for bits in (8, 16, 32, 64) for u in ("", "u")), 9))
+_INTEGER_DTYPES = dict(
+    enumerate((f"{u}int{bits}" for bits in (8, 16, 32, 64) for u in ("", "u")), 9)
+)
 """NumPy integer type names by XGBoost type code."""
 
 
-def trees_of(learner: Learner) -> Any:
+def tree_section(learner: Learner) -> Any:
     """Returns the model section that contains the trees and categories."""
     booster = learner["gradient_booster"]
     return booster.get("gbtree", booster)["model"]
@@ -36,11 +38,11 @@ def quantile_levels(learner: Learner) -> list[float]:
     return [float(level) for level in levels.strip("[]()").split(",") if level.strip()]
 
 
-def category_splits(learner: Learner) -> set[int]:
+def categorical_input_indexes(learner: Learner) -> set[int]:
     """Returns the indexes of the inputs used in categorical splits."""
     return {
         int(tree["split_indices"][node])
-        for tree in trees_of(learner).get("trees", ())
+        for tree in tree_section(learner).get("trees", ())
         for node in tree["categories_nodes"]
     }
 
@@ -54,7 +56,7 @@ def stored_categories(
     category names cannot be recovered.
     """
     categories: dict[int, list[Any]] = {}
-    for index, encoding in enumerate(trees_of(learner).get("cats", {}).get("enc", ())):
+    for index, encoding in enumerate(tree_section(learner).get("cats", {}).get("enc", ())):
         values = np.asarray(encoding["values"], np.int64)
         if len(encoding.get("offsets", ())) > 1:
             content, offsets = values.astype(np.uint8).tobytes(), [*map(int, encoding["offsets"])]
@@ -75,7 +77,7 @@ def stored_categories(
 
 def category_dtype(learner: Learner, index: int) -> str | None:
     """Returns the NumPy type of an input's integer categories, or None for other types."""
-    return _INTEGERS.get(trees_of(learner)["cats"]["enc"][index].get("type"))
+    return _INTEGER_DTYPES.get(tree_section(learner)["cats"]["enc"][index].get("type"))
 
 
 def _decode_category_names(
@@ -124,7 +126,7 @@ def _decode_category_names(
 
 def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
     """Reorders a model's classes in place. Selecting class 0 inverts a binary model."""
-    params, model = learner["learner_model_param"], trees_of(learner)
+    params, model = learner["learner_model_param"], tree_section(learner)
     base_scores = np.atleast_1d(orjson.loads(params["base_score"]))
     if len(indexes) > 1:
         model["tree_info"] = [indexes.index(class_index) for class_index in model["tree_info"]]

@@ -18,9 +18,9 @@ import orjson
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import NotFound
 from tondo.features.system.storage import Storage
-from tondo.training.artifacts import ArtifactStore, copy_tree, delete, part_path
-from tondo.training.package.digest import files_of, tree_digest
-from tondo.training.stored.near import NearCopies
+from tondo.training.artifacts import ArtifactStore, copy_tree, delete_path, part_path
+from tondo.training.package.digest import list_files, tree_digest
+from tondo.training.stored.local_cache import LocalCopyCache
 
 _LISTING_SUFFIX = ".json"
 
@@ -40,9 +40,9 @@ class StoredFolders:
     Every method raises Unavailable if the storage fails.
     """
 
-    def __init__(self, storage: Storage, local_cache: NearCopies) -> None:
+    def __init__(self, storage: Storage, local_cache: LocalCopyCache) -> None:
         self._storage = storage
-        self._near = local_cache
+        self._local_cache = local_cache
 
     def put(self, source: Path, name: str = "") -> str:
         """Stores a file or folder, replacing any entry of that name, and returns its digest.
@@ -51,11 +51,11 @@ class StoredFolders:
         """
         digest = tree_digest(source)
         name = name or digest
-        local_path = self._near.path(digest, partial(copy_tree, source))
-        files = files_of(local_path) if local_path.is_dir() else [local_path]
+        local_path = self._local_cache.path(digest, partial(copy_tree, source))
+        files = list_files(local_path) if local_path.is_dir() else [local_path]
         listing = {"digest": digest, "bytes": sum(file.stat().st_size for file in files)}
         old_copies, copy_id, folder = (
-            self._copies(name),
+            self._list_copies(name),
             secrets.token_hex(8),
             self._storage.at(name),
         )
@@ -69,21 +69,23 @@ class StoredFolders:
 
         Raises NotFound, or DamagedData if the content does not match its digest.
         """
-        return self._near.path(digest or self.listing(name)["digest"], partial(self._fetch, name))
+        return self._local_cache.path(
+            digest or self.listing(name)["digest"], partial(self._fetch, name)
+        )
 
     def listing(self, name: str) -> dict[str, Any]:
         """Returns an entry's ``digest`` and size in ``bytes``. Raises NotFound."""
         while True:
-            listing = self._storage.at(name).read(f"{self._latest(name).id}{_LISTING_SUFFIX}")
+            listing = self._storage.at(name).read(f"{self._latest_copy(name).id}{_LISTING_SUFFIX}")
             if listing is not None:  # else it was replaced a moment ago
                 return dict(orjson.loads(listing))
 
     def __contains__(self, name: str) -> bool:
-        return any(copy.is_complete for copy in self._copies(name))
+        return any(copy.is_complete for copy in self._list_copies(name))
 
     def names(self) -> list[str]:
         """Returns the names of all entries, sorted."""
-        return sorted({copy.name for copy in self._copies() if copy.is_complete})
+        return sorted({copy.name for copy in self._list_copies() if copy.is_complete})
 
     def remove(self, name: str, before: int) -> bool:
         """Removes copies older than ``before`` (UTC µs); returns whether the entry is gone.
@@ -91,31 +93,31 @@ class StoredFolders:
         Incomplete copies get an extra day, because they may still be uploading.
         """
         old_copies = [
-            c for c in self._copies(name) if c.at + (0 if c.is_complete else DAY) < before
+            c for c in self._list_copies(name) if c.at + (0 if c.is_complete else DAY) < before
         ]
         self._remove(old_copies)
         return name not in self
 
     def keep_only(self, names: Collection[str]) -> None:
         """Removes all other entries and incomplete uploads. Unsafe during concurrent writes."""
-        self._remove(c for c in self._copies() if not c.is_complete or c.name not in names)
+        self._remove(c for c in self._list_copies() if not c.is_complete or c.name not in names)
 
     def _fetch(self, name: str, path: Path) -> None:
         """Downloads an entry, retrying if it is replaced during the download."""
         while True:
-            latest_copy = self._latest(name)
+            latest_copy = self._latest_copy(name)
             self._storage.at(name).download(latest_copy.id, path)
-            if self._latest(name) == latest_copy:
+            if self._latest_copy(name) == latest_copy:
                 return
-            delete(path)
+            delete_path(path)
 
-    def _latest(self, name: str) -> _StoredCopy:
-        complete_copies = [copy for copy in self._copies(name) if copy.is_complete]
+    def _latest_copy(self, name: str) -> _StoredCopy:
+        complete_copies = [copy for copy in self._list_copies(name) if copy.is_complete]
         if not complete_copies:
             raise NotFound(f"{name} not found in the storage at {self._storage.root}")
         return max(complete_copies)
 
-    def _copies(self, name: str = "") -> list[_StoredCopy]:
+    def _list_copies(self, name: str = "") -> list[_StoredCopy]:
         """Lists the copies of one entry, or of all entries."""
         copies: dict[tuple[str, str], _StoredCopy] = {}
         for file in (self._storage.at(name) if name else self._storage).found():

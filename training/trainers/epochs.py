@@ -13,16 +13,16 @@ from torch.nn import functional
 
 from tondo.training.dataset import TrainingRows
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import MEASURES, Outcomes, levels
+from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes, quantile_levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.runtimes.network import Network
 from tondo.training.scores import in_batch_item_ranks
-from tondo.training.trainers.loading import chunk_rows, is_on_disk
+from tondo.training.trainers.loading import is_on_disk, rows_per_chunk
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
-    IsUrgent,
+    UrgencyCheck,
     best_round,
     never_urgent,
     should_stop,
@@ -32,7 +32,7 @@ _MAX_EPOCHS = 100_003
 _BEST_PREFIX, _CURRENT_PREFIX, _OPTIMIZER_PREFIX = "best.", "now.", "optimizer."
 """Prefixes of the tensor names in a checkpoint."""
 Tensors = dict[str, torch.Tensor]
-Loss = Callable[[torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
+LossFunction = Callable[[torch.Tensor, torch.Tensor, torch.Tensor | None], torch.Tensor]
 """A loss function that takes raw outputs, labels and ranking groups."""
 
 
@@ -76,7 +76,7 @@ class TrainingLoop:
         validate: Examples,
         start: Checkpoint,
         save_now: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never_urgent,
+        is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
         """Trains from checkpoint ``start`` and returns the final checkpoint.
 
@@ -89,28 +89,32 @@ class TrainingLoop:
             _TrainingState(self.job.metric, network, optimizer),
             start,
         )
-        label, group = self._label(network, train.rows.label), None
+        label, group = self._prepare_targets(network, train.rows.label), None
         if train.rows.group is not None:
             group = torch.from_numpy(np.unique(train.rows.group, return_inverse=True)[1])
         state.restore(start)
         # A GPU gets its rows batch by batch, and preprocesses them at negligible cost.
         should_precompute = self.device == "cpu" and not is_on_disk(train.rows.matrix)
-        inputs = network.ahead(train.inputs) if should_precompute else train.inputs
+        inputs = network.precompute_inputs(train.inputs) if should_precompute else train.inputs
         tensors = _TrainingTensors(inputs, label, group)
-        while not state.is_over(job):
+        while not state.should_stop(job):
             # Seed each epoch separately so that resumed runs are reproducible.
             torch.manual_seed(job.seed * _MAX_EPOCHS + len(state.curve))
             network.train()
             for batch in _shuffled_batches(len(label), group, self.batch):
-                self._step(network, optimizer, tensors, batch)
+                self._train_step(network, optimizer, tensors, batch)
             state.add(self._validate(network.eval(), validate, len(state.curve)))
             epochs_done = len(state.curve)
-            if epochs_done % job.report_every == 0 or state.is_over(job) or is_urgent(epochs_done):
+            if (
+                epochs_done % job.report_every == 0
+                or state.should_stop(job)
+                or is_urgent(epochs_done)
+            ):
                 checkpoint = state.checkpoint()
                 save_now(checkpoint)
         return checkpoint
 
-    def _step(
+    def _train_step(
         self,
         network: Network,
         optimizer: torch.optim.Optimizer,
@@ -120,23 +124,25 @@ class TrainingLoop:
         optimizer.zero_grad()
         shard = _worker_shard(batch, tensors.group)
         if len(shard):
-            loss = self._loss(network, tensors, batch, shard)
+            loss = self._compute_loss(network, tensors, batch, shard)
             (loss * _shard_weight(shard, batch, tensors.group)).backward()
         _sum_gradients(network)
         optimizer.step()
 
-    def _loss(
+    def _compute_loss(
         self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
         """Returns the mean loss over ``shard``. ``batch`` and ``shard`` are row indices."""
         group = None if tensors.group is None else tensors.group[shard].to(self.device)
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
-            outputs = network.raw_of(tensors.inputs.index_select(0, shard).to(self.device))
+            outputs = network.raw_from_precomputed(
+                tensors.inputs.index_select(0, shard).to(self.device)
+            )
         return _loss_function(self.job.answer)(
             outputs.float(), tensors.label[shard].to(self.device), group
         )
 
-    def _label(self, network: Network, label: Floats) -> torch.Tensor:
+    def _prepare_targets(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns the targets. Standardizes numeric labels and sets ``network.target``."""
         raw_labels = torch.from_numpy(label.astype(np.float32))
         if network.is_probability or self.job.answer.kind == "ranking":
@@ -150,7 +156,7 @@ class TrainingLoop:
 
     def _validate(self, network: Network, examples: Examples, epoch: int) -> float:
         """Computes the validation metric on rank 0 and broadcasts it to all workers."""
-        value = self._metric(network, examples) if _rank_and_size()[0] == 0 else 0.0
+        value = self._compute_metric(network, examples) if _rank_and_size()[0] == 0 else 0.0
         if _rank_and_size()[1] > 1:
             buffer = torch.tensor([value], dtype=torch.float64, device=self.device)
             distributed.broadcast(buffer, 0)
@@ -167,10 +173,10 @@ class TrainingLoop:
 
     def _iter_chunks(self, examples: Examples) -> Iterator[torch.Tensor]:
         """Yields input tensors moved to the training device, in chunks for on-disk data."""
-        for chunk in examples.inputs.split(chunk_rows(examples.rows.matrix)):
+        for chunk in examples.inputs.split(rows_per_chunk(examples.rows.matrix)):
             yield chunk.to(self.device)
 
-    def _metric(self, network: Network, examples: Examples) -> float:
+    def _compute_metric(self, network: Network, examples: Examples) -> float:
         """Computes the validation metric. Returns infinity on divergence and NaN if undefined."""
         score = np.concatenate(
             [predict_scores(network, chunk) for chunk in self._iter_chunks(examples)]
@@ -178,7 +184,7 @@ class TrainingLoop:
         if not np.isfinite(score).all():
             return np.inf
         outcomes = Outcomes(examples.rows.label, score, examples.rows.group)
-        value = MEASURES[self.job.answer.kind][self.job.metric](outcomes, self.job.answer)
+        value = METRIC_FUNCTIONS[self.job.answer.kind][self.job.metric](outcomes, self.job.answer)
         return np.nan if value is None else float(value)
 
 
@@ -192,12 +198,12 @@ class TwoTowerLoop(TrainingLoop):
 
     __slots__ = ()
 
-    def _label(self, network: Network, label: Floats) -> torch.Tensor:
+    def _prepare_targets(self, network: Network, label: Floats) -> torch.Tensor:
         """Returns each row's item index and that item's log frequency."""
         _, item_ids, counts = np.unique(label, return_inverse=True, return_counts=True)
         return torch.from_numpy(np.column_stack([item_ids, np.log(counts[item_ids] / len(label))]))
 
-    def _loss(
+    def _compute_loss(
         self, network: Network, tensors: _TrainingTensors, batch: torch.Tensor, shard: torch.Tensor
     ) -> torch.Tensor:
         with torch.autocast(self.device, torch.bfloat16, enabled=self.device != "cpu"):
@@ -209,7 +215,7 @@ class TwoTowerLoop(TrainingLoop):
         rows = torch.isin(batch, shard).to(self.device).nonzero().squeeze(1)
         return functional.cross_entropy(score[rows], rows)
 
-    def _metric(self, network: Network, examples: Examples) -> float:
+    def _compute_metric(self, network: Network, examples: Examples) -> float:
         with torch.inference_mode():
             vectors = [network.vectors(chunk) for chunk in self._iter_chunks(examples)]
         query, item = (
@@ -221,7 +227,8 @@ class TwoTowerLoop(TrainingLoop):
         label = examples.rows.label
         outcomes = Outcomes(label, in_batch_item_ranks(query, item, label))
         return float(
-            MEASURES[self.job.answer.kind][self.job.metric](outcomes, self.job.answer) or 0.0
+            METRIC_FUNCTIONS[self.job.answer.kind][self.job.metric](outcomes, self.job.answer)
+            or 0.0
         )
 
 
@@ -243,7 +250,7 @@ class _TrainingState:
                 name: tensor.clone() for name, tensor in _trainable_state(self.network).items()
             }
 
-    def is_over(self, job: TrainingJob) -> bool:
+    def should_stop(self, job: TrainingJob) -> bool:
         """Whether training has reached the last epoch or the early stopping criterion."""
         return should_stop(Checkpoint(b"", len(self.curve), {self.metric: tuple(self.curve)}), job)
 
@@ -337,7 +344,7 @@ def _sum_gradients(network: Network) -> None:
             distributed.all_reduce(parameter.grad)
 
 
-def _loss_function(output_spec: Answer) -> Loss:
+def _loss_function(output_spec: Answer) -> LossFunction:
     """Returns the loss function for an output kind. Numeric labels must be standardized."""
     if output_spec.kind == "probability":
         return lambda logits, label, _: functional.binary_cross_entropy_with_logits(logits, label)
@@ -350,8 +357,8 @@ def _loss_function(output_spec: Answer) -> Loss:
     return lambda logits, label, _: functional.mse_loss(logits, label)
 
 
-def _pinball_loss(output_spec: Answer) -> Loss:
-    quantiles = torch.from_numpy(levels(output_spec)).float()
+def _pinball_loss(output_spec: Answer) -> LossFunction:
+    quantiles = torch.from_numpy(quantile_levels(output_spec)).float()
 
     def loss(outputs: torch.Tensor, label: torch.Tensor, _: torch.Tensor | None) -> torch.Tensor:
         residual = label.unsqueeze(1) - outputs.reshape(len(label), -1)

@@ -18,16 +18,16 @@ import orjson
 
 from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
-from tondo.training.kinds import KINDS
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
-from tondo.training.package.reasons import reason
+from tondo.training.kinds import OUTPUT_KINDS
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.package.reasons import summarize_error
 from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
-    IsUrgent,
     LoadedRows,
     ResumableTrainer,
+    UrgencyCheck,
     best_round,
     never_urgent,
     should_stop,
@@ -50,7 +50,7 @@ _NON_SAMPLING_PARAMETERS = frozenset(
     }
 )
 """Parameters that never cause random sampling. Any other parameter might."""
-_DATA_DEPENDENT = frozenset(
+_DATA_DEPENDENT_PARAMETERS = frozenset(
     {
         *("objective", "monotone_constraints", "mc", "monotone_constraint"),
         *("feature_contri", "feature_contrib", "fc", "fp", "feature_penalty"),
@@ -89,7 +89,7 @@ class LightGBMTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never_urgent,
+        is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
         checkpoint = Checkpoint() if _must_restart(job) else start
         with _translate_lightgbm_errors(job.name):
@@ -148,7 +148,7 @@ class _RoundCallback:
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent,
+        is_urgent: UrgencyCheck,
     ) -> None:
         self.last = start
         self._job, self._save, self._is_urgent = job, save, is_urgent
@@ -216,7 +216,9 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     if answer.kind == "quantiles":
         base_parameters["alpha"] = float(answer.names[0])
     overrides = dict(job.parameters)
-    if overrides.get("objective") == KINDS[answer.kind].objective:  # the default, by XGBoost's name
+    if (
+        overrides.get("objective") == OUTPUT_KINDS[answer.kind].objective
+    ):  # the default, by XGBoost's name
         del overrides["objective"]
     return {"objective": _OBJECTIVES[answer.kind], **overrides, **base_parameters}
 
@@ -241,7 +243,7 @@ def _metric_function(
     job: TrainingJob,
 ) -> Callable[[Any, lightgbm.Dataset], tuple[str, float, bool]]:
     """Returns a LightGBM metric function that matches the evaluation step's metric."""
-    compute_metric = MEASURES[job.answer.kind][job.metric]
+    compute_metric = METRIC_FUNCTIONS[job.answer.kind][job.metric]
 
     def measure(scores: Any, rows: lightgbm.Dataset) -> tuple[str, float, bool]:
         sizes = rows.get_group()
@@ -265,7 +267,9 @@ def try_parameters(text: str) -> bytes:
     Call it in a child process.
     """
     params = {
-        name: value for name, value in orjson.loads(text).items() if name not in _DATA_DEPENDENT
+        name: value
+        for name, value in orjson.loads(text).items()
+        if name not in _DATA_DEPENDENT_PARAMETERS
     }
     matrix = np.arange(400.0).reshape(200, 2)
     rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=params)
@@ -285,7 +289,7 @@ def _translate_lightgbm_errors(name: str = "") -> Iterator[None]:
     try:
         yield
     except lightgbm.basic.LightGBMError as error:
-        message = f"{prefix}LightGBM failed: {reason(error)}"
+        message = f"{prefix}LightGBM failed: {summarize_error(error)}"
         raise TrainingError(message, "Check the model's parameters.") from None
     if logger.unknown:
         raise TrainingError(

@@ -25,7 +25,7 @@ _MEMORY_DIVISOR = 8
 
 Libraries copy matrices in memory, and there is one each for training and validation.
 """
-_CGROUP_LIMIT = Path("/sys/fs/cgroup/memory.max")
+_CGROUP_LIMIT_FILE = Path("/sys/fs/cgroup/memory.max")
 
 
 def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRows:
@@ -46,7 +46,7 @@ def is_on_disk(matrix: Matrix) -> bool:
     return isinstance(matrix, np.memmap)
 
 
-def chunk_rows(matrix: Matrix) -> int:
+def rows_per_chunk(matrix: Matrix) -> int:
     """Returns the chunk size in rows. An in-memory matrix is processed as a single chunk."""
     return max(1, PART_VALUES // matrix.shape[1] if is_on_disk(matrix) else len(matrix))
 
@@ -55,7 +55,7 @@ def sort_by_group(rows: TrainingRows) -> TrainingRows:
     """Sorts rows so that each ranking group is contiguous."""
     if rows.group is None:
         return rows
-    order, step = np.argsort(rows.group, kind="stable"), chunk_rows(rows.matrix)
+    order, step = np.argsort(rows.group, kind="stable"), rows_per_chunk(rows.matrix)
     parts = (rows.take(order[start : start + step]) for start in range(0, len(order), step))
     return _spill_to_disk(parts) if is_on_disk(rows.matrix) else concat_rows(parts)
 
@@ -101,5 +101,5 @@ def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
 def _memory_limit() -> int:
     """Returns the machine's memory in bytes, capped by the container's cgroup limit."""
     total_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    limit = _CGROUP_LIMIT.read_text().strip() if _CGROUP_LIMIT.exists() else ""
+    limit = _CGROUP_LIMIT_FILE.read_text().strip() if _CGROUP_LIMIT_FILE.exists() else ""
     return min(total_bytes, int(limit)) if limit.isdecimal() else total_bytes

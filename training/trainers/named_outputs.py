@@ -15,15 +15,15 @@ from tondo.training.package.answer import EMBEDDING, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
 from tondo.training.package.class_matching import ClassOptions, match_classes
-from tondo.training.package.failures import missing_signature
+from tondo.training.package.failures import missing_signature_error
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.output_matching import (
     OutputOptions,
     are_numbered,
     check_positive_output,
+    describe_served_outputs,
     levels_warning,
     match_outputs,
-    outputs_remark,
     unmatched_outputs_error,
     unnamed_outputs_warning,
 )
@@ -87,7 +87,7 @@ def select_output_columns(
         served_names = [names[index] for index in indexes] if is_named else []
         remarks = [
             model.remark,
-            outputs_remark(served_names, answer),
+            describe_served_outputs(served_names, answer),
             levels_warning(served_names, answer),
         ]
         if answer.kind == "classes" and not indexes:
@@ -132,7 +132,7 @@ def _predict_sample(
                     error
                 )
                 if lacks_signature and not has_bad_result:
-                    raise missing_signature((c.name for c in model.columns), error) from None
+                    raise missing_signature_error((c.name for c in model.columns), error) from None
             return runtime.result_names(), scores, validation_split.label[rows]
 
 

@@ -34,9 +34,9 @@ from tondo.training.trainers.loading import collect_rows, is_on_disk
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
-    IsUrgent,
     LoadedRows,
     ResumableTrainer,
+    UrgencyCheck,
     best_round,
     never_urgent,
 )
@@ -56,7 +56,7 @@ class NetworkTrainer(ResumableTrainer):
         self._device = device
 
     @abstractmethod
-    def architecture(self, job: TrainingJob, columns: int) -> Architecture:
+    def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
         """Returns the network's module class and constructor arguments."""
 
     @abstractmethod
@@ -67,11 +67,11 @@ class NetworkTrainer(ResumableTrainer):
     def examples(self, network: Network, rows: TrainingRows) -> Examples:
         """Converts rows to the network's training inputs."""
 
-    def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
+    def initialize(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
         """Initializes the network's data-dependent state, such as input scaling."""
         return network
 
-    def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
+    def outlier_hint(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint about outliers that may have made the network diverge, or ""."""
         return ""
 
@@ -90,12 +90,12 @@ class NetworkTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never_urgent,
+        is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
-        settings, (train_rows, validation_rows, _) = self._settings(job), rows
+        settings, (train_rows, validation_rows, _) = self._resolve_settings(job), rows
         with _use_threads_and_seed(job):
-            network = self.network(job, self.architecture(job, train_rows.matrix.shape[1]))
-            network = self.prepared(network, job, train_rows).to(self._device)
+            network = self.network(job, self.build_architecture(job, train_rows.matrix.shape[1]))
+            network = self.initialize(network, job, train_rows).to(self._device)
             optimizer = torch.optim.AdamW(
                 [param for param in network.parameters() if param.requires_grad],
                 lr=settings["learning_rate"],
@@ -108,14 +108,14 @@ class NetworkTrainer(ResumableTrainer):
             try:
                 return loop.train(network, optimizer, *examples, start, save, is_urgent)
             except Diverged as error:
-                hint = error.hint + self.extremes(network, job, train_rows)
+                hint = error.hint + self.outlier_hint(network, job, train_rows)
                 raise TrainingError(error.what, hint) from None
 
     def finish(
         self, job: TrainingJob, last: Checkpoint, seconds: float, attempts: int = 1
     ) -> FittedModel:
         matrix = read_rows(job.validate).matrix
-        architecture = self.architecture(job, matrix.shape[1])
+        architecture = self.build_architecture(job, matrix.shape[1])
         with _use_threads_and_seed(job):
             network = self.network(job, architecture).eval()
             network.load_state_dict(checkpoint_tensors(last), strict=False)
@@ -131,9 +131,11 @@ class NetworkTrainer(ResumableTrainer):
             attempts=attempts,
             expected=expected_scores,
         )
-        return quantize_network(fitted_model) if self._settings(job)["int8"] else fitted_model
+        return (
+            quantize_network(fitted_model) if self._resolve_settings(job)["int8"] else fitted_model
+        )
 
-    def _settings(self, job: TrainingJob) -> Mapping[str, Any]:
+    def _resolve_settings(self, job: TrainingJob) -> Mapping[str, Any]:
         return resolve_network_settings(job.name, self.framework, job.parameters)
 
 
@@ -155,7 +157,7 @@ def quantize_network(fitted_model: FittedModel) -> FittedModel:
     return replace(fitted_model, model=save(tensors, wrapper.metadata()), expected=None)
 
 
-def device_for(gpus: float) -> str:
+def select_device(gpus: float) -> str:
     """Returns "cuda" if GPUs are requested and available, otherwise "cpu"."""
     return "cuda" if gpus and torch.cuda.is_available() else "cpu"
 

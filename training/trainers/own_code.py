@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
-from tondo.features.system.project_folders import import_folders
+from tondo.features.system.project_folders import find_import_roots
 from tondo.features.values.checks import validate_duration
 from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
 from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
-from tondo.training.package.own_code.values import kinds_of
-from tondo.training.packed_files import pack
+from tondo.training.package.own_code.values import column_kinds
+from tondo.training.packed_files import pack_files
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def custom_model(
         batch_time: The time budget for one batch of queued requests, in microseconds.
     """
     from tondo.training.dataset import Dataset
-    from tondo.training.trainers.given import family_rows
+    from tondo.training.trainers.native_import import family_rows
 
     for name, value, annotation in (
         ("kind", kind, type),
@@ -71,11 +71,12 @@ def custom_model(
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():
         raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS_HINT)
-    class_dir, project = import_folders(Path(source))
+    class_dir, project = find_import_roots(Path(source))
     code_files = {
-        file.relative_to(project).as_posix(): file for file in _code_in(class_dir, project)
+        file.relative_to(project).as_posix(): file
+        for file in _collect_code_files(class_dir, project)
     }
-    model_files, packed_files = ({}, None) if files is None else pack(Path(files), project)
+    model_files, packed_files = ({}, None) if files is None else pack_files(Path(files), project)
     spec = {
         "batch_time": validate_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
@@ -99,7 +100,7 @@ def pack_code(
     files: Mapping[str, Path],
 ) -> FittedModel:
     """Archives a class spec, its code and its files (keyed by archive name) as a model."""
-    spec = {**spec, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
+    spec = {**spec, "columns": column_kinds(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
     archive_entries = {f"{CODE}/{name}": file for name, file in code_files.items()}
     archive_entries |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(
@@ -113,7 +114,7 @@ def pack_code(
     )
 
 
-def _code_in(class_dir: Path, project: Path) -> list[Path]:
+def _collect_code_files(class_dir: Path, project: Path) -> list[Path]:
     """Returns the Python files in the class's folder and the project's shared modules."""
     paths = [
         class_dir,

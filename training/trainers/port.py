@@ -11,7 +11,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.packed_files import PackedFiles
-from tondo.training.progress import Report
+from tondo.training.progress import ProgressReporter
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class FittedModel:
 class Trainer(Protocol):
     """Runs training jobs, in this process or on a cluster."""
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         """Trains a model and sends progress to ``report``. Raises TrainingError on failure."""
         ...
 
@@ -90,5 +90,5 @@ class LazyTrainer(Trainer):
     def __init__(self, factory: Callable[[], Trainer]) -> None:
         self._make = factory
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         return self._make().fit(job, report)

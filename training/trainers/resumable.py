@@ -16,18 +16,18 @@ import orjson
 from tondo.features.errors import DamagedData
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.metrics import HIGHER_IS_BETTER
-from tondo.training.progress import Progress, Report
+from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
 _MAXIMIZED_METRICS = HIGHER_IS_BETTER | {"aucpr", "map"}
 """Metrics for which higher is better, including XGBoost's built-in ones."""
-IsUrgent = Callable[[int], bool]
+UrgencyCheck = Callable[[int], bool]
 """Given the number of completed rounds, returns whether to save an unscheduled checkpoint."""
 _MODEL_FILE, _STATE_FILE = "model.ubj", "state.json"
 
 
 def never_urgent(rounds: int) -> bool:
-    """The default ``IsUrgent`` callback, which never requests an extra checkpoint."""
+    """The default ``UrgencyCheck`` callback, which never requests an extra checkpoint."""
     return False
 
 
@@ -97,7 +97,7 @@ class ResumableTrainer(Trainer, ABC):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never_urgent,
+        is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
         """Trains from ``start`` until all rounds are done or early stopping applies.
 
@@ -111,7 +111,7 @@ class ResumableTrainer(Trainer, ABC):
     ) -> FittedModel:
         """Builds the model from the best round. Raises TrainingError if none was trained."""
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time = time.perf_counter()
         rows = self.load_rows(job)
         checkpoint = self.train(rows, job, Checkpoint(), progress_callback(job, report))
@@ -119,7 +119,7 @@ class ResumableTrainer(Trainer, ABC):
         return replace(fitted_model, from_disk=rows.from_disk)
 
 
-def progress_callback(job: TrainingJob, report: Report) -> Callable[[Checkpoint], None]:
+def progress_callback(job: TrainingJob, report: ProgressReporter) -> Callable[[Checkpoint], None]:
     """Returns a callback that reports progress at each checkpoint."""
     return lambda checkpoint: report(
         Progress("train", checkpoint.rounds, job.rounds, checkpoint.numbers())

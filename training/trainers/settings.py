@@ -8,7 +8,7 @@ from typing import Any
 from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 
-DEFAULTS: Mapping[str, Mapping[str, Any]] = {
+NETWORK_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     "torch": {
         "hidden": (64, 32),
         "learning_rate": 0.003,
@@ -38,13 +38,13 @@ def resolve_network_settings(
     name: str, framework: str, parameters: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Merges a model's parameters with the defaults. Raises BadInput for an invalid parameter."""
-    defaults = DEFAULTS[framework]
+    defaults = NETWORK_DEFAULTS[framework]
     overrides = {name: value for name, value in parameters.items() if name != "objective"}
     for parameter, value in overrides.items():
         if parameter not in defaults:
             hint = did_you_mean(parameter, defaults, "parameters")
             raise BadInput(f"{name}: unknown neural network parameter {parameter!r}", hint)
-        if problem := _type_mismatch(value, defaults[parameter]):
+        if problem := _describe_type_mismatch(value, defaults[parameter]):
             raise BadInput(f"{name}: {parameter}={value!r} must be {problem}", "Correct the value.")
     if overrides.get("pretrained", defaults.get("pretrained")) == "":
         raise BadInput(
@@ -58,7 +58,7 @@ def resolve_network_settings(
     return {**defaults, **overrides}
 
 
-def _type_mismatch(value: Any, default: Any) -> str:
+def _describe_type_mismatch(value: Any, default: Any) -> str:
     """Describes the expected type if ``value`` is invalid; otherwise returns ""."""
     if isinstance(default, str):
         return "" if isinstance(value, str) else "a string"
@@ -69,7 +69,7 @@ def _type_mismatch(value: Any, default: Any) -> str:
         return "" if is_name_list else "a list of names"
     if isinstance(default, tuple):
         is_width_list = isinstance(value, list | tuple) and not any(
-            _type_mismatch(n, 1) for n in value
+            _describe_type_mismatch(n, 1) for n in value
         )
         return "" if is_width_list else "a list of positive integers"
     if isinstance(default, int):
@@ -79,7 +79,7 @@ def _type_mismatch(value: Any, default: Any) -> str:
     return "" if is_number and 0 <= value < float("inf") else "a non-negative number"
 
 
-def parameters_at(parameters: Mapping[str, Any], rounds: int) -> dict[str, Any]:
+def parameters_at_round(parameters: Mapping[str, Any], rounds: int) -> dict[str, Any]:
     """Returns the parameters in effect after ``rounds`` rounds.
 
     ``schedule`` is a list of (start round, new values) pairs. A change takes effect with the next

@@ -20,37 +20,41 @@ from tondo.training.argument_types import check_argument
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import OTHER, category_codes, input_names
+from tondo.training.package.columns import OTHER_CATEGORY, category_codes, input_names
 from tondo.training.package.failures import ENCODER_HINT
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.output_matching import levels_warning
 from tondo.training.package.own_code import estimator as served
-from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
-from tondo.training.package.reasons import reason
+from tondo.training.package.parity import FLOAT32_TOLERANCE, max_score_difference
+from tondo.training.package.reasons import summarize_error
 from tondo.training.trainers.estimators.dumping import dump_estimator
 from tondo.training.trainers.estimators.forms import (
-    Form,
+    InputForm,
     encoder_categories,
     quantile_levels,
     special_values,
     split_thresholds,
 )
-from tondo.training.trainers.estimators.gaps import impute_missing, required_medians
 from tondo.training.trainers.estimators.graph import (
     NotConvertible,
     convert_to_onnx,
+    find_lookup_steps,
     pipeline_to_graph,
-    text_steps,
 )
-from tondo.training.trainers.estimators.opaque import conversion_blocker
+from tondo.training.trainers.estimators.imputation import impute_missing, required_medians
+from tondo.training.trainers.estimators.opaque import conversion_blocker, reason_to_store
 from tondo.training.trainers.estimators.probes import ProbedColumn
-from tondo.training.trainers.estimators.readers import InputStep, find_input_steps, input_names_of
+from tondo.training.trainers.estimators.readers import (
+    InputStep,
+    estimator_feature_names,
+    find_input_steps,
+)
 from tondo.training.trainers.estimators.reference import (
     NoAnswer,
     ReferenceEstimator,
     verify_conversion,
 )
-from tondo.training.trainers.given import check_levels, median_remark
+from tondo.training.trainers.native_import import check_quantile_levels, median_remark
 from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 
@@ -59,7 +63,7 @@ if TYPE_CHECKING:
 
 _MEMORY_LIMIT_BYTES, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
 _MAX_CATEGORIES = 10_000
-_SINGLE_ROWS = 4
+_SINGLE_ROW_CHECKS = 4
 _IMPUTE_HINT = (
     "If inputs have missing values, impute them first: make_pipeline(SimpleImputer(), …)."
 )
@@ -80,7 +84,7 @@ class EstimatorUsage:
     is_named: bool
     classes: Sequence[int] | None
     readers: Sequence[InputStep]
-    forms: Mapping[str, Form] = field(default_factory=dict)
+    forms: Mapping[str, InputForm] = field(default_factory=dict)
     dtype: str = "float32"
 
 
@@ -113,12 +117,16 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
             rows, train_split.label.astype(np.int64) if is_classifier else train_split.label
         )
     except ValueError as error:
-        raise TrainingError(f"{name} failed to train: {reason(error)}", _IMPUTE_HINT) from None
+        raise TrainingError(
+            f"{name} failed to train: {summarize_error(error)}", _IMPUTE_HINT
+        ) from None
     if is_classifier:
         check_probabilities(estimator)
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
     names = (
-        (input_names_of(estimator) or list(rows)) if uses_names else input_names(dataset.columns)
+        (estimator_feature_names(estimator) or list(rows))
+        if uses_names
+        else input_names(dataset.columns)
     )
     model = convert_estimator(
         estimator, dataset, EstimatorUsage(uses_names, classes, find_input_steps(estimator, names))
@@ -131,7 +139,7 @@ def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
     """Returns a warning if the estimator's quantile levels are unknown or mismatched."""
     levels = quantile_levels(estimator) if answer.kind == "quantiles" else []
     try:
-        check_levels(levels, answer)
+        check_quantile_levels(levels, answer)
     except BadInput as error:
         return f"{error.what}. {error.hint}"
     return "" if levels else levels_warning((), answer)
@@ -179,14 +187,16 @@ def convert_estimator(
             categorical_names = {
                 column.name for column in fitted_model.columns if column.categories is not None
             }
-            if blocker := conversion_blocker(estimator, text_steps(estimator, categorical_names)):
+            if blocker := conversion_blocker(
+                estimator, find_lookup_steps(estimator, categorical_names)
+            ):
                 raise NotConvertible(blocker)
         except (BadInput, DamagedData) as error:
             failure_reason = failure_reason or error.what
         except MemoryError:
             raise
         except Exception as error:  # converters can raise anything; conversion is optional
-            failure_reason = failure_reason or f"it cannot be converted: {reason(error)}"
+            failure_reason = failure_reason or f"it cannot be converted: {summarize_error(error)}"
         else:
             break
     else:
@@ -283,11 +293,11 @@ def _check_batch_independence(
 ) -> None:
     """Raises BadInput if a row's prediction differs between a single request and a batch."""
     rows = dataset.frame("validate")
-    incomplete_rows = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
-    for row in {*range(min(_SINGLE_ROWS, len(rows))), *incomplete_rows.tolist()}:
+    incomplete_rows = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROW_CHECKS]
+    for row in {*range(min(_SINGLE_ROW_CHECKS, len(rows))), *incomplete_rows.tolist()}:
         with suppress(NoAnswer):
             prediction = reference.answers(rows.iloc[[row]].reset_index(drop=True))
-            if difference(batch_scores[row : row + 1], prediction) <= FLOAT32_TOLERANCE:
+            if max_score_difference(batch_scores[row : row + 1], prediction) <= FLOAT32_TOLERANCE:
                 continue
         raise BadInput(
             f"the output of {type(reference.estimator).__name__} for a row depends on the other "
@@ -335,10 +345,10 @@ def _export_onnx(
         except NotConvertible:
             raise
         except Exception as error:  # its transformers, and ONNX's checker, can raise anything
-            raise NotConvertible(f"it has no ONNX equivalent: {reason(error)}") from error
+            raise NotConvertible(f"it has no ONNX equivalent: {summarize_error(error)}") from error
         model, inputs = graph.model, {column.name: column for column in dataset.inputs}
         columns = tuple(
-            replace(inputs[name], categories=None if labels is None else (*labels, OTHER))
+            replace(inputs[name], categories=None if labels is None else (*labels, OTHER_CATEGORY))
             for name, labels in graph.columns.items()
         )
     else:
@@ -369,7 +379,7 @@ def _pack_pickle(
             dump_estimator(reference.estimator, folder / served.FILE)
         except Exception as error:  # pickle raises whatever the objects raise
             raise TrainingError(
-                f"{type(reference.estimator).__name__} cannot be saved: {reason(error)}",
+                f"{type(reference.estimator).__name__} cannot be saved: {summarize_error(error)}",
                 "Move custom classes to a separate file, and use custom_model.",
             ) from error
         (folder / served.ABOUT).write_bytes(orjson.dumps(reference.about))
@@ -379,7 +389,7 @@ def _pack_pickle(
             "paths": ["."],
             "requirements": [f"scikit-learn=={sklearn.__version__}"],
             "time_limit": _TIME_LIMIT,
-            "why": fallback_reason,
+            "why": reason_to_store(fallback_reason),
         }
         files = {name: folder / name for name in (served.FILE, served.ABOUT)}
         return pack_code(spec, dataset, {"estimator.py": Path(served.__file__)}, files)

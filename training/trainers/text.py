@@ -43,15 +43,15 @@ class TextTrainer(NetworkTrainer):
 
     framework = "text"
 
-    def architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        settings = self._settings(job)
+    def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
+        settings = self._resolve_settings(job)
         arguments = read_arguments(settings["pretrained"], columns, settings["tuned_layers"])
         return Architecture("text", {**arguments, **output_arguments(job.answer)})
 
     def network(self, job: TrainingJob, architecture: Architecture) -> Network:
         """Builds the pretrained network with all but its last layers frozen."""
         network = TextNetwork(**architecture.arguments)
-        weights = read_tensors(self._settings(job)["pretrained"], architecture.arguments)
+        weights = read_tensors(self._resolve_settings(job)["pretrained"], architecture.arguments)
         network.load_state_dict(weights, strict=False)
         network.requires_grad_(False)
         network.upper.requires_grad_(True)

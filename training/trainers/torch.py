@@ -14,14 +14,14 @@ from tondo.training.package.runtimes.mlp import MAX_Z_SCORE
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.network import Network
 from tondo.training.package.structure.tensors import Architecture
-from tondo.training.package.towers import SIDES
+from tondo.training.package.towers import TOWER_NAMES
 from tondo.training.trainers.epochs import Examples
-from tondo.training.trainers.loading import chunk_rows
+from tondo.training.trainers.loading import rows_per_chunk
 from tondo.training.trainers.networks import NetworkTrainer, output_arguments
 from tondo.training.trainers.port import TrainingJob
 
 _MAX_EMBEDDING_WIDTH = 32
-_MAX_LISTED = 5
+_MAX_LISTED_COLUMNS = 5
 
 
 class TorchTrainer(NetworkTrainer):
@@ -34,14 +34,14 @@ class TorchTrainer(NetworkTrainer):
 
     framework = "torch"
 
-    def architecture(self, job: TrainingJob, columns: int) -> Architecture:
-        settings, outputs = self._settings(job), output_arguments(job.answer)
+    def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
+        settings, outputs = self._resolve_settings(job), output_arguments(job.answer)
         if not job.items:
             return Architecture("mlp", _mlp_arguments(settings, job, range(columns), outputs))
         query_columns = [index for index in range(columns) if index not in job.items]
         towers = {
             side: _mlp_arguments(settings, job, indexes, {"outputs": settings["vector"]})
-            for side, indexes in zip(SIDES, (query_columns, job.items), strict=True)
+            for side, indexes in zip(TOWER_NAMES, (query_columns, job.items), strict=True)
         }
         return Architecture("towers", {"columns": columns, "items": job.items, **towers, **outputs})
 
@@ -52,7 +52,7 @@ class TorchTrainer(NetworkTrainer):
     def examples(self, network: Network, rows: TrainingRows) -> Examples:
         return Examples(torch.from_numpy(rows.matrix), rows)
 
-    def prepared(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
+    def initialize(self, network: Network, job: TrainingJob, rows: TrainingRows) -> Network:
         """Initializes input scaling, and sets a two-tower model's bias to the prior log odds."""
         mean, std = _mean_and_std(job, rows.matrix)
         network.scale(torch.from_numpy(mean), torch.from_numpy(std))
@@ -61,7 +61,7 @@ class TorchTrainer(NetworkTrainer):
             torch.nn.init.constant_(network.bias, log_odds.item())
         return network
 
-    def extremes(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
+    def outlier_hint(self, network: Network, job: TrainingJob, rows: TrainingRows) -> str:
         """Returns a hint naming the columns with extreme outliers, or ""."""
         mean, std = _mean_and_std(job, rows.matrix)
         max_z = np.zeros(len(mean))
@@ -75,7 +75,8 @@ class TorchTrainer(NetworkTrainer):
         if not outlier_columns:
             return ""
         return (
-            f" Some values of {', '.join(outlier_columns[:_MAX_LISTED])} are over {MAX_Z_SCORE:g} "
+            f" Some values of {', '.join(outlier_columns[:_MAX_LISTED_COLUMNS])} are over "
+            f"{MAX_Z_SCORE:g} "
             "standard deviations from the mean. Apply clip() or log() to these columns."
         )
 
@@ -104,7 +105,7 @@ def _mean_and_std(job: TrainingJob, matrix: Matrix) -> tuple[Floats, Floats]:
 
 def _iter_chunks(matrix: Matrix) -> Iterator[Floats]:
     """Yields the rows as float64, in chunks if they are on disk."""
-    step = chunk_rows(matrix)
+    step = rows_per_chunk(matrix)
     for start in range(0, len(matrix), step):
         yield matrix[start : start + step].astype(np.float64)
 

@@ -28,21 +28,20 @@ from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
-from tondo.training.progress import Report
+from tondo.training.progress import ProgressReporter
 from tondo.training.trainers.loading import (
-    chunk_rows,
     collect_rows,
     is_on_disk,
     mask_categories,
+    rows_per_chunk,
     sort_by_group,
 )
-from tondo.training.trainers.own_folder import scratch_folder
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
     Checkpoint,
-    IsUrgent,
     LoadedRows,
     ResumableTrainer,
+    UrgencyCheck,
     best_round,
     never_urgent,
     progress_callback,
@@ -50,7 +49,8 @@ from tondo.training.trainers.resumable import (
     should_stop,
     write_checkpoint,
 )
-from tondo.training.trainers.settings import parameters_at
+from tondo.training.trainers.scratch_folder import scratch_folder
+from tondo.training.trainers.settings import parameters_at_round
 
 _METRIC_NAMES = {
     ("classes", "logloss"): "mlogloss",
@@ -70,9 +70,9 @@ _NON_SAMPLING_VALUES = {
 _TREE_METHOD = "hist"
 _MAX_CACHED_BYTES = 64 * 1024 * 1024
 """The size limit for cached rows. Beyond it, training time dwarfs loading time."""
-_SOURCE_LINE = re.compile(r"^\[[\d:]+\] \S+:\d+: ")
-_UNUSED_WARNING = re.compile(r"Parameters: \{ (.*) \} are not used")
-_CONSTRAINTS = "monotone_constraints"
+_SOURCE_LINE_PATTERN = re.compile(r"^\[[\d:]+\] \S+:\d+: ")
+_UNUSED_WARNING_PATTERN = re.compile(r"Parameters: \{ (.*) \} are not used")
+_CONSTRAINTS_PARAMETER = "monotone_constraints"
 _ROUNDS_ALIASES = ("n_estimators", "num_boost_round", "num_round", "num_rounds", "iterations")
 Curve = Mapping[str, tuple[float, ...]]
 
@@ -92,10 +92,10 @@ class LocalTrainer(ResumableTrainer):
         """Pickles the trainer without its cached rows."""
         return type(self), (self._start, self._keep)
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time = time.perf_counter()
         start = read_checkpoint(self._start) if self._start else Checkpoint()
-        rows = self._rows(job)
+        rows = self._load_cached_rows(job)
         checkpoint = self.train(rows, job, start, progress_callback(job, report))
         if self._keep:
             self._keep.mkdir(parents=True, exist_ok=True)
@@ -103,7 +103,7 @@ class LocalTrainer(ResumableTrainer):
         fitted_model = self.finish(job, checkpoint, time.perf_counter() - start_time)
         return replace(fitted_model, from_disk=rows.from_disk)
 
-    def _rows(self, job: TrainingJob) -> LoadedRows:
+    def _load_cached_rows(self, job: TrainingJob) -> LoadedRows:
         bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin")]
         files = [(path, path.stat()) for path in (job.train, job.validate)]
         file_stats = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
@@ -134,7 +134,7 @@ class LocalTrainer(ResumableTrainer):
         job: TrainingJob,
         start: Checkpoint,
         save: Callable[[Checkpoint], None],
-        is_urgent: IsUrgent = never_urgent,
+        is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
         checkpoint, booster = start, None
         while not _is_finished(checkpoint, job):
@@ -216,7 +216,7 @@ class _ChunkIterator(xgboost.DataIter):  # type: ignore[misc]
 
     def next(self, input_data: Callable[..., None]) -> bool:
         """Passes the next chunk to XGBoost. Returns False if none is left."""
-        start, end = self._start, self._start + chunk_rows(self._rows.matrix)
+        start, end = self._start, self._start + rows_per_chunk(self._rows.matrix)
         label, group = self._rows.label, self._rows.group
         if start >= len(label):
             return False
@@ -244,7 +244,7 @@ def _translate_xgboost_errors(job: TrainingJob) -> Iterator[None]:
                 "Check the model's parameters.",
             ) from error
     for warning in caught_warnings:
-        match = _UNUSED_WARNING.search(str(warning.message))
+        match = _UNUSED_WARNING_PATTERN.search(str(warning.message))
         if match:
             raise TrainingError(
                 f"{job.name}: XGBoost does not use parameter {match.group(1)}",
@@ -264,7 +264,7 @@ def _train_block(
     rows: LoadedRows,
     job: TrainingJob,
     start: Checkpoint,
-    is_urgent: IsUrgent,
+    is_urgent: UrgencyCheck,
 ) -> Checkpoint:
     metrics: list[dict[str, float]] = []
     end = min(start.rounds - start.rounds % job.report_every + job.report_every, job.rounds)
@@ -314,7 +314,7 @@ def _build_parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
         fixed_parameters["quantile_alpha"] = [float(level) for level in job.answer.names]
     return {
         **defaults,
-        **_coerce_parameters(parameters_at(job.parameters, first_round)),
+        **_coerce_parameters(parameters_at_round(job.parameters, first_round)),
         **fixed_parameters,
     }
 
@@ -329,8 +329,8 @@ def _eval_metrics(job: TrainingJob) -> list[str]:
 
 def _coerce_parameters(parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Converts monotone constraints from a JSON list to the tuple that XGBoost expects."""
-    if isinstance(parameters.get(_CONSTRAINTS), list):
-        return {**parameters, _CONSTRAINTS: tuple(parameters[_CONSTRAINTS])}
+    if isinstance(parameters.get(_CONSTRAINTS_PARAMETER), list):
+        return {**parameters, _CONSTRAINTS_PARAMETER: tuple(parameters[_CONSTRAINTS_PARAMETER])}
     return dict(parameters)
 
 
@@ -363,7 +363,7 @@ def _parameter_error(parameters: Mapping[str, Any]) -> str:
         except ValueError as error:  # includes XGBoostError
             return _error_summary(error)
     for warning in caught_warnings:
-        if match := _UNUSED_WARNING.search(str(warning.message)):
+        if match := _UNUSED_WARNING_PATTERN.search(str(warning.message)):
             names = match.group(1).replace('"', "")
             raise BadInput(
                 f"XGBoost does not use the parameter {names}", _unused_parameter_hint(names)
@@ -372,7 +372,7 @@ def _parameter_error(parameters: Mapping[str, Any]) -> str:
 
 
 def _error_summary(error: Exception) -> str:
-    return _SOURCE_LINE.sub("", str(error).strip().partition("\n")[0])
+    return _SOURCE_LINE_PATTERN.sub("", str(error).strip().partition("\n")[0])
 
 
 def _full_config(parameters: Mapping[str, Any]) -> Any:

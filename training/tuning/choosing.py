@@ -15,15 +15,15 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.comparison import frame_for_service
 from tondo.training.plots import plot_search
-from tondo.training.progress import Progress, Report, silent
+from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.run import RunInputs
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.on_ray import Ports, search
 from tondo.training.tuning.search import SearchPlan
-from tondo.training.tuning.trial import TRIALS, rank_trials, summarize_trials
+from tondo.training.tuning.trial import TRIALS_FILE, rank_trials, summarize_trials
 
-FOLDER, PLOT_FILE = "search", "trials.png"
+SEARCH_FOLDER, PLOT_FILE = "search", "trials.png"
 
 
 def select_hyperparameters(
@@ -34,7 +34,7 @@ def select_hyperparameters(
     The test rows are not used. Writes the ranked trials (``trials.json``) and a plot to the run's
     folder. An interrupted search resumes with its original data files.
     """
-    folder, recorder = inputs.folder / FOLDER, _JobRecorder()
+    folder, recorder = inputs.folder / SEARCH_FOLDER, _JobRecorder()
     frame = frame_for_service(model.service, inputs.frames, inputs.plans)
     context = RunContext(
         model=model,
@@ -43,7 +43,7 @@ def select_hyperparameters(
         folder=folder / "new",
         trainer=recorder,
         clock=ports.clock,
-        report=silent,
+        report=ignore_progress,
     )
     ports.report(Progress("prepare"))
     job = _pin_data_files(_capture_job(context, recorder), folder)
@@ -53,7 +53,7 @@ def select_hyperparameters(
         plot_search(inputs.folder / PLOT_FILE, trials.values(), plan.space, plan.metric)
     except ModuleNotFoundError as error:
         data["noPlot"] = f"{error}. {install_hint(error)}"
-    (inputs.folder / TRIALS).write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
+    (inputs.folder / TRIALS_FILE).write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
     for subfolder in ("data", "folds", "models", "tune"):
         shutil.rmtree(folder / subfolder, ignore_errors=True)
     return model.with_settings(rank_trials(trials, plan.metric)[0].parameters)
@@ -68,7 +68,7 @@ class _JobRecorder(Trainer):
 
     job: TrainingJob
 
-    def fit(self, job: TrainingJob, report: Report) -> NoReturn:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> NoReturn:
         self.job = job
         raise _JobCaptured
 

@@ -15,17 +15,17 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import FeatureError, TondoError
-from tondo.features.system.files import atomic_write, unique_temporary
-from tondo.features.values.number_text import score_text
+from tondo.features.system.files import atomic_write, unique_temp_path
+from tondo.features.values.number_text import format_score
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
-from tondo.training.metrics import HIGHER_IS_BETTER, MEASURES, Outcomes
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress
 from tondo.training.scores import in_batch_item_ranks
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
-from tondo.training.tuning.space import SETTINGS
-from tondo.training.tuning.trial import DONE, FAILED, FOLDS, Trial
+from tondo.training.tuning.space import JOB_SETTINGS
+from tondo.training.tuning.trial import DONE, FAILED, FOLD_COUNT, Trial
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
             history.append(
                 (progress.done, pick_best([progress.numbers[metric], *(v for _, v in history)]))
             )
-            score = score_text(history[-1][1])
+            score = format_score(history[-1][1])
             reason = (
                 f"{metric} {score} after {progress.done} rounds was too far behind other trials"
             )
@@ -85,8 +85,8 @@ def run_trial(task: SearchTask, trial: Trial, report: Callable[[Trial], None]) -
 
 def override_parameters(job: TrainingJob, parameters: Mapping[str, Any]) -> TrainingJob:
     """Returns the job with overridden parameters, which may include its rounds and seed."""
-    settings = {name: value for name, value in parameters.items() if name in SETTINGS}
-    overrides = {name: value for name, value in parameters.items() if name not in SETTINGS}
+    settings = {name: value for name, value in parameters.items() if name in JOB_SETTINGS}
+    overrides = {name: value for name, value in parameters.items() if name not in JOB_SETTINGS}
     return replace(job, parameters={**job.parameters, **overrides}, **settings)
 
 
@@ -96,8 +96,8 @@ def _drop_fold(path: Path, folder: Path, fold: int) -> Path:
     if not fold_path.exists():
         folder.mkdir(parents=True, exist_ok=True)
         table = pq.read_table(path)
-        mask = np.arange(table.num_rows) % FOLDS != fold - 1
-        with atomic_write(fold_path, unique_temporary(fold_path)) as temp_path:
+        mask = np.arange(table.num_rows) % FOLD_COUNT != fold - 1
+        with atomic_write(fold_path, unique_temp_path(fold_path)) as temp_path:
             pq.write_table(table.filter(pa.array(mask)), temp_path, compression="lz4")
     return fold_path
 
@@ -115,7 +115,9 @@ def _validation_metric(fitted_model: FittedModel, job: TrainingJob, metric: str)
             scores = in_batch_item_ranks(query, item, rows.label)
         else:
             scores = runtime.predict(rows.matrix)
-    value = MEASURES[job.answer.kind][metric](Outcomes(rows.label, scores, rows.group), job.answer)
+    value = METRIC_FUNCTIONS[job.answer.kind][metric](
+        Outcomes(rows.label, scores, rows.group), job.answer
+    )
     if value is None or not math.isfinite(value):
         raise TrainingError(f"{metric} cannot be measured on the validation rows")
     return float(value)

@@ -32,7 +32,7 @@ class Journal:
         """
         self.trials: dict[tuple[int, int], Trial] = {}
         self._path, self._clock = path, clock
-        self._resumed, self._before = clock.now(), 0.0
+        self._resumed_at, self._previous_seconds = clock.now(), 0.0
         path.parent.mkdir(parents=True, exist_ok=True)
         content = path.read_bytes() if path.exists() else b""
         full_lines = content[: content.rfind(b"\n") + 1]  # a crash may have cut the last line
@@ -62,13 +62,13 @@ class Journal:
         self._append({"elapsed": self.seconds(), **asdict(trial)})
         self.trials[trial.number, trial.fold] = trial
 
-    def whole(self) -> list[Trial]:
+    def full_data_trials(self) -> list[Trial]:
         """Returns the finished trials that used all rows, excluding fold reruns."""
         return [trial for trial in self.trials.values() if not trial.fold]
 
     def seconds(self) -> float:
         """Returns the elapsed search time, excluding downtime after a crash."""
-        return self._before + (self._clock.now() - self._resumed) / SECOND
+        return self._previous_seconds + (self._clock.now() - self._resumed_at) / SECOND
 
     def _append(self, data: Mapping[str, Any]) -> None:
         with self._path.open("ab") as file:
@@ -77,7 +77,7 @@ class Journal:
             os.fsync(file.fileno())
 
     def _replay_line(self, line: dict[str, Any]) -> None:
-        self._before = line.pop("elapsed")
+        self._previous_seconds = line.pop("elapsed")
         line.pop("parent", None)  # earlier releases wrote it, and a line for each start of a trial
         if line["state"] != "running":
             history = tuple((rounds, value) for rounds, value in line.pop("seen"))

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from tondo.features.errors import BadInput
 from tondo.training.canvas import CanvasModel
 from tondo.training.trainers.port import TrainingJob
-from tondo.training.tuning.space import SETTINGS, Space
+from tondo.training.tuning.space import JOB_SETTINGS, Space
 
 GENERATIONS = 5
-_IMMUTABLE_PARAMETERS = ("booster", "max_bin", "objective", "tree_method", *SETTINGS)
+_IMMUTABLE_PARAMETERS = ("booster", "max_bin", "objective", "tree_method", *JOB_SETTINGS)
 
 
 @dataclass(frozen=True, slots=True)

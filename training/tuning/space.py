@@ -12,13 +12,13 @@ import numpy as np
 import yaml
 
 from tondo.features.errors import BadInput
-from tondo.features.values.yaml_text import as_json, read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json
 
-_RANGE = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
+_RANGE_PATTERN = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
 _SYNTAX_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
-SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
+JOB_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 """Training settings that are not framework parameters."""
-_NEVER_SEARCHED = frozenset({"baselines", "train_until", "validate_until", "test_until"})
+_UNSEARCHABLE_SETTINGS = frozenset({"baselines", "train_until", "validate_until", "test_until"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Range:
     log: bool = False
 
     @property
-    def is_whole(self) -> bool:
+    def is_integer(self) -> bool:
         """Whether this is an integer range."""
         return isinstance(self.low, int) and isinstance(self.high, int)
 
@@ -44,24 +44,22 @@ class Range:
     def steps(self) -> list[Any]:
         """Returns up to 16 values spaced evenly on the range's scale."""
         make_grid = np.geomspace if self.log else np.linspace
-        return list(
-            dict.fromkeys(self.nearest(float(n)) for n in make_grid(self.low, self.high, 16))
-        )
+        return list(dict.fromkeys(self.clamp(float(n)) for n in make_grid(self.low, self.high, 16)))
 
     def draw(self, rng: np.random.Generator) -> Any:
         """Samples a value from the range."""
-        padding = 0.5 if self.is_whole else 0.0  # makes the bounds as likely as other integers
+        padding = 0.5 if self.is_integer else 0.0  # makes the bounds as likely as other integers
         low, high = self.low - padding, self.high + padding
         if self.log:
             sample = math.exp(rng.uniform(math.log(low), math.log(high)))
         else:
             sample = rng.uniform(low, high)
-        return self.nearest(sample)
+        return self.clamp(sample)
 
-    def nearest(self, value: float) -> Any:
+    def clamp(self, value: float) -> Any:
         """Clamps a value to the range, rounding it for an integer range."""
         clamped_value = min(max(value, self.low), self.high)
-        return round(clamped_value) if self.is_whole else clamped_value
+        return round(clamped_value) if self.is_integer else clamped_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,23 +105,23 @@ def boundary_settings(space: Space) -> list[dict[str, Any]]:
 
 
 def _parse_option(name: str, text: str) -> Option | None:
-    if name in _NEVER_SEARCHED:
+    if name in _UNSEARCHABLE_SETTINGS:
         return None
     if ".." in text:
         return _parse_range(name, text)
     try:
-        values = as_json(read_yaml_text(f"[{text}]"))
+        values = unquoted_to_json(read_yaml_text(f"[{text}]"))
     except yaml.YAMLError:
         raise BadInput(f"invalid search space {name}={text}", _SYNTAX_HINT) from None
     return Choice(tuple(values)) if len(values) > 1 else None
 
 
 def _parse_range(name: str, text: str) -> Range:
-    match = _RANGE.fullmatch(text)
+    match = _RANGE_PATTERN.fullmatch(text)
     low, high = map(_parse_number, match.groups()[:2]) if match else (None, None)
     if match is None or low is None or high is None or match[3] not in (None, "log"):
         raise BadInput(f"{name}={text} is not a range of numbers", _SYNTAX_HINT)
-    if name in SETTINGS and not (isinstance(low, int) and isinstance(high, int)):
+    if name in JOB_SETTINGS and not (isinstance(low, int) and isinstance(high, int)):
         raise BadInput(f"{name}={text} is not an integer range", "Use integers, such as 100..1000.")
     if low >= high:
         raise BadInput(

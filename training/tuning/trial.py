@@ -16,8 +16,8 @@ from tondo.training.metrics import HIGHER_IS_BETTER
 from tondo.training.results import TuningSummary
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
-TRIALS = "trials.json"
-FOLDS = 5
+TRIALS_FILE = "trials.json"
+FOLD_COUNT = 5
 """The number of jackknife folds. The best trials are rerun once without each fold."""
 
 
@@ -95,20 +95,20 @@ def _is_tied(trials: Trials, best: Trial, other: Trial) -> bool:
 
 def standard_error(values: Sequence[float]) -> float | None:
     """Returns the jackknife standard error from one value per fold, or None if any is missing."""
-    if len(values) < FOLDS:
+    if len(values) < FOLD_COUNT:
         return None
-    return math.sqrt((FOLDS - 1) * float(np.var(values)))
+    return math.sqrt((FOLD_COUNT - 1) * float(np.var(values)))
 
 
 def fold_values(trials: Trials, number: int) -> list[float]:
     """Returns a trial's value for each omitted fold, skipping folds without a result."""
-    folds = (trials.get((number, fold)) for fold in range(1, FOLDS + 1))
+    folds = (trials.get((number, fold)) for fold in range(1, FOLD_COUNT + 1))
     return [t.value for t in folds if t is not None and t.value is not None]
 
 
 def read_trials(folder: Path) -> TuningSummary:
     """Reads a run's trial summary from its folder."""
-    trials: TuningSummary = orjson.loads((folder / TRIALS).read_bytes())
+    trials: TuningSummary = orjson.loads((folder / TRIALS_FILE).read_bytes())
     return trials
 
 

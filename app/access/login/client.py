@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.access.identity_provider import TokenVerifier, discover
+from tondo.app.access.identity_provider import TokenVerifier, fetch_discovery_document
 from tondo.app.access.json_requests import JsonReply, request_json
 from tondo.app.access.private_urls import is_secure_url
 from tondo.app.errors import NotFound, Unavailable
@@ -14,7 +14,7 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
-_HINT = "Ask an operator to check the platform's single sign-on settings."
+_SETTINGS_HINT = "Ask an operator to check the platform's single sign-on settings."
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,47 +55,47 @@ class OidcClient:
     """An OpenID Connect client for a platform's identity provider."""
 
     def __init__(self, config: SignOnConfig, clock: Clock) -> None:
-        self._offer = config
-        self._metadata = discover(config.issuer)
+        self._config = config
+        self._metadata = fetch_discovery_document(config.issuer)
         self._verifier = TokenVerifier(config.issuer, [config.client_id], clock)
 
     @property
     def parameters(self) -> dict[str, str]:
         """The client id and scopes to send in an authorization request."""
         supported_scopes = self._metadata.get("scopes_supported")
-        scopes = self._offer.scopes.split()
+        scopes = self._config.scopes.split()
         # Some providers reject this scope, and issue refresh tokens without it.
         if isinstance(supported_scopes, list) and "offline_access" not in supported_scopes:
             scopes = [scope for scope in scopes if scope != "offline_access"]
-        return {"client_id": self._offer.client_id, "scope": " ".join(scopes)}
+        return {"client_id": self._config.client_id, "scope": " ".join(scopes)}
 
-    def has(self, endpoint: str) -> bool:
+    def has_endpoint(self, endpoint: str) -> bool:
         """Checks whether the provider offers an endpoint."""
         return bool(self._metadata.get(endpoint))
 
-    def address(self, endpoint: str) -> str:
+    def endpoint_url(self, endpoint: str) -> str:
         """Returns an endpoint's URL. Raises Unavailable if it is missing or insecure."""
         url = str(self._metadata.get(endpoint, ""))
         if not is_secure_url(url):
-            message = f"the provider {self._offer.issuer} does not publish an https {endpoint}"
-            raise Unavailable(message, _HINT)
+            message = f"the provider {self._config.issuer} does not publish an https {endpoint}"
+            raise Unavailable(message, _SETTINGS_HINT)
         return url
 
     def post(self, endpoint: str, **form: str) -> JsonReply:
         """Posts a form to a provider endpoint, adding the client credentials."""
-        client = {"client_id": self._offer.client_id}
-        if self._offer.client_secret:
-            client["client_secret"] = self._offer.client_secret
-        return request_json(self.address(endpoint), _HINT, client | form)
+        client = {"client_id": self._config.client_id}
+        if self._config.client_secret:
+            client["client_secret"] = self._config.client_secret
+        return request_json(self.endpoint_url(endpoint), _SETTINGS_HINT, client | form)
 
-    def tokens(
+    def extract_tokens(
         self, response: JsonReply, *, nonce: str | None = None, refresh_token: str = ""
     ) -> Tokens:
         """Verifies and returns the tokens in a response. Raises Unauthorized if invalid."""
         status, body = response
         if status != 200 or not isinstance(body.get("id_token"), str):
             raise sign_in_error(body)
-        claims = self._verifier.claims(body["id_token"])
+        claims = self._verifier.verify(body["id_token"])
         if nonce is not None and claims.get("nonce") != nonce:
             raise Unauthorized("the token belongs to another sign-in attempt", "Try again.")
         return Tokens(
@@ -109,4 +109,6 @@ class OidcClient:
 def sign_in_error(body: Mapping[str, Any]) -> Unauthorized:
     """Builds the error for a rejected sign-in, with the provider's reason."""
     reason = body.get("error_description") or body.get("error") or "no token was returned"
-    return Unauthorized(f"sign-in failed at the identity provider: {str(reason)[:500]}", _HINT)
+    return Unauthorized(
+        f"sign-in failed at the identity provider: {str(reason)[:500]}", _SETTINGS_HINT
+    )

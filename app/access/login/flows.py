@@ -24,8 +24,8 @@ from tondo.features.durations import SECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
-_HOST = "127.0.0.1"
-_TIMEOUT_S = 300.0
+_REDIRECT_HOST = "127.0.0.1"
+_BROWSER_TIMEOUT_S = 300.0
 _RECEIVED_PAGE = b"Sign-in response received. You can close this page and return to the terminal.\n"
 _MISMATCH_PAGE = b"This response does not match the sign-in in progress.\n"
 
@@ -44,7 +44,9 @@ def run_browser_flow(
         urlsafe_b64encode(sha256(code_verifier.encode()).digest()).rstrip(b"=").decode()
     )
     with _redirect_server(port, state) as (redirect_uri, callbacks):
-        authorization_url = httpx.URL(client.address("authorization_endpoint")).copy_merge_params(
+        authorization_url = httpx.URL(
+            client.endpoint_url("authorization_endpoint")
+        ).copy_merge_params(
             {
                 **client.parameters,
                 "response_type": "code",
@@ -57,9 +59,9 @@ def run_browser_flow(
         )
         open_page(str(authorization_url))
         try:
-            callback_query = callbacks.get(timeout=_TIMEOUT_S)
+            callback_query = callbacks.get(timeout=_BROWSER_TIMEOUT_S)
         except Empty:
-            message = f"sign-in timed out after {_TIMEOUT_S:.0f} seconds"
+            message = f"sign-in timed out after {_BROWSER_TIMEOUT_S:.0f} seconds"
             raise Unavailable(message, "Run the command again.") from None
     if "code" not in callback_query:
         raise sign_in_error(callback_query)
@@ -70,7 +72,7 @@ def run_browser_flow(
         redirect_uri=redirect_uri,
         code_verifier=code_verifier,
     )
-    return client.tokens(response, nonce=nonce)
+    return client.extract_tokens(response, nonce=nonce)
 
 
 @contextmanager
@@ -95,7 +97,7 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
             """Disables logging, because the request URL contains the authorization code."""
 
     try:
-        server = ThreadingHTTPServer((_HOST, port), Receiver)
+        server = ThreadingHTTPServer((_REDIRECT_HOST, port), Receiver)
     except OSError as error:
         raise Conflict(
             f"cannot listen on port {port}: {error.strerror}", "Choose another port with --port."
@@ -104,7 +106,7 @@ def _redirect_server(port: int, state: str) -> Iterator[tuple[str, Queue[Mapping
         thread = Thread(target=server.serve_forever, args=(0.05,), daemon=True)
         thread.start()
         try:
-            yield f"http://{_HOST}:{server.server_port}", callbacks
+            yield f"http://{_REDIRECT_HOST}:{server.server_port}", callbacks
         finally:
             server.shutdown()
             thread.join()
@@ -146,7 +148,7 @@ def run_device_flow(
             case "slow_down":
                 interval_s += _POLL_INTERVAL_S
             case _:
-                return client.tokens(response)
+                return client.extract_tokens(response)
     raise Unauthorized("the sign-in code expired before it was entered", "Run the command again.")
 
 

@@ -11,7 +11,7 @@ from urllib.parse import quote, unquote
 
 import typer
 
-from tondo.app.access.keys import exclusive_file_lock, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private_file
 from tondo.app.access.login.client import OidcClient, SignOnConfig, Tokens, fetch_sign_on_config
 from tondo.app.access.login.flows import DEVICE_ENDPOINT, run_browser_flow, run_device_flow
 from tondo.app.errors import BadInput, NotFound, TondoError
@@ -57,7 +57,7 @@ def sign_in(
     url = address(url)
     config = fetch_sign_on_config(url)
     client = OidcClient(config, clock)
-    if open_page is None and client.has(DEVICE_ENDPOINT):
+    if open_page is None and client.has_endpoint(DEVICE_ENDPOINT):
         tokens = run_device_flow(client, show_message, clock)
     else:
         tokens = run_browser_flow(
@@ -71,7 +71,7 @@ def sign_in(
             port,
         )
     with exclusive_file_lock(_sessions_folder() / "lock"):
-        _save(_Session(url, config, tokens))
+        _save_session(_Session(url, config, tokens))
     return tokens.who
 
 
@@ -89,8 +89,8 @@ def bearer(url: str, clock: Clock = _CLOCK) -> str:
     ):  # most providers accept a refresh token only once
         session = _load_session(url)  # another process may have renewed it
         if clock.now() >= session.tokens.expires_at - MINUTE:
-            session = _refresh(session, clock)
-            _save(session)
+            session = _refresh_session(session, clock)
+            _save_session(session)
     return session.tokens.token
 
 
@@ -109,7 +109,7 @@ def sign_out(url: str) -> None:
         with suppress(TondoError):  # if revocation fails, the tokens still expire
             session = _load_session(url)
             client, refresh_token = OidcClient(session.offer, _CLOCK), session.tokens.refresh_token
-            if refresh_token and client.has("revocation_endpoint"):
+            if refresh_token and client.has_endpoint("revocation_endpoint"):
                 client.post("revocation_endpoint", token=refresh_token)
         _session_file(url).unlink()
 
@@ -119,7 +119,7 @@ def signed_in() -> list[str]:
     return sorted(unquote(file.stem) for file in _sessions_folder().glob("*.json"))
 
 
-def _refresh(session: _Session, clock: Clock) -> _Session:
+def _refresh_session(session: _Session, clock: Clock) -> _Session:
     refresh_token = session.tokens.refresh_token
     if not refresh_token:
         raise Unauthorized(f"your session for {session.url} has expired", _login_hint(session.url))
@@ -128,7 +128,7 @@ def _refresh(session: _Session, clock: Clock) -> _Session:
         "token_endpoint", grant_type="refresh_token", refresh_token=refresh_token
     )
     try:
-        tokens = client.tokens(response, refresh_token=refresh_token)
+        tokens = client.extract_tokens(response, refresh_token=refresh_token)
     except Unauthorized as error:
         raise Unauthorized(error.what, _login_hint(session.url)) from None
     return _Session(session.url, session.offer, tokens)
@@ -152,8 +152,8 @@ def _load_session(url: str) -> _Session:
         raise Unauthorized(f"{_session_file(url)} is damaged", _login_hint(url)) from None
 
 
-def _save(session: _Session) -> None:
-    write_private(_session_file(session.url), json.dumps(asdict(session), indent=1))
+def _save_session(session: _Session) -> None:
+    write_private_file(_session_file(session.url), json.dumps(asdict(session), indent=1))
 
 
 def _login_hint(url: str) -> str:

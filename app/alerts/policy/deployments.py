@@ -15,7 +15,7 @@ from tondo.app.catalog.deployment_status import (
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.check_failures import Unknown
 from tondo.app.deployments.policy.serving_health import not_serving_reason
-from tondo.app.deployments.policy.state_machine import OUTAGES
+from tondo.app.deployments.policy.state_machine import OUTAGE_MESSAGES
 from tondo.features.durations import MINUTE
 
 SERVING_TIMEOUT = 3 * MINUTE
@@ -29,14 +29,14 @@ def rollout_alerts(deployments: Iterable[StoredResource]) -> Iterator[Finding]:
     for address, progress in _unsteady_deployments(deployments):
         if progress.serving is None or progress.target is None:
             continue
-        if progress.phase in (ROLLING_BACK, ROLLED_BACK) or _is_refused(progress):
+        if progress.phase in (ROLLING_BACK, ROLLED_BACK) or _is_target_rejected(progress):
             version = progress.target.version
             yield Alert(address, "rollout", progress.message, progress.hint, version)
         elif progress.retries:
             yield Unknown(address)
 
 
-def unserved_alerts(
+def not_serving_alerts(
     deployments: Iterable[StoredResource],
     training_families: Collection[str],
     started_at: int,
@@ -58,13 +58,13 @@ def unserved_alerts(
             serving_condition = deployment.status.condition("Serving")
             elapsed = now - max(serving_condition.at if serving_condition else 0, started_at)
             has_timed_out = elapsed >= (
-                SERVING_TIMEOUT if progress.outage in OUTAGES else RELOAD_TIMEOUT
+                SERVING_TIMEOUT if progress.outage in OUTAGE_MESSAGES else RELOAD_TIMEOUT
             )
         else:
             down_since, hint = progress.since or deployment.created_at, progress.hint or hint
             lacks_version = bool(deployment.status.phase) and progress.target is None
             elapsed = now - (down_since if lacks_version else max(down_since, started_at))
-            has_timed_out = _is_refused(progress) or elapsed >= SERVING_TIMEOUT
+            has_timed_out = _is_target_rejected(progress) or elapsed >= SERVING_TIMEOUT
             if lacks_version and deployment.resource.spec["family"] in training_families:
                 hint = "A model version is being trained. To see its progress: tondo runs list"
         yield Alert(address, "unserved", reason, hint) if has_timed_out else Unknown(address)
@@ -78,7 +78,7 @@ def _unsteady_deployments(
             yield deployment.resource.address, progress_from_status(deployment.status)
 
 
-def _is_refused(progress: RolloutProgress) -> bool:
+def _is_target_rejected(progress: RolloutProgress) -> bool:
     """Returns whether the target version was rejected permanently or failed a retry."""
     verdict = progress.verdict
     if verdict is None or not verdict.refused:

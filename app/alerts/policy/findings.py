@@ -11,10 +11,10 @@ from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import project_specs, served_models
 from tondo.app.catalog.version_facts import AlertKind
 from tondo.app.check_failures import Unknown
-from tondo.app.row_values import without_row_values
+from tondo.app.row_values import redact_row_values
 from tondo.app.slo.policy.service_levels import (
     RECENT_WINDOW,
-    WINDOW,
+    SLO_WINDOW,
     SloCounts,
     budget_usage,
     is_budget_exhausted,
@@ -29,7 +29,7 @@ OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk", "
 """Alert kinds for platform component outages."""
 AutomationKind = Literal["materialization", "training"]
 """Alert kinds for jobs triggered by a schedule or rule."""
-PAUSES: Mapping[str, int] = {
+REOPEN_WINDOWS: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),
     "budget": RECENT_WINDOW,
     "fallback": 10 * MINUTE,
@@ -58,7 +58,7 @@ class Alert:
 
     def __post_init__(self) -> None:
         # Alerts go to external systems, where personal data cannot be erased.
-        object.__setattr__(self, "text", without_row_values(self.text))
+        object.__setattr__(self, "text", redact_row_values(self.text))
 
 
 Finding = Alert | Unknown
@@ -110,20 +110,20 @@ def budget_alerts(
                 f"{burn_rate:.0f} times the rate that the SLO of {target:.6g} allows"
                 f"{_estimate_note(estimates.get(RECENT_WINDOW, {}).get(model, 0))}"
             )
-            yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
+            yield Alert(resource.address, "budget", text, hint, pause=REOPEN_WINDOWS["budget"])
         if counts.is_slow:
             slow_responses = f"{counts.late / counts.answered:.0%} of {counts.answered:,} responses"
             latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
             text = f"{slow_responses} in the last hour took longer than {latency_slo}"
-            yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
+            yield Alert(resource.address, "late", text, hint, pause=REOPEN_WINDOWS["late"])
         totals = monthly_counts.get(model, SloCounts())
         if is_budget_exhausted(totals, target):
             text = (
                 f"the error budget is exhausted: {totals.failed:,} of {totals.requests:,} requests "
-                f"in {WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
-                f"{_estimate_note(estimates.get(WINDOW, {}).get(model, 0))}"
+                f"in {SLO_WINDOW // DAY} days failed, more than the SLO of {target:.6g} allows"
+                f"{_estimate_note(estimates.get(SLO_WINDOW, {}).get(model, 0))}"
             )
-            yield Alert(resource.address, "spent", text, hint, pause=PAUSES["spent"])
+            yield Alert(resource.address, "spent", text, hint, pause=REOPEN_WINDOWS["spent"])
 
 
 def _estimate_note(failures: int) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, OutageKind
+from tondo.app.alerts.policy.findings import REOPEN_WINDOWS, Alert, Finding, OutageKind
 from tondo.app.catalog.platform_parts import (
     CATALOG,
     DISK,
@@ -18,8 +18,8 @@ from tondo.app.catalog.platform_parts import (
 from tondo.app.catalog.resources import Resource
 from tondo.app.check_failures import Unknown
 
-KINDS = get_args(OutageKind)
-_HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
+OUTAGE_KINDS = get_args(OutageKind)
+_COMPONENT_ALERTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "Requests will fail until the proxy recovers. Run: tondo status"),
     "disk": (DISK, "disk", "Writes will fail if the disk fills up. Run: tondo lake maintain"),
     "predictors": (
@@ -69,13 +69,15 @@ def streaming_sources(resources: Iterable[Resource]) -> dict[str, Resource]:
 def component_findings(problems: ComponentProblems) -> dict[OutageKind, list[Finding]]:
     """Returns the findings for each platform component, by alert kind."""
     findings: dict[OutageKind, list[Finding]] = {}
-    for name, (component, kind, hint) in _HINTS.items():
+    for name, (component, kind, hint) in _COMPONENT_ALERTS.items():
         problem = getattr(problems, name)
         if isinstance(problem, Unknown):
             findings[kind] = [problem]
         else:
             findings[kind] = (
-                [Alert(component, kind, problem, hint, pause=PAUSES[kind])] if problem else []
+                [Alert(component, kind, problem, hint, pause=REOPEN_WINDOWS[kind])]
+                if problem
+                else []
             )
     return findings
 
@@ -100,4 +102,6 @@ def stream_findings(
         elif isinstance(problem, Unknown):
             yield Unknown(address, problem.why)
         else:
-            yield Alert(address, "stream", problem, "Run: tondo status", pause=PAUSES["stream"])
+            yield Alert(
+                address, "stream", problem, "Run: tondo status", pause=REOPEN_WINDOWS["stream"]
+            )

@@ -7,8 +7,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, cast
 
-from tondo.app.alerts.policy.deployments import rollout_alerts, unserved_alerts
-from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, budget_alerts, drift_alerts
+from tondo.app.alerts.policy.deployments import not_serving_alerts, rollout_alerts
+from tondo.app.alerts.policy.findings import (
+    REOPEN_WINDOWS,
+    Alert,
+    Finding,
+    budget_alerts,
+    drift_alerts,
+)
 from tondo.app.alerts.policy.outages import (
     ComponentProblems,
     component_findings,
@@ -16,37 +22,37 @@ from tondo.app.alerts.policy.outages import (
     streaming_sources,
 )
 from tondo.app.alerts.results import ListedAlert
+from tondo.app.alerts.service.alert_store import ActiveSilence, AlertStore, StoredAlert
 from tondo.app.alerts.service.automation_alerts import (
     job_alerts,
     materialization_alerts,
     training_alerts,
 )
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
-from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
 from tondo.app.alerts.service.check_ledger import CheckLedger
-from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
+from tondo.app.alerts.service.data_alerts import skew_alerts, staleness_alerts
 from tondo.app.alerts.service.delivery import AlertDispatcher, alert_payload, delivery_states
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.platform_parts import PARTS
+from tondo.app.catalog.platform_parts import PLATFORM_COMPONENTS
 from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.store import Catalog
-from tondo.app.check_failures import Unknown, failure_of
+from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.control.client import control
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, SLO_WINDOW
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.system.clock import Clock
 
-Check = Callable[[], Iterable[Finding]]
-_KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
+AlertCheck = Callable[[], Iterable[Finding]]
+_ALERT_KINDS_BY_CHECK: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
 """Maps a check to the alert kinds it can raise. The default kind is the check's name."""
-_DATA_TIMING = CheckTiming(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
+_DATA_CHECK_TIMING = CheckTiming(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
 _log = logging.getLogger("tondo.control")
 
 
@@ -60,21 +66,21 @@ class Alerting:
     def __init__(self, platform: Platform, catalog: Catalog) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
-        self._started = platform.clock.now()
+        self._started_at = platform.clock.now()
         self._catalog = catalog
         self._home = platform.home
-        self._levels = SloLedger(platform.home.levels)
+        self._slo_ledger = SloLedger(platform.home.levels)
         self._alert_store = AlertStore(platform.home.alerts)
-        self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
+        self._check_ledger = CheckLedger(platform.home.alert_checks, self._resource_exists)
         # These read the lake or query the replicas, which the control loop must not wait for.
-        slow_checks: dict[str, Check] = {
+        slow_checks: dict[str, AlertCheck] = {
             "data": partial(expectation_alerts, platform),
             "skew": partial(skew_alerts, platform),
-            "stale": partial(stale_alerts, platform),
+            "stale": partial(staleness_alerts, platform),
             "fallback": FallbackCheck(platform),
         }
-        self._background = {
-            name: BackgroundCheck(partial(_run, check), self._clock, _DATA_TIMING)
+        self._background_checks = {
+            name: BackgroundCheck(partial(_run_check, check), self._clock, _DATA_CHECK_TIMING)
             for name, check in slow_checks.items()
         }
         self.delivery = AlertDispatcher(platform)
@@ -82,8 +88,8 @@ class Alerting:
     def __call__(self) -> None:
         """Runs the model and data checks, and records their alerts."""
         now, catalog = self._clock.now(), self._catalog
-        refresh(*self._background.values())
-        checks: dict[str, Check] = {
+        refresh(*self._background_checks.values())
+        checks: dict[str, AlertCheck] = {
             "drift": lambda: drift_alerts(catalog.list("Monitor")),
             "rollout": lambda: rollout_alerts(catalog.list("Deployment")),
             "unserved": partial(self._check_serving, now),
@@ -91,10 +97,10 @@ class Alerting:
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(materialization_alerts, catalog, now),
             "job": partial(job_alerts, self._home),
-            **{name: partial(self._latest_findings, name) for name in self._background},
+            **{name: partial(self._latest_findings, name) for name in self._background_checks},
         }
         self._record_findings({name: _run_check_safely(check) for name, check in checks.items()})
-        self._ledger.save(checked_at=now)
+        self._check_ledger.save(checked_at=now)
 
     def record_outages(self, find_problems: Callable[[], ComponentProblems]) -> None:
         """Records which platform components are down."""
@@ -109,36 +115,41 @@ class Alerting:
             str(kind): findings for kind, findings in component_findings(problems).items()
         }
         self._record_findings({**findings_by_kind, "stream": _run_check_safely(check_streams)})
-        self._ledger.save()
+        self._check_ledger.save()
 
     def record_task_outcome(self, name: str, error: Exception | None) -> None:
         """Records a background task's outcome. Persistent failures raise an alert."""
-        self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
+        self._check_ledger.update(
+            name, [to_inconclusive_check(error)] if error else [], self._clock.now()
+        )
 
     def _check_serving(self, now: int) -> Iterable[Finding]:
         training_families = {
             run.resource.spec["model"] for run in self._catalog.list_by_phase("Run", *ACTIVE_PHASES)
         }
-        return unserved_alerts(
-            self._catalog.list("Deployment"), training_families, self._started, now
+        return not_serving_alerts(
+            self._catalog.list("Deployment"), training_families, self._started_at, now
         )
 
     def _check_budgets(self, now: int) -> Iterable[Finding]:
         hourly_counts, monthly_counts = (
-            self._levels.recent_counts(RECENT_WINDOW, now),
-            self._levels.recent_counts(WINDOW, now),
+            self._slo_ledger.recent_counts(RECENT_WINDOW, now),
+            self._slo_ledger.recent_counts(SLO_WINDOW, now),
         )
         stored_resources = self._catalog.list("Chain", "Deployment", "Project")
         return budget_alerts(
-            stored_resources, hourly_counts, monthly_counts, self._levels.coverage(now).estimates
+            stored_resources,
+            hourly_counts,
+            monthly_counts,
+            self._slo_ledger.coverage(now).estimates,
         )
 
     def _latest_findings(self, name: str) -> Iterable[Finding]:
         """Returns a background check's latest findings, omitting deleted resources."""
-        result = self._background[name].result
+        result = self._background_checks[name].result
         if isinstance(result, Unknown):
             return [result]
-        return [finding for finding in result if self._exists(finding.resource)]
+        return [finding for finding in result if self._resource_exists(finding.resource)]
 
     def _record_findings(self, findings: Mapping[str, Sequence[Finding]]) -> None:
         """Opens and resolves alerts based on ``findings``, which is keyed by check name."""
@@ -147,12 +158,12 @@ class Alerting:
         for check, results in findings.items():
             alerts += [finding for finding in results if isinstance(finding, Alert)]
             inconclusive_findings = [finding for finding in results if isinstance(finding, Unknown)]
-            self._ledger.update(check, inconclusive_findings, now)
-            for kind in _KINDS.get(check, (check,)):
+            self._check_ledger.update(check, inconclusive_findings, now)
+            for kind in _ALERT_KINDS_BY_CHECK.get(check, (check,)):
                 unchecked_resources[kind] = {finding.resource for finding in inconclusive_findings}
         alerts += [
             *self._inconclusive_alerts(unchecked_resources, alerts, now),
-            *self._ledger.alerts(),
+            *self._check_ledger.alerts(),
         ]
         self._alert_store.note(
             alerts, now, deliver=has_receiver, kinds=[*unchecked_resources, "check"]
@@ -176,33 +187,33 @@ class Alerting:
             if record.ended is None
             and unchecked_resources.get(record.kind, set()) & {"", record.resource}
             and (record.resource, record.kind) not in firing_keys
-            and self._exists(record.resource)
+            and self._resource_exists(record.resource)
         ]
 
-    def _exists(self, address: str) -> bool:
+    def _resource_exists(self, address: str) -> bool:
         """Returns whether a resource exists. Defaults to True if the catalog is unavailable."""
         kind, _, name = address.partition("/")
         try:
-            return address in PARTS or self._catalog.find(kind, name) is not None
+            return address in PLATFORM_COMPONENTS or self._catalog.find(kind, name) is not None
         except Exception:
             return True
 
 
-def _run(check: Check) -> list[Finding]:
+def _run_check(check: AlertCheck) -> list[Finding]:
     return list(check())
 
 
-def _run_check_safely(check: Check) -> list[Finding]:
+def _run_check_safely(check: AlertCheck) -> list[Finding]:
     """Runs a check, catching any error so that the other checks still run."""
     try:
-        return _run(check)
+        return _run_check(check)
     except Exception as error:
         _log.warning("an alert check failed", exc_info=error)
-        return [failure_of(error)]
+        return [to_inconclusive_check(error)]
 
 
 def _as_alert(record: StoredAlert) -> Alert:
-    kind, reopen_window = cast(Any, record.kind), PAUSES.get(record.kind, 0)
+    kind, reopen_window = cast(Any, record.kind), REOPEN_WINDOWS.get(record.kind, 0)
     return Alert(record.resource, kind, record.text, record.hint, record.version, reopen_window)
 
 
@@ -226,13 +237,13 @@ def silence_alerts(platform: Platform, resource: str, duration: int, reason: str
 
     Raises NotFound if the resource does not exist.
     """
-    if resource not in PARTS:
+    if resource not in PLATFORM_COMPONENTS:
         kind, _, name = resource.partition("/")
         with platform.catalog() as catalog:
             resource = catalog.get(parse_kind(kind), name).resource.address
     expires_at = platform.clock.now() + duration
     expiry = format_time(expires_at)
-    AlertStore(platform.home.alerts).silence(resource, Silence(expires_at, reason, whoami()))
+    AlertStore(platform.home.alerts).silence(resource, ActiveSilence(expires_at, reason, whoami()))
     kind, _, name = resource.partition("/")
     audit_entry = {
         "kind": kind,

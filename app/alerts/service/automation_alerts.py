@@ -13,7 +13,7 @@ from tondo.app.check_failures import Unknown
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.kinds import JOB_KINDS
 from tondo.app.installation.jobs.records import read_records
-from tondo.app.monitoring.policy.retraining import ACTED
+from tondo.app.monitoring.policy.retraining import ACTED_CONDITION
 from tondo.features.durations import MINUTE
 
 _GRACE_PERIOD = MINUTE
@@ -50,7 +50,7 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
         is_training_schedule = (
             schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
         )
-        finding = _start_failure(schedule, "training", now) if is_training_schedule else None
+        finding = _find_start_failure(schedule, "training", now) if is_training_schedule else None
         if finding is not None and finding.resource not in failures_by_resource:
             yield finding
     for address, (first_failure, *other_failures) in failures_by_resource.items():
@@ -73,7 +73,7 @@ def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
             text = f"the last scheduled materialization of {view} failed: {last_run.message}"
             hint = f"Run: tondo features materialize {view}"
             yield Alert(schedule.resource.address, "materialization", text, hint)
-        elif finding := _start_failure(schedule, "materialization", now):
+        elif finding := _find_start_failure(schedule, "materialization", now):
             yield finding
 
 
@@ -93,7 +93,7 @@ def _failed_runs(
 def _failed_starts(triggers: dict[str, StoredResource]) -> Iterator[_TrainingFailure]:
     """Yields a failure for each rule that could not start its training run."""
     for address, rule in triggers.items():
-        condition = rule.status.condition(ACTED)
+        condition = rule.status.condition(ACTED_CONDITION)
         if rule.resource.spec.get("then") != "retrain" or condition is None or condition.status:
             continue
         if condition.reason in ("Refused", FAILED):
@@ -113,7 +113,7 @@ def _has_recovered(catalog: Catalog, failure: _TrainingFailure) -> bool:
     )
 
 
-def _start_failure(schedule: StoredResource, kind: AutomationKind, now: int) -> Finding | None:
+def _find_start_failure(schedule: StoredResource, kind: AutomationKind, now: int) -> Finding | None:
     """Returns a finding if the schedule cannot start its job."""
     if schedule.status.phase != "Refused":
         return None

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from tondo.app.alerts.policy.findings import NO_RESULT_YET
-from tondo.app.check_failures import Unknown, failure_of
-from tondo.app.retries import backoff
+from tondo.app.check_failures import Unknown, to_inconclusive_check
+from tondo.app.retries import backoff_delay
 from tondo.features.durations import SECOND, duration
 from tondo.features.system.clock import Clock
 
@@ -50,37 +50,37 @@ class BackgroundCheck(Generic[T]):
         with self._lock:
             if self._is_running and now - self._started_at >= self._timing.timeout:
                 reason = f"the check did not finish within {duration(self._timing.timeout)}"
-                self._record(Unknown(why=reason), now)
+                self._record_result(Unknown(why=reason), now)
             self._threads = [thread for thread in self._threads if thread.is_alive()]
             is_early = self._started_at <= now < self._due  # unless the clock was set back
             if self._is_running or is_early or len(self._threads) >= _MAX_THREADS:
                 return None
             self._attempts += 1
             thread = threading.Thread(
-                target=self._attempt, args=(self._attempts,), name="tondo:check", daemon=True
+                target=self._run_attempt, args=(self._attempts,), name="tondo:check", daemon=True
             )
             thread.start()
             self._started_at, self._is_running = now, True
             self._threads.append(thread)
             return thread
 
-    def _attempt(self, attempt: int) -> None:
+    def _run_attempt(self, attempt: int) -> None:
         result: T | Unknown
         try:
             result = self._check()
         except Exception as error:
-            result = failure_of(error)
+            result = to_inconclusive_check(error)
         with self._lock:
             if attempt == self._attempts:
-                self._record(result, self._clock.now())
+                self._record_result(result, self._clock.now())
             elif attempt > self._reported:  # slow, but still the latest result
                 self.result = result
             self._reported = max(self._reported, attempt)
 
-    def _record(self, result: T | Unknown, now: int) -> None:
+    def _record_result(self, result: T | Unknown, now: int) -> None:
         min_pause, max_pause = self._timing.shortest, self._timing.longest
         if isinstance(result, Unknown):
-            pause = backoff(self._failures, min_pause, max_pause)
+            pause = backoff_delay(self._failures, min_pause, max_pause)
             self._failures += 1
         else:
             pause = min(max(_PAUSE_FACTOR * (now - self._started_at), min_pause), max_pause)

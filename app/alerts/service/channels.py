@@ -18,7 +18,7 @@ from urllib.parse import SplitResult, unquote
 
 import orjson
 
-from tondo.app.access.private_urls import is_on_loopback
+from tondo.app.access.private_urls import is_loopback_url
 from tondo.app.alerts.results import AlertMessage
 
 SIGNATURE_HEADER = "X-Tondo-Signature"
@@ -60,14 +60,14 @@ def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> 
         headers[SIGNATURE_HEADER] = (
             f"sha256={hmac.new(secret, orjson.dumps(alert), sha256).hexdigest()}"
         )
-    _post(url, alert, headers)
+    _post_json(url, alert, headers)
 
 
 def send_to_slack(url: SplitResult, alert: AlertMessage) -> None:
     """Posts the alert to a Slack incoming webhook."""
     prefix = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
     hint = f"\n{alert['hint']}" if alert["hint"] else ""
-    _post(url, {"text": escape(f"{prefix} {alert['text']}{hint}", quote=False)})
+    _post_json(url, {"text": escape(f"{prefix} {alert['text']}{hint}", quote=False)})
 
 
 def send_to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
@@ -84,7 +84,7 @@ def send_to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
             "custom_details": {"hint": alert["hint"], "since": alert["since"]},
         },
     }
-    _post(url._replace(query=""), event)
+    _post_json(url._replace(query=""), event)
 
 
 def send_to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
@@ -92,7 +92,7 @@ def send_to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
     api_url = url._replace(
         path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts"
     )
-    _post(api_url, [_alertmanager_payload(alert) for alert in alerts])
+    _post_json(api_url, [_alertmanager_payload(alert) for alert in alerts])
 
 
 def _alertmanager_payload(alert: AlertMessage) -> dict[str, Any]:
@@ -155,7 +155,7 @@ def _is_resolved(alert: AlertMessage) -> bool:
     return bool(alert.get("ended")) and not alert.get("notice")
 
 
-def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None) -> None:
+def _post_json(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None) -> None:
     """Posts JSON, using the URL's credentials and any configured HTTP proxy."""
     import httpx
 
@@ -165,7 +165,7 @@ def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None)
         content=orjson.dumps(body),
         headers={"Content-Type": "application/json", **(headers or {})},
         timeout=_TIMEOUT_S,
-        trust_env=not is_on_loopback(url.geturl()),  # a proxy cannot reach this machine's loopback
+        trust_env=not is_loopback_url(url.geturl()),  # a proxy cannot reach this machine's loopback
         verify=ssl.create_default_context(),  # the system's CA certificates, as for mail
     ) as response:
         if not response.is_success:

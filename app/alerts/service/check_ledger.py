@@ -95,18 +95,18 @@ class CheckLedger:
     """Tracks inconclusive alert checks, and persists their state across restarts."""
 
     def __init__(self, path: Path, resource_exists: Callable[[str], bool]) -> None:
-        self._path, self._exists = path, resource_exists
-        self._at, gaps = read_checks(path)
+        self._path, self._resource_exists = path, resource_exists
+        self._checked_at, gaps = read_checks(path)
         self._gaps: dict[str, dict[str, CheckGap]] = {}
         for gap in gaps:
             self._gaps.setdefault(gap.check, {})[gap.resource] = gap
-        self._updated: dict[str, int] = {}
-        self._is_changed = False
+        self._update_times: dict[str, int] = {}
+        self._is_dirty = False
 
     def update(self, check: str, inconclusive_findings: Iterable[Unknown], now: int) -> None:
         """Records the resources for which a check currently has no result."""
-        elapsed = max(now - self._updated.get(check, now), 0)
-        self._updated[check] = now
+        elapsed = max(now - self._update_times.get(check, now), 0)
+        self._update_times[check] = now
         old_gaps, reasons = (
             self._gaps.get(check, {}),
             {finding.resource: finding.why for finding in inconclusive_findings if finding.why},
@@ -116,7 +116,7 @@ class CheckLedger:
         gaps = {
             address: gap
             for address, gap in retained_gaps.items()
-            if address and self._exists(address)
+            if address and self._resource_exists(address)
         }
         for address, reason in reasons.items():
             old_gap = old_gaps.get(address)
@@ -128,7 +128,7 @@ class CheckLedger:
                 gaps[address] = old_gap
             else:
                 gaps[address] = replace(old_gap, why=reason, lasted=old_gap.lasted + elapsed)
-        self._is_changed |= gaps.keys() != old_gaps.keys()
+        self._is_dirty |= gaps.keys() != old_gaps.keys()
         self._gaps[check] = gaps
 
     def alerts(self) -> Iterator[Alert]:
@@ -142,14 +142,14 @@ class CheckLedger:
 
     def save(self, checked_at: int | None = None) -> None:
         """Saves the ledger if a coverage gap opened or closed, or if ``checked_at`` is set."""
-        if checked_at is None and not self._is_changed:
+        if checked_at is None and not self._is_dirty:
             return
-        self._at = self._at if checked_at is None else checked_at
+        self._checked_at = self._checked_at if checked_at is None else checked_at
         self._path.parent.mkdir(parents=True, exist_ok=True)
         write_json_atomically(
-            self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all_gaps()]}
+            self._path, {"at": self._checked_at, "gaps": [asdict(gap) for gap in self._all_gaps()]}
         )
-        self._is_changed = False
+        self._is_dirty = False
 
     def _all_gaps(self) -> list[CheckGap]:
         return [gap for _, gaps in sorted(self._gaps.items()) for gap in gaps.values()]

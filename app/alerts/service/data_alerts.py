@@ -8,11 +8,11 @@ from contextlib import suppress
 from tondo.app.alerts.policy.findings import Alert, Finding
 from tondo.app.catalog.served_models import project_specs, served_models, services_by_family
 from tondo.app.catalog.specs import Slo
-from tondo.app.check_failures import Unknown, failure_of
+from tondo.app.check_failures import Unknown, to_inconclusive_check
 from tondo.app.errors import DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.freshness import check_freshness
-from tondo.app.monitoring.service.regular_checks import failed_attempts
+from tondo.app.monitoring.service.regular_checks import count_failed_attempts
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.sources import Source
@@ -34,12 +34,12 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
         try:
             result = latest_check(platform.home, service.name)
             failures = (
-                failed_attempts(platform.home, service.name)
+                count_failed_attempts(platform.home, service.name)
                 if service.name in deployed_services
                 else 0
             )
         except Exception as error:
-            yield failure_of(error, service.address)
+            yield to_inconclusive_check(error, service.address)
             continue
         if failures > 1:  # one may have been interrupted by a restart
             yield Unknown(service.address, "the daily check keeps exiting without a result")
@@ -50,7 +50,7 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
             yield Unknown(service.address)
 
 
-def stale_alerts(platform: Platform) -> Iterator[Finding]:
+def staleness_alerts(platform: Platform) -> Iterator[Finding]:
     """Yields an alert for each stale source that a deployed model depends on.
 
     Batch sources are checked only if the project sets a freshness SLO.
@@ -73,7 +73,7 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
             if has_table and not check_freshness(lake, [source], now, max_age)[0].stale:
                 continue
         except Exception as error:
-            yield failure_of(error, address)
+            yield to_inconclusive_check(error, address)
             continue
         # The owner of a shared source may have no access to the project that reads it.
         is_same_project = project == source_projects.get(source.name)

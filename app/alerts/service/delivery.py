@@ -8,12 +8,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from threading import Thread
 
 from tondo.app.alerts.results import AlertMessage
-from tondo.app.alerts.service.book import AlertStore, Silence, StoredAlert
+from tondo.app.alerts.service.alert_store import ActiveSilence, AlertStore, StoredAlert
 from tondo.app.alerts.service.channels import PartlyDelivered, Rejected
 from tondo.app.alerts.service.outbox import Outbox, OutboxMessage
 from tondo.app.alerts.service.receivers import (
-    UNREADABLE,
-    Receiver,
+    UNREADABLE_FILE_KEY,
+    AlertReceiver,
     describe_failure,
     load_valid_receivers,
     read_receivers,
@@ -29,7 +29,7 @@ from tondo.features.system.clock import Clock
 
 _log = logging.getLogger("tondo.control")
 _RESEND_INTERVAL = MINUTE
-_PARTIAL_RETRIES = 5
+_MAX_PARTIAL_RETRIES = 5
 """Maximum retries after a partial email delivery.
 
 The retries span about five minutes, which is enough for greylisting. Later messages to the other
@@ -47,17 +47,17 @@ class AlertDispatcher:
         self._outbox = Outbox(platform.home.outbox)
         self._threads: dict[str, Thread] = {}
         self._keys: set[str] | None = None
-        self._next_repeat: dict[str, int] = {}
-        self._next_cleanup = 0
+        self._next_resend_times: dict[str, int] = {}
+        self._next_cleanup_at = 0
 
     def start(self) -> None:
         """Queues the changed alerts, and starts sending to each idle receiver."""
         now, receivers = self._clock.now(), read_receivers(self._settings)
         self._update_receivers({receiver.key for receiver in receivers}, now)
-        if due_alerts := self._alert_store.due(now):
+        if due_alerts := self._alert_store.list_due(now):
             self._outbox.add(map(alert_payload, due_alerts), now)
             self._alert_store.mark_queued(due_alerts)
-        pending_keys = {message.receiver for message in self._outbox.due(now)}
+        pending_keys = {message.receiver for message in self._outbox.due_messages(now)}
         for receiver in receivers:
             thread = self._threads.get(receiver.key)
             has_work = receiver.key in pending_keys or self._needs_resend(receiver)
@@ -66,9 +66,11 @@ class AlertDispatcher:
                 thread.daemon = True
                 self._threads[receiver.key] = thread
                 thread.start()
-        if now >= self._next_cleanup:
-            self._next_cleanup = now + DAY
-            self._outbox.keep_only({_public_id(alert) for alert in self._alert_store.read(now)[0]})
+        if now >= self._next_cleanup_at:
+            self._next_cleanup_at = now + DAY
+            self._outbox.delete_all_except(
+                {_public_id(alert) for alert in self._alert_store.read(now)[0]}
+            )
 
     def wait(self) -> None:
         """Waits for in-flight deliveries to finish."""
@@ -79,13 +81,13 @@ class AlertDispatcher:
         """Syncs the outbox's receiver list and queues open alerts for new receivers."""
         if keys != self._keys:
             # If the receivers file is unreadable, keep queuing for the previous receivers.
-            self._outbox.set_receivers(keys, keep_others=UNREADABLE in keys)
+            self._outbox.set_receivers(keys, keep_others=UNREADABLE_FILE_KEY in keys)
             alerts, _ = self._alert_store.read(now)
             open_alerts = [alert for alert in alerts if alert.ended is None and alert.is_delivered]
             self._outbox.add(map(alert_payload, reversed(open_alerts)), now, only_new=True)
             self._keys = keys
 
-    def _send_pending(self, receiver: Receiver) -> None:
+    def _send_pending(self, receiver: AlertReceiver) -> None:
         """Sends a receiver its pending messages in order."""
         attempted_ids: set[int] = set()
         while messages := [
@@ -99,16 +101,16 @@ class AlertDispatcher:
         if self._needs_resend(receiver):
             self._resend_open_alerts(receiver)
 
-    def _due_messages(self, receiver: Receiver) -> list[OutboxMessage]:
+    def _due_messages(self, receiver: AlertReceiver) -> list[OutboxMessage]:
         now = self._clock.now()
-        silences = self._alert_store.silences(now)
+        silences = self._alert_store.active_silences(now)
         return [
             message
-            for message in self._outbox.due(now)
+            for message in self._outbox.due_messages(now)
             if message.receiver == receiver.key and message.data["resource"] not in silences
         ]
 
-    def _send(self, receiver: Receiver, message: OutboxMessage) -> None:
+    def _send(self, receiver: AlertReceiver, message: OutboxMessage) -> None:
         problem, should_retry = "", False
         try:
             receiver.send(message.data)
@@ -118,19 +120,19 @@ class AlertDispatcher:
                 not isinstance(error, Rejected),
             )
             if isinstance(error, PartlyDelivered):
-                should_retry = message.tries < _PARTIAL_RETRIES
+                should_retry = message.tries < _MAX_PARTIAL_RETRIES
             _log.warning("an alert for %s was not delivered: %s", message.data["resource"], problem)
         self._outbox.record(message, problem, self._clock.now(), retry=should_retry)
 
-    def _needs_resend(self, receiver: Receiver) -> bool:
-        resend_at = self._next_repeat.get(receiver.key, 0)
+    def _needs_resend(self, receiver: AlertReceiver) -> bool:
+        resend_at = self._next_resend_times.get(receiver.key, 0)
         return receiver.repeat is not None and self._clock.now() >= resend_at
 
-    def _resend_open_alerts(self, receiver: Receiver) -> None:
+    def _resend_open_alerts(self, receiver: AlertReceiver) -> None:
         """Resends open alerts, because Alertmanager does not persist them across restarts."""
         assert receiver.repeat is not None
         now = self._clock.now()
-        self._next_repeat[receiver.key] = now + _RESEND_INTERVAL
+        self._next_resend_times[receiver.key] = now + _RESEND_INTERVAL
         alerts, silences = self._alert_store.read(now)
         open_alerts = [
             alert_payload(alert)
@@ -170,11 +172,11 @@ def _public_id(alert: StoredAlert) -> str:
 
 
 def delivery_states(
-    home: Home, alerts: Iterable[StoredAlert], silences: Mapping[str, Silence]
+    home: Home, alerts: Iterable[StoredAlert], silences: Mapping[str, ActiveSilence]
 ) -> dict[int, str]:
     """Returns a description of each alert's delivery state, by alert id."""
     unsent_messages = defaultdict[str, list[OutboxMessage]](list)
-    for message in Outbox(home.outbox).undelivered():
+    for message in Outbox(home.outbox).undelivered_messages():
         unsent_messages[message.data["id"]].append(message)
     return {
         alert.id: _describe_delivery(
@@ -185,7 +187,7 @@ def delivery_states(
 
 
 def _describe_delivery(
-    alert: StoredAlert, unsent_messages: Sequence[OutboxMessage], silence: Silence | None
+    alert: StoredAlert, unsent_messages: Sequence[OutboxMessage], silence: ActiveSilence | None
 ) -> str:
     problems = "; ".join(dict.fromkeys(entry.problem for entry in unsent_messages if entry.problem))
     if alert.due is None and all(message.due is None for message in unsent_messages):

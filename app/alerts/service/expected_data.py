@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.app.alerts.policy.findings import Alert, Finding
-from tondo.app.check_failures import failure_of
+from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, duration
 from tondo.features.offline.ingest import dead_letter_name
@@ -29,7 +29,7 @@ def expectation_alerts(platform: Platform) -> Iterator[Finding]:
         try:
             problems = [*_find_violations(lake, source, now)]
         except Exception as error:
-            yield failure_of(error, resource.address)
+            yield to_inconclusive_check(error, resource.address)
             continue
         if problems:
             owner_note = f" ({source.owner})" if source.owner else ""
@@ -56,7 +56,7 @@ def _find_violations(lake: Lake, source: Source, now: int) -> Iterator[str]:
             yield (
                 f"{new_rows:,} rows arrived in the last day, expected {min_rows:,} to {max_rows:,}"
             )
-    last_arrival = _last_arrival(snapshots)
+    last_arrival = _last_arrival_time(snapshots)
     if expectations.fresh is not None and now - last_arrival > expectations.fresh:
         yield f"no rows have arrived for more than {duration(expectations.fresh)}"
 
@@ -73,7 +73,7 @@ def _count_new_rows(snapshots: Sequence[Snapshot], now: int) -> int:
     )
 
 
-def _last_arrival(snapshots: Sequence[Snapshot]) -> int:
+def _last_arrival_time(snapshots: Sequence[Snapshot]) -> int:
     """Returns when rows last arrived (UTC µs)."""
     for previous_snapshot, snapshot in zip(
         reversed(snapshots[:-1]), reversed(snapshots[1:]), strict=True

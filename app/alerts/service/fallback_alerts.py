@@ -6,12 +6,12 @@ import logging
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding
+from tondo.app.alerts.policy.findings import REOPEN_WINDOWS, Alert, Finding
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import served_models
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
-from tondo.serving.models.fallback_counts import FallbackUse
+from tondo.serving.models.fallback_counts import FallbackUsage
 
 _MIN_REQUESTS = 10
 """The minimum number of new requests needed to evaluate a model's fallback rate."""
@@ -33,7 +33,7 @@ class _ResponseCounts:
     reason: str = ""
     problem: str | None = None
 
-    def judge(self) -> None:
+    def evaluate(self) -> None:
         if self.total < _MIN_REQUESTS:
             return
         text = f"the fallback served {self.fallbacks:,} of the last {self.total:,} requests"
@@ -62,14 +62,16 @@ class FallbackCheck:
         self._add_counts(take_counts(self._platform) if models else ())
         for model, deployment in models.items():
             usage, address = self._response_counts[model], deployment.address
-            usage.judge()
+            usage.evaluate()
             if usage.problem is None:
                 yield Unknown(address)
             elif usage.problem:
                 hint = f"Run: tondo why {address}"
-                yield Alert(address, "fallback", usage.problem, hint, pause=PAUSES["fallback"])
+                yield Alert(
+                    address, "fallback", usage.problem, hint, pause=REOPEN_WINDOWS["fallback"]
+                )
 
-    def _add_counts(self, replica_counts: Iterable[FallbackUse]) -> None:
+    def _add_counts(self, replica_counts: Iterable[FallbackUsage]) -> None:
         for counts in replica_counts:
             for model in counts.keys() & self._response_counts.keys():
                 usage, (primary_count, fallback_count, reason) = (
@@ -81,7 +83,7 @@ class FallbackCheck:
                 usage.reason = reason or usage.reason
 
 
-def take_counts(platform: Platform) -> list[FallbackUse]:
+def take_counts(platform: Platform) -> list[FallbackUsage]:
     """Returns and resets each replica's fallback counters, or returns [] if Serve is down."""
     if platform.cluster() is None:
         return []

@@ -13,15 +13,15 @@ from tondo.app.alerts.policy.outages import ComponentProblems, streaming_sources
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.check_failures import Unknown
-from tondo.app.data.service.published_tables import PublishedTables
-from tondo.app.installation.actor_names import stream_actors
+from tondo.app.data.service.published_tables import ExternalCatalogSync
+from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError
-from tondo.serving.on_ray import unhealthy
+from tondo.serving.on_ray import describe_unhealthy_apps
 
 _WORKER_TIMEOUT = 5 * SECOND
 """A stream worker that has not responded for this long is considered down."""
@@ -30,7 +30,7 @@ _WORKER_STARTUP_GRACE = MINUTE
 _PROXY_STARTUP_GRACE = 3 * MINUTE
 """Startup grace period for the HTTP proxy."""
 _PROXY_TIMEOUT_S, _HEALTH_PATH = 5.0, "/-/healthz"
-_TIMING = CheckTiming(shortest=0, longest=0, timeout=MINUTE)
+_CHECK_TIMING = CheckTiming(shortest=0, longest=0, timeout=MINUTE)
 
 
 class OutageDetector:
@@ -39,16 +39,16 @@ class OutageDetector:
     ``tables`` are the tables published to an external catalog.
     """
 
-    def __init__(self, platform: Platform, tables: PublishedTables | None) -> None:
+    def __init__(self, platform: Platform, tables: ExternalCatalogSync | None) -> None:
         self.platform, self.tables = platform, tables
-        self._started = platform.clock.now()
+        self._started_at = platform.clock.now()
         self._proxy_was_up = False
-        self._responsive: set[str] = set()
-        self._silent_since: dict[str, int] = {}
-        self._workers: tuple[str, list[str]] | None = None
+        self._responsive_workers: set[str] = set()
+        self._unresponsive_since: dict[str, int] = {}
+        self._cached_workers: tuple[str, list[str]] | None = None
         checks: Mapping[str, Callable[[], Any]] = {
             "store": self._check_store,
-            "predictors": unhealthy,
+            "predictors": describe_unhealthy_apps,
             "streams": self._check_streams,
             "catalog": self._check_catalog,
             "door": self._check_proxy,
@@ -56,7 +56,8 @@ class OutageDetector:
             "services": ServiceCheck(platform),
         }
         self._checks = {
-            name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in checks.items()
+            name: BackgroundCheck(check, platform.clock, _CHECK_TIMING)
+            for name, check in checks.items()
         }
 
     def __call__(self) -> ComponentProblems:
@@ -85,7 +86,7 @@ class OutageDetector:
             connection.getresponse().read()
             self._proxy_was_up = True
         except (OSError, HTTPException) as error:
-            started_at = int(cluster.started_at * SECOND) or self._started
+            started_at = int(cluster.started_at * SECOND) or self._started_at
             if (
                 not self._proxy_was_up
                 and self.platform.clock.now() - started_at < _PROXY_STARTUP_GRACE
@@ -119,8 +120,10 @@ class OutageDetector:
         names, running_names = self._desired_workers(), frozenset(running_workers())
         health, now = worker_health(running_names.intersection(names)), self.platform.clock.now()
         # A worker that was stopped, for example to move to another node, counts as new again.
-        self._responsive = (self._responsive & running_names) | health.keys()
-        self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
+        self._responsive_workers = (self._responsive_workers & running_names) | health.keys()
+        self._unresponsive_since = {
+            n: self._unresponsive_since.get(n, now) for n in names if n not in health
+        }
         problems = {
             name: problem
             for name, status in health.items()
@@ -133,9 +136,9 @@ class OutageDetector:
             for name, status in health.items()
             if status.get("is_starting")
         }
-        for name, unresponsive_since in self._silent_since.items():
+        for name, unresponsive_since in self._unresponsive_since.items():
             if now - unresponsive_since <= (
-                _WORKER_TIMEOUT if name in self._responsive else _WORKER_STARTUP_GRACE
+                _WORKER_TIMEOUT if name in self._responsive_workers else _WORKER_STARTUP_GRACE
             ):
                 stream_problems[name.split(":")[2]] = Unknown(why=NO_RESULT_YET)
             else:
@@ -148,10 +151,10 @@ class OutageDetector:
         """Returns the expected stream worker names, cached per catalog revision."""
         with self.platform.catalog() as catalog:
             revision = catalog.revision()
-            if self._workers is None or self._workers[0] != revision:
+            if self._cached_workers is None or self._cached_workers[0] != revision:
                 sources = (
                     r.definition for r in streaming_sources(catalog.resources("Source")).values()
                 )
-                names = [n for s in sources if isinstance(s, Source) for n in stream_actors(s)]
-                self._workers = revision, names
-        return self._workers[1]
+                names = [n for s in sources if isinstance(s, Source) for n in stream_actor_names(s)]
+                self._cached_workers = revision, names
+        return self._cached_workers[1]

@@ -11,7 +11,7 @@ import orjson
 
 from tondo.app.alerts.results import AlertMessage
 from tondo.app.installation.small_database import transaction
-from tondo.app.retries import backoff
+from tondo.app.retries import backoff_delay
 from tondo.features.durations import MINUTE, SECOND
 
 _INITIAL_BACKOFF, _MAX_BACKOFF = 10 * SECOND, 5 * MINUTE
@@ -23,7 +23,7 @@ CREATE TABLE IF NOT EXISTS messages (
 CREATE INDEX IF NOT EXISTS by_alert ON messages (alert, receiver);
 CREATE INDEX IF NOT EXISTS unsent ON messages (receiver, resource) WHERE due IS NOT NULL;
 """
-_COLUMNS = "id, receiver, data, due, tries, problem"
+_MESSAGE_COLUMNS = "id, receiver, data, due, tries, problem"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,42 +66,42 @@ class Outbox:
             for alert in alerts:
                 for receiver in receivers:
                     condition = "alert = ? AND receiver = ? ORDER BY id DESC LIMIT 1"
-                    latest_messages = _select(db, condition, alert["id"], receiver)
+                    latest_messages = _select_messages(db, condition, alert["id"], receiver)
                     if latest_messages and (only_new or latest_messages[0].data == alert):
                         continue
                     if not latest_messages and "ended" in alert and not alert.get("notice"):
                         # On-call tools ignore a resolution unless they saw the alert fire.
                         firing_alert = alert.copy()
                         del firing_alert["ended"]
-                        _insert(db, receiver, firing_alert, now)
-                    _insert(db, receiver, alert, now)
+                        _insert_message(db, receiver, firing_alert, now)
+                    _insert_message(db, receiver, alert, now)
 
-    def due(self, now: int) -> list[OutboxMessage]:
+    def due_messages(self, now: int) -> list[OutboxMessage]:
         """Returns the messages that are due, oldest first, preserving per-resource order."""
         condition = """due <= ? AND NOT EXISTS (
             SELECT 1 FROM messages AS earlier WHERE earlier.due IS NOT NULL
             AND (earlier.receiver, earlier.resource) = (messages.receiver, messages.resource)
             AND earlier.id < messages.id) ORDER BY id"""
         with transaction(self.path, _SCHEMA) as db:
-            return _select(db, condition, now)
+            return _select_messages(db, condition, now)
 
     def record(self, message: OutboxMessage, problem: str, now: int, *, retry: bool) -> None:
         """Records a delivery attempt and schedules any retry with exponential backoff."""
-        delay = backoff(message.tries, _INITIAL_BACKOFF, _MAX_BACKOFF)
+        delay = backoff_delay(message.tries, _INITIAL_BACKOFF, _MAX_BACKOFF)
         with transaction(self.path, _SCHEMA) as db:
             db.execute(
                 "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",
                 (now + delay if retry else None, problem, message.id),
             )
 
-    def undelivered(self) -> list[OutboxMessage]:
+    def undelivered_messages(self) -> list[OutboxMessage]:
         """Returns the messages that are pending or were permanently rejected."""
         if not self.path.exists():
             return []
         with transaction(self.path, _SCHEMA) as db:
-            return _select(db, "due IS NOT NULL OR problem != '' ORDER BY id")
+            return _select_messages(db, "due IS NOT NULL OR problem != '' ORDER BY id")
 
-    def keep_only(self, alert_ids: Collection[str]) -> None:
+    def delete_all_except(self, alert_ids: Collection[str]) -> None:
         """Deletes the messages for all alerts that are not in ``alert_ids``."""
         with transaction(self.path, _SCHEMA) as db:
             stored_ids = {
@@ -111,15 +111,17 @@ class Outbox:
             db.executemany("DELETE FROM messages WHERE alert = ?", expired_ids)
 
 
-def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[OutboxMessage]:
-    rows = db.execute(f"SELECT {_COLUMNS} FROM messages WHERE {condition}", values)
+def _select_messages(
+    db: sqlite3.Connection, condition: str, *values: int | str
+) -> list[OutboxMessage]:
+    rows = db.execute(f"SELECT {_MESSAGE_COLUMNS} FROM messages WHERE {condition}", values)
     return [
         OutboxMessage(message_id, key, orjson.loads(data), *rest)
         for message_id, key, data, *rest in rows
     ]
 
 
-def _insert(db: sqlite3.Connection, receiver: str, alert: AlertMessage, now: int) -> None:
+def _insert_message(db: sqlite3.Connection, receiver: str, alert: AlertMessage, now: int) -> None:
     db.execute(
         "INSERT INTO messages (receiver, alert, resource, data, due) VALUES (?, ?, ?, ?, ?)",
         (receiver, alert["id"], alert["resource"], orjson.dumps(alert), now),

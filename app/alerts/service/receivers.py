@@ -16,22 +16,22 @@ from tondo.app.alerts.service.channels import DeliveryError
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import AlertSettings
 
-UNREADABLE = "unreadable"
+UNREADABLE_FILE_KEY = "unreadable"
 """The key of the placeholder receiver used when the receivers file is unreadable."""
-_HINT = "List one URL per line, for example slack+https://hooks.slack.com/services/…"
-_CHANNELS: Mapping[str, Callable[[SplitResult, AlertMessage], None]] = {
+_RECEIVERS_FILE_HINT = "List one URL per line, for example slack+https://hooks.slack.com/services/…"
+_SENDERS_BY_KIND: Mapping[str, Callable[[SplitResult, AlertMessage], None]] = {
     "": channels.to_webhook,
     "alertmanager": channels.send_to_alertmanager,
     "mail": channels.send_email,
     "pagerduty": channels.send_to_pagerduty,
     "slack": channels.send_to_slack,
 }
-_SCHEMES = {**dict.fromkeys(_CHANNELS, ("http", "https")), "mail": ("smtp", "smtps")}
+_SCHEMES_BY_KIND = {**dict.fromkeys(_SENDERS_BY_KIND, ("http", "https")), "mail": ("smtp", "smtps")}
 _REQUIRED_PARAMS = {"mail": ("from", "to"), "pagerduty": ("routing_key",)}
 
 
 @dataclass(frozen=True, slots=True)
-class Receiver:
+class AlertReceiver:
     """A destination for alerts.
 
     ``key`` is a stable identifier and ``name`` is the display name. Neither contains secrets.
@@ -46,7 +46,7 @@ class Receiver:
     error: str = ""
 
 
-def read_receivers(settings: AlertSettings) -> list[Receiver]:
+def read_receivers(settings: AlertSettings) -> list[AlertReceiver]:
     """Returns all configured receivers. Invalid URLs are only reported at delivery time."""
     receivers = []
     if settings.webhook_url:
@@ -57,15 +57,15 @@ def read_receivers(settings: AlertSettings) -> list[Receiver]:
     return list({receiver.key: receiver for receiver in receivers}.values())
 
 
-def load_valid_receivers(settings: AlertSettings) -> list[Receiver]:
+def load_valid_receivers(settings: AlertSettings) -> list[AlertReceiver]:
     """Returns all receivers. Raises SettingsError if any URL is invalid."""
     receivers = read_receivers(settings)
     if errors := [receiver.error for receiver in receivers if receiver.error]:
-        raise SettingsError("; ".join(errors), _HINT)
+        raise SettingsError("; ".join(errors), _RECEIVERS_FILE_HINT)
     return receivers
 
 
-def try_send(receiver: Receiver, alert: AlertMessage) -> str:
+def try_send(receiver: AlertReceiver, alert: AlertMessage) -> str:
     """Sends an alert. Returns the error message, or "" on success."""
     try:
         receiver.send(alert)
@@ -74,17 +74,17 @@ def try_send(receiver: Receiver, alert: AlertMessage) -> str:
     return ""
 
 
-def describe_failure(receiver: Receiver, error: Exception) -> str:
+def describe_failure(receiver: AlertReceiver, error: Exception) -> str:
     """Returns a one-line description of a failed delivery."""
     return f"{receiver.name}: {' '.join(str(error).split()) or type(error).__name__}"
 
 
-def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
+def _read_receivers_file(file: Path, settings: AlertSettings) -> list[AlertReceiver]:
     try:
         lines = file.read_text(encoding="utf-8-sig").splitlines()
     except (OSError, UnicodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "the file is not UTF-8 text"
-        return [_invalid_receiver(UNREADABLE, f"alerts.receivers_file: {file}: {reason}")]
+        return [_invalid_receiver(UNREADABLE_FILE_KEY, f"alerts.receivers_file: {file}: {reason}")]
     receivers_by_line = {
         line_number: _create_receiver(address, f"{file}, line {line_number}", settings)
         for line_number, line in enumerate(lines, 1)
@@ -99,7 +99,7 @@ def _read_receivers_file(file: Path, settings: AlertSettings) -> list[Receiver]:
     ]
 
 
-def _create_receiver(address: str, origin: str, settings: AlertSettings) -> Receiver:
+def _create_receiver(address: str, origin: str, settings: AlertSettings) -> AlertReceiver:
     key = sha256(address.encode()).hexdigest()[:16]
     try:
         kind, url = _parse_address(address)
@@ -113,8 +113,8 @@ def _create_receiver(address: str, origin: str, settings: AlertSettings) -> Rece
     name = f"{kind or url.scheme} {url.hostname}"
     if not kind:
         secret_file = settings.webhook_secret_file
-        return Receiver(key, name, partial(channels.to_webhook, url, secret_file=secret_file))
-    receiver = Receiver(key, name, partial(_CHANNELS[kind], url))
+        return AlertReceiver(key, name, partial(channels.to_webhook, url, secret_file=secret_file))
+    receiver = AlertReceiver(key, name, partial(_SENDERS_BY_KIND[kind], url))
     if kind == "alertmanager":
         return replace(receiver, repeat=lambda alerts: channels.send_to_alertmanager(url, *alerts))
     return receiver
@@ -124,14 +124,14 @@ def _parse_address(address: str) -> tuple[str, SplitResult]:
     """Splits ``slack+https://…`` into the kind and the URL. Raises ValueError."""
     url = urlsplit(address)
     kind, _, scheme = url.scheme.rpartition("+")
-    is_supported = scheme in _SCHEMES.get(kind, ())
+    is_supported = scheme in _SCHEMES_BY_KIND.get(kind, ())
     if not is_supported or not url.hostname or url.port == 0:  # reading a bad port raises too
         raise ValueError(kind)
     return kind, url._replace(scheme=scheme)
 
 
-def _invalid_receiver(key: str, error: str) -> Receiver:
+def _invalid_receiver(key: str, error: str) -> AlertReceiver:
     def fail(_: AlertMessage) -> None:
         raise DeliveryError(error)
 
-    return Receiver(key, "invalid receiver", fail, error=error)
+    return AlertReceiver(key, "invalid receiver", fail, error=error)

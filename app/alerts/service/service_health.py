@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 
 from tondo.app.check_failures import Unknown
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.services import Service, running_services, started_services
+from tondo.app.installation.services import Service, enabled_services, running_services
 from tondo.features.durations import MINUTE
 
 _GRACE_PERIOD = 2 * MINUTE
@@ -19,13 +19,13 @@ class ServiceCheck:
     def __init__(
         self, platform: Platform, list_running: Callable[[], Collection[Service]] = running_services
     ) -> None:
-        self._platform, self._running = platform, list_running
+        self._platform, self._list_running = platform, list_running
         self._down_since: dict[Service, int] = {}
 
     def __call__(self) -> str | Unknown:
         """Describes the services that are down. Returns ``Unknown`` while one may be starting."""
-        now, expected_services = self._platform.clock.now(), started_services(self._platform.home)
-        live_services = self._running() if expected_services else ()
+        now, expected_services = self._platform.clock.now(), enabled_services(self._platform.home)
+        live_services = self._list_running() if expected_services else ()
         self._down_since = {
             service: self._down_since.get(service, now)
             for service in expected_services

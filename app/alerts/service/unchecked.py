@@ -12,7 +12,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
-CLUSTER = "Platform/cluster"
+CLUSTER_ADDRESS = "Platform/cluster"
 MAX_CHECK_AGE = MINUTE
 """Checks older than this are overdue. The control loop runs them three times per interval."""
 _GENERIC_MESSAGES = {
@@ -41,7 +41,9 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     """Returns the gaps in alert coverage, except those that have already raised an alert."""
     checked_at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
-        return [CoverageGap(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
+        return [
+            CoverageGap(CLUSTER_ADDRESS, "is not running", "Run: tondo up", None, is_public=True)
+        ]
     if checked_at is None or platform.clock.now() - checked_at > MAX_CHECK_AGE:
         time_clause = "yet" if checked_at is None else f"since {format_time(checked_at)}"
         text = f"the control plane has not checked for alerts {time_clause}"
@@ -53,7 +55,7 @@ def coverage_gaps(platform: Platform) -> list[CoverageGap]:
     ]
 
 
-def unchecked_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:
+def coverage_gap_rows(platform: Platform, can_view: Callable[[str], bool]) -> list[ListedAlert]:
     """Returns one display-only row for the alert list per resource with a coverage gap."""
     rows: dict[str, ListedAlert] = {}
     for gap in coverage_gaps(platform):

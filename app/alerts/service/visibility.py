@@ -7,7 +7,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.owners import former_projects
-from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
+from tondo.app.alerts.service.unchecked import coverage_gap_rows, outage_rows
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.project_lookup import subject_project_lookup
 
@@ -29,7 +29,7 @@ def visible_alerts(platform: Platform, caller: Identity) -> list[ListedAlert]:
         return former_owners.get(row["id"]) or [lookup_project(row["resource"])]
 
     rows = [
-        *unchecked_rows(platform, can_view),
+        *coverage_gap_rows(platform, can_view),
         *outage_rows(alerts, can_view),
         *(row for row in alerts if all(caller.may(Role.VIEWER, p) for p in get_projects(row))),
     ]

@@ -11,14 +11,14 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.api.agents.tools import Run
 from tondo.app.api.problems import sanitize_error
 from tondo.app.api.results.agents import McpErrorResponse, McpResponse
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import AnyOperation, Scope
 from tondo.app.operations.worker import start_operation
-from tondo.features.system.extras import is_missing, module_install_hint
+from tondo.features.system.extras import is_module_missing, module_install_hint
 
-routes = Routes("Agents")
+routes = RouteGroup("Agents")
 
 
 class _McpHttpResponse(Response):
@@ -44,14 +44,16 @@ class _McpHttpResponse(Response):
 )
 def agents(platform: PlatformDep, who: Caller) -> Response:
     """Exposes the operations as Model Context Protocol tools (streamable HTTP)."""
-    if is_missing("mcp"):
+    if is_module_missing("mcp"):
         raise Unavailable(
             "MCP support is not installed on this platform", module_install_hint("mcp")
         )
-    return _McpHttpResponse(partial(_run, platform, who))
+    return _McpHttpResponse(partial(_run_operation, platform, who))
 
 
-def _run(platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any) -> Any:
+def _run_operation(
+    platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any
+) -> Any:
     try:
         operation.check(platform, who, **arguments)
         return start_operation(

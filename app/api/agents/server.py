@@ -16,7 +16,7 @@ from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
 from tondo.app.api.agents.tools import TOOLS, Run
 from tondo.app.errors import NotFound, TondoError
-from tondo.app.operations.declaring import interface
+from tondo.app.operations.declaring import current_interface
 from tondo.features.values.naming import did_you_mean
 
 _INSTRUCTIONS = """\
@@ -51,7 +51,7 @@ def _tool_definitions() -> list[types.Tool]:
     return [
         types.Tool(
             name=tool.name,
-            description=tool.about,
+            description=tool.description,
             input_schema=tool.arguments.model_json_schema(),
             annotations=types.ToolAnnotations(
                 read_only_hint=not tool.operation.changes, open_world_hint=False
@@ -82,7 +82,7 @@ def _build_server(run_operation: Run) -> Server[Any]:
 
 def _call_tool(run_operation: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
     """Calls a tool. Returns its JSON result or error message, and whether it failed."""
-    interface.set("MCP")  # each call has its own context
+    current_interface.set("MCP")  # each call has its own context
     try:
         if name not in TOOLS:
             raise NotFound(f"tool {name!r} not found", did_you_mean(name, TOOLS, "tools"))

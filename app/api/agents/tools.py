@@ -20,7 +20,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 from tondo.app.api.registry import all_operations
 from tondo.app.api.results.agents import RunningToolCall, UnconfirmedToolCall
 from tondo.app.operations import files_and_work
-from tondo.app.operations.declaring import AnyOperation, file_fields, is_body, validate_body
+from tondo.app.operations.declaring import AnyOperation, file_fields, is_body_model, validate_body
 from tondo.app.operations.results import StartedWork, UploadedFile, WorkState
 from tondo.app.projects import operations as project_operations
 
@@ -33,7 +33,7 @@ _PLAN_FIELDS = ("dry_run", "planned_at")
 """Fields that the plan and confirm calls set automatically."""
 _ROWS_FIELD = "rows"
 """The request field for a data file. Agents can also pass the rows inline."""
-_TIMEOUT_S, _POLL_S = 45.0, 0.3
+_TIMEOUT_S, _POLL_INTERVAL_S = 45.0, 0.3
 """How long a call waits for background work. Many agents time out after a minute."""
 _STILL_RUNNING_HINT = "The operation is still running. Call files_show_work to get its result."
 _CONFIRM_DESCRIPTION = (
@@ -42,7 +42,7 @@ _CONFIRM_DESCRIPTION = (
 
 
 @dataclass(frozen=True)
-class Tool:
+class McpTool:
     """An operation exposed as an MCP tool, with a flat argument list."""
 
     name: str
@@ -53,7 +53,7 @@ class Tool:
         """The Pydantic model of the tool's arguments, including the request body fields."""
         fields: dict[str, Any] = {}
         for name, parameter in self.operation.parts.items():
-            if is_body(parameter.annotation):
+            if is_body_model(parameter.annotation):
                 body = parameter.annotation.model_fields.items()
                 fields |= {
                     n: (field.annotation, field) for n, field in body if n not in _PLAN_FIELDS
@@ -69,7 +69,9 @@ class Tool:
                 fields[name] = (parameter.annotation, default)
         if self.operation.changes:
             fields["confirm"] = (str, Field("", description=_CONFIRM_DESCRIPTION))
-        body_models = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        body_models = (
+            p.annotation for p in self.operation.parts.values() if is_body_model(p.annotation)
+        )
         allows_extra = any(body.model_config.get("extra") == "allow" for body in body_models)
         config = ConfigDict(extra="allow" if allows_extra else "forbid")
         return create_model(self.name, __config__=config, **fields)
@@ -84,11 +86,17 @@ class Tool:
         digest = hashlib.sha256(text.encode()).hexdigest()[:12]
         confirmed_digest, _, position = str(arguments.get("confirm", "")).partition("-")
         if confirmed_digest == digest:
-            return self._execute(run, self._confirm_arguments(nested_arguments, position))
-        plan = self._plan(run, nested_arguments)
+            return self._execute(
+                run, self._arguments_for_confirmed_plan(nested_arguments, position)
+            )
+        plan = self._plan_changes(run, nested_arguments)
         confirmation_token = f"{digest}-{plan['position']}" if "position" in plan else digest
         return UnconfirmedToolCall(
-            done=False, change=self.about, request=request, plan=plan, confirm=confirmation_token
+            done=False,
+            change=self.description,
+            request=request,
+            plan=plan,
+            confirm=confirmation_token,
         )
 
     def _execute(self, run_operation: Run, arguments: Mapping[str, Any]) -> Any:
@@ -123,7 +131,7 @@ class Tool:
                 return RunningToolCall(
                     work=response["work"], progress=state["progress"], next=_STILL_RUNNING_HINT
                 )
-            sleep(_POLL_S)
+            sleep(_POLL_INTERVAL_S)
         if "type" in self.operation.fields:
             rows = run_operation(files_and_work.read_rows, file=response["work"])
             return {**state["result"], "file": response["work"], "first": rows}
@@ -132,11 +140,13 @@ class Tool:
     @property
     def _file_fields(self) -> set[str]:
         """The names of the request fields that reference files."""
-        body_models = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        body_models = (
+            p.annotation for p in self.operation.parts.values() if is_body_model(p.annotation)
+        )
         return {name for body in body_models for name in file_fields(body)}
 
     @property
-    def about(self) -> str:
+    def description(self) -> str:
         """The tool's description, taken from the operation's docstring."""
         return inspect.getdoc(self.operation.function) or ""
 
@@ -148,12 +158,12 @@ class Tool:
                 by_alias=True,
                 exclude_unset=True,
             )
-            if is_body(parameter.annotation)
+            if is_body_model(parameter.annotation)
             else getattr(flat_arguments, name)
             for name, parameter in self.operation.parts.items()
         }
 
-    def _plan(self, run_operation: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    def _plan_changes(self, run_operation: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Returns the planned changes, or an empty dict if the operation has no dry run."""
         if self.operation is project_operations.apply:
             desired_state = {
@@ -167,7 +177,9 @@ class Tool:
             else {"trial": self._execute(run_operation, dry_run_arguments)}
         )
 
-    def _confirm_arguments(self, arguments: Mapping[str, Any], position: str) -> Mapping[str, Any]:
+    def _arguments_for_confirmed_plan(
+        self, arguments: Mapping[str, Any], position: str
+    ) -> Mapping[str, Any]:
         """Returns the arguments for executing a confirmed plan.
 
         ``position`` is the catalog position at planning time, used to detect concurrent changes.
@@ -181,11 +193,11 @@ class Tool:
     ) -> Mapping[str, Any] | None:
         """Returns the arguments with a body field set, or None if there is no such field."""
         for name, parameter in self.operation.parts.items():
-            if is_body(parameter.annotation) and field in parameter.annotation.model_fields:
+            if is_body_model(parameter.annotation) and field in parameter.annotation.model_fields:
                 alias = parameter.annotation.model_fields[field].alias or field
                 return {**arguments, name: {**arguments[name], alias: value}}
         return None
 
 
-_ALL_TOOLS = (Tool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
+_ALL_TOOLS = (McpTool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
 TOOLS = {tool.name: tool for tool in _ALL_TOOLS}

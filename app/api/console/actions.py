@@ -11,13 +11,13 @@ from fastapi.responses import HTMLResponse, RedirectResponse, Response
 from tondo.app.access.roles import Role
 from tondo.app.api.callers import Callers
 from tondo.app.api.console.rendering import CONSOLE_PATH, redirect_to, render_page
-from tondo.app.api.console.sessions import COOKIE, SessionStore, check_same_origin
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.console.sessions import SESSION_COOKIE, SessionStore, check_same_origin
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.errors import TondoError
 from tondo.app.models import operations as model_operations
 
-routes = Routes("Console")
+routes = RouteGroup("Console")
 
 
 async def _parse_form(request: Request) -> dict[str, str]:
@@ -52,7 +52,7 @@ def sign_in(request: Request, form: Form) -> Response:
 @routes.get("/enter")
 def enter(request: Request, ticket: str = "") -> Response:
     """Opens a session with a ticket from ``tondo console``."""
-    authorization = _sessions(request).redeem(ticket)
+    authorization = _session_store(request).redeem_ticket(ticket)
     if authorization is None:
         problem = "The link has expired or was already used. Run tondo console again."
         return render_page("sign-in", None, 401, problem=problem, next="")
@@ -62,9 +62,9 @@ def enter(request: Request, ticket: str = "") -> Response:
 @routes.post("/sign-out")
 def sign_out(request: Request) -> Response:
     """Ends the session."""
-    _sessions(request).close(request.cookies.get(COOKIE, ""))
+    _session_store(request).close(request.cookies.get(SESSION_COOKIE, ""))
     response = redirect_to("sign-in")
-    response.delete_cookie(COOKIE, path="/api")
+    response.delete_cookie(SESSION_COOKIE, path="/api")
     return response
 
 
@@ -90,11 +90,11 @@ def _start_session(request: Request, authorization: str, next_path: str = "") ->
     is_console_page = next_path.startswith(f"{CONSOLE_PATH}/") and ".." not in next_path
     response = RedirectResponse(next_path, 303) if is_console_page else redirect_to()
     is_https = "https" in (request.url.scheme, request.headers.get("x-forwarded-proto"))
-    session_id = _sessions(request).open(authorization)
-    response.set_cookie(COOKIE, session_id, path="/api", httponly=True, secure=is_https)
+    session_id = _session_store(request).open(authorization)
+    response.set_cookie(SESSION_COOKIE, session_id, path="/api", httponly=True, secure=is_https)
     return response
 
 
-def _sessions(request: Request) -> SessionStore:
+def _session_store(request: Request) -> SessionStore:
     sessions: SessionStore = request.app.state.sessions
     return sessions

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from tondo.app.api.recent_metrics import Labels, MetricLine
 from tondo.app.diagnostics.service.dashboards import MetricDescription
 from tondo.app.slo.policy.service_levels import SloCounts
-from tondo.app.slo.service.ledger import SPAN
+from tondo.app.slo.service.ledger import BUCKET_SIZE
 from tondo.features.durations import MINUTE
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
 
@@ -19,7 +19,7 @@ LINE_COLORS = ("model", "second", "third", "fourth", "fifth", "sixth")
 _TICK_STEPS_MINUTES = (1, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880, 10080, 43200)
 _MINUTES_PER_DAY = 1440
 _MAX_LABEL_LENGTH = 40
-_TICKS = 5
+_TARGET_TICK_COUNT = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class TimeAxis(Axis):
 
     def ticks(self) -> list[float]:
         """Returns evenly spaced tick positions, aligned to round time intervals."""
-        min_step = (self.high - self.low) / _TICKS
+        min_step = (self.high - self.low) / _TARGET_TICK_COUNT
         step = next(
             (minutes for minutes in _TICK_STEPS_MINUTES if minutes >= min_step),
             _TICK_STEPS_MINUTES[-1],
@@ -46,7 +46,7 @@ class TimeAxis(Axis):
         )
 
 
-def time_chart(
+def build_time_chart(
     title: str, unit: str, lines: Iterable[MetricLine], *, is_share: bool = False
 ) -> Chart | None:
     """Builds a time series chart, or returns None if no line has at least two points.
@@ -87,10 +87,12 @@ def merge_lines(lines: Iterable[MetricLine], group_by: Callable[[Labels], str]) 
     ]
 
 
-def slo_charts(history: Sequence[tuple[int, SloCounts]], now: int) -> list[Chart]:
+def build_slo_charts(history: Sequence[tuple[int, SloCounts]], now: int) -> list[Chart]:
     """Charts a model's request rate and the fractions of failed and late requests."""
-    history = [(timestamp, counts) for timestamp, counts in history if timestamp + SPAN <= now]
-    rates = [(timestamp, counts.requests / (SPAN / MINUTE)) for timestamp, counts in history]
+    history = [
+        (timestamp, counts) for timestamp, counts in history if timestamp + BUCKET_SIZE <= now
+    ]
+    rates = [(timestamp, counts.requests / (BUCKET_SIZE / MINUTE)) for timestamp, counts in history]
     failed_fractions = [
         (timestamp, counts.failed / max(1, counts.requests)) for timestamp, counts in history
     ]
@@ -102,8 +104,8 @@ def slo_charts(history: Sequence[tuple[int, SloCounts]], now: int) -> list[Chart
         MetricLine(("failed",), tuple(failed_fractions)),
     ]
     charts = [
-        time_chart("Requests", "per minute", [MetricLine(("requests",), tuple(rates))]),
-        time_chart("Failed or late", "of all requests", fraction_lines, is_share=True),
+        build_time_chart("Requests", "per minute", [MetricLine(("requests",), tuple(rates))]),
+        build_time_chart("Failed or late", "of all requests", fraction_lines, is_share=True),
     ]
     return [chart for chart in charts if chart is not None]
 
@@ -113,8 +115,10 @@ def build_metric_charts(
 ) -> Iterator[Chart]:
     """Yields a chart for each metric that has data."""
     for name, metric in metrics.items():
-        unit, scale = _UNITS.get(metric["unit"], (metric["unit"], 1.0))
-        chart = time_chart(metric["says"], unit, [_scale_line(line, scale) for line in lines[name]])
+        unit, scale = _DISPLAY_UNITS.get(metric["unit"], (metric["unit"], 1.0))
+        chart = build_time_chart(
+            metric["says"], unit, [_scale_line(line, scale) for line in lines[name]]
+        )
         if chart is not None:
             yield chart
 
@@ -130,7 +134,7 @@ def _shorten_label(label: str) -> str:
     return label if len(label) <= _MAX_LABEL_LENGTH else label[:8]
 
 
-_UNITS = {
+_DISPLAY_UNITS = {
     "bytes": ("MB", 1e-6),
     "ops": ("per second", 1.0),
     "percentunit": ("share", 1.0),

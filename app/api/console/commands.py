@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.terminal.output import say
+from tondo.app.terminal.output import echo
 
 if TYPE_CHECKING:
     from tondo.app.api.results.platform import ConsoleTicket
@@ -20,7 +20,7 @@ def console(
 ) -> None:
     """Open the web console in a browser and sign in."""
     url = _sign_in_url()
-    say(url)
+    echo(url)
     if not no_browser:
         typer.launch(url)
 

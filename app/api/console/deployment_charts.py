@@ -7,17 +7,17 @@ from dataclasses import replace
 
 import numpy as np
 
-from tondo.app.alerts.service.book import AlertStore
-from tondo.app.api.console.charts import slo_charts, time_chart
+from tondo.app.alerts.service.alert_store import AlertStore
+from tondo.app.api.console.charts import build_slo_charts, build_time_chart
 from tondo.app.api.recent_metrics import MetricLine
 from tondo.app.catalog.results import ResourceEvent
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.catalog.store import PHASE, Catalog
+from tondo.app.catalog.store import PHASE_ACTION, Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
+from tondo.app.monitoring.service.monitor_checks import load_monitor_history
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY, MINUTE
@@ -27,7 +27,7 @@ from tondo.serving.monitoring.input_counts import (
     reference_histogram,
     score_name,
 )
-from tondo.training.evaluation_page.charts import Chart, Mark
+from tondo.training.evaluation_page.charts import Chart, VerticalMarker
 from tondo.training.package import Bins, load_package
 
 _REQUEST_WINDOW, _DRIFT_WINDOW = DAY, 30 * DAY
@@ -43,17 +43,19 @@ def build_deployment_charts(
 ) -> list[Chart]:
     """Builds the charts for a deployment that recently served ``versions``."""
     now = platform.clock.now()
-    request_history = SloLedger(platform.home.levels).course(spec.served_as, now - _REQUEST_WINDOW)
+    request_history = SloLedger(platform.home.levels).course(
+        spec.served_name, now - _REQUEST_WINDOW
+    )
     with platform.catalog() as catalog:
         monitors = _monitor_names(catalog, spec.family)
     charts = [
-        *slo_charts(request_history, now),
-        time_chart(
+        *build_slo_charts(request_history, now),
+        build_time_chart(
             "Scores",
             "median",
             _median_score_lines(platform, spec.family, versions, now - _REQUEST_WINDOW),
         ),
-        time_chart(
+        build_time_chart(
             "Drift",
             "of all columns",
             [_drift_line(platform.home, monitor, now - _DRIFT_WINDOW) for monitor in monitors],
@@ -86,11 +88,11 @@ def _median_score_lines(
         spans = ledger.course(digest, since)
         for output, baseline in bins.items():
             if baseline.edges:
-                medians = tuple(_medians(spans, score_name(output), baseline))
+                medians = tuple(_median_points(spans, score_name(output), baseline))
                 yield MetricLine((f"version {version}", output), medians)
 
 
-def _medians(
+def _median_points(
     spans: Sequence[InputHistograms], name: str, baseline: Bins
 ) -> Iterator[tuple[int, float]]:
     for span in spans:
@@ -109,7 +111,7 @@ def _monitor_names(catalog: Catalog, family: str) -> list[str]:
 
 def _drift_line(home: Home, monitor: str, since: int) -> MetricLine:
     """Returns the fraction of columns that drifted in each check."""
-    checks = ((parse_time(check["until"]), check) for check in results(home, monitor))
+    checks = ((parse_time(check["until"]), check) for check in load_monitor_history(home, monitor))
     points = (
         (timestamp, len(check["drifted"]) / max(1, check["compared"]))
         for timestamp, check in checks
@@ -117,19 +119,21 @@ def _drift_line(home: Home, monitor: str, since: int) -> MetricLine:
     return MetricLine((monitor,), tuple(point for point in points if point[0] >= since))
 
 
-def _rollout_marks(events: Iterable[ResourceEvent]) -> Iterator[Mark]:
+def _rollout_marks(events: Iterable[ResourceEvent]) -> Iterator[VerticalMarker]:
     for event in events:
-        if event["action"] == PHASE:
-            yield Mark(parse_time(event["at"]) / MINUTE, f"{event['from']} → {event['to']}")
+        if event["action"] == PHASE_ACTION:
+            yield VerticalMarker(
+                parse_time(event["at"]) / MINUTE, f"{event['from']} → {event['to']}"
+            )
 
 
-def _alert_marks(home: Home, clock: Clock, addresses: set[str]) -> Iterator[Mark]:
+def _alert_marks(home: Home, clock: Clock, addresses: set[str]) -> Iterator[VerticalMarker]:
     alerts, _ = AlertStore(home.alerts).read(clock.now())
     for alert in alerts:
         if alert.resource in addresses:
-            yield Mark(alert.since / MINUTE, alert.text, "alert")
+            yield VerticalMarker(alert.since / MINUTE, alert.text, "alert")
 
 
-def _with_marks(chart: Chart, marks: Iterable[Mark]) -> Chart:
+def _with_marks(chart: Chart, marks: Iterable[VerticalMarker]) -> Chart:
     visible_marks = [mark for mark in marks if chart.x.low <= mark.x <= chart.x.high]
     return replace(chart, marks=visible_marks)

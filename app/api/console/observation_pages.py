@@ -7,16 +7,16 @@ from fastapi.responses import HTMLResponse
 from typing_extensions import TypedDict
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api.console.charts import build_metric_charts, time_chart
+from tondo.app.api.console.charts import build_metric_charts, build_time_chart
 from tondo.app.api.console.drift_table import drift_counts, drift_table
-from tondo.app.api.console.lineage_picture import layout_lineage
+from tondo.app.api.console.lineage_layout import layout_lineage
 from tondo.app.api.console.rendering import render_page
 from tondo.app.api.listing import list_resource_page
-from tondo.app.api.project_metrics import visible_lines
+from tondo.app.api.project_metrics import visible_metric_lines
 from tondo.app.api.recent_metrics import MetricLine, RecentMetrics
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 from tondo.app.discovery import routes as discovery_routes
 from tondo.app.erasure import routes as erasure_routes
 from tondo.app.errors import NotFound
@@ -29,10 +29,10 @@ from tondo.app.streams import routes as stream_routes
 from tondo.app.streams.results import StreamedSource
 from tondo.training.evaluation_page.charts import Chart
 
-routes = Routes("Console")
+routes = RouteGroup("Console")
 _PAGE_SIZE = 50
 _LLM_METRIC_GROUP = "GenAI Gateway"
-_LAG, _BACKLOG = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
+_LAG_METRIC, _BACKLOG_METRIC = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
 
 
 class _StreamSummary(TypedDict):
@@ -44,7 +44,9 @@ class _StreamSummary(TypedDict):
 @routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def metrics(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
     """Renders the platform's recent metrics."""
-    groups = {name: metric_charts(request, platform, name, who) for name in known_metrics()}
+    groups = {
+        name: metric_charts(request, platform, name, who) for name in load_metric_descriptions()
+    }
     return render_page(
         "metrics", who, groups={name: charts for name, charts in groups.items() if charts}
     )
@@ -66,14 +68,14 @@ def stream(request: Request, platform: PlatformDep, who: Caller, source: str) ->
     status = stream_routes.stream(platform, source)
     recent_metrics: RecentMetrics = request.app.state.metrics
     candidate_charts = [
-        time_chart(
+        build_time_chart(
             title,
             unit,
             _partition_lines(recent_metrics.lines(name, platform.clock.now()), status["stream"]),
         )
         for name, title, unit in (
-            (_LAG, "Ingestion lag", "seconds"),
-            (_BACKLOG, "Waiting events", "events"),
+            (_LAG_METRIC, "Ingestion lag", "seconds"),
+            (_BACKLOG_METRIC, "Waiting events", "events"),
         )
     ]
     charts = [chart for chart in candidate_charts if chart is not None]
@@ -150,8 +152,8 @@ def metric_charts(
     """Builds the charts for a metric group."""
     recent_metrics: RecentMetrics = request.app.state.metrics
     group_label_count = 1 if group == _LLM_METRIC_GROUP else 0  # chart each provider separately
-    metrics = known_metrics()[group]
-    lines = visible_lines(recent_metrics, platform, identity, metrics, group_label_count)
+    metrics = load_metric_descriptions()[group]
+    lines = visible_metric_lines(recent_metrics, platform, identity, metrics, group_label_count)
     return list(
         build_metric_charts({name: metrics[name] for name in metrics if name in lines}, lines)
     )

@@ -10,19 +10,19 @@ from typing import Annotated
 from fastapi import Query, Request
 from fastapi.responses import FileResponse, HTMLResponse
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api.console.charts import merge_lines, time_chart
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.api.console.charts import build_time_chart, merge_lines
 from tondo.app.api.console.deployment_charts import build_deployment_charts
-from tondo.app.api.console.lineage_picture import layout_lineage
+from tondo.app.api.console.lineage_layout import layout_lineage
 from tondo.app.api.console.rendering import TEMPLATE_DIR, render_page
 from tondo.app.api.listing import list_resource_page
 from tondo.app.api.recent_metrics import RecentMetrics
-from tondo.app.api.routing import Caller, PlatformDep, Routes
+from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.audit.results import ProjectAuditEntry
 from tondo.app.audit.service.log import latest_changes
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.catalog.history import history_of
+from tondo.app.catalog.history import resource_history
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
@@ -38,7 +38,7 @@ from tondo.app.discovery import operations as discovery_operations
 from tondo.app.discovery import routes as discovery_routes
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments import operations as experiment_operations
-from tondo.app.experiments.service.page import report_page
+from tondo.app.experiments.service.page import render_report_page
 from tondo.app.installation.compose import Platform
 from tondo.app.models import operations as model_operations
 from tondo.app.models.results import ModelRecord, ModelSearchHit, ModelSources
@@ -53,16 +53,16 @@ from tondo.app.operations.project_lookup import (
 )
 from tondo.app.resources.operations import visible_events
 from tondo.app.runs.operations import list_runs
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, percent
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, format_percent
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.streams.results import DeadLetterReason
-from tondo.app.streams.service.overview import dead_letters
+from tondo.app.streams.service.overview import count_dead_letter_reasons
 from tondo.features.definitions.sources import Source
 from tondo.features.system.clock import Clock
 from tondo.training.evaluation_page.charts import Chart
-from tondo.training.splits import ENDS
+from tondo.training.splits import SPLIT_END_SETTINGS
 
-routes = Routes("Console")
+routes = RouteGroup("Console")
 _PAGE_SIZE = 50
 _MAX_EVENTS = 100
 _MAX_SLO_ROWS = 10
@@ -83,11 +83,13 @@ def home(request: Request, platform: PlatformDep, who: Caller) -> HTMLResponse:
         "home",
         who,
         needed=add_unhealthy_deployments(attention_items(platform, who), unhealthy_rows),
-        share=percent,
+        share=format_percent,
         levels=[row.data() for row in nsmallest(_MAX_SLO_ROWS, slo_rows, key=_urgency_key)],
         total=len(slo_rows),
         requests=sum(row.hour.counts.requests for row in slo_rows),
-        charts=_traffic_charts(request, platform.clock) if who.may(Role.VIEWER, EVERYWHERE) else [],
+        charts=_traffic_charts(request, platform.clock)
+        if who.may(Role.VIEWER, ALL_PROJECTS)
+        else [],
         changes=_visible_changes(platform, who, 10),
     )
 
@@ -115,7 +117,8 @@ def deployments(
             "health": health_by_deployment.get(entry.resource.name),
             "project": entry.resource.project,
             "phase": entry.status.phase,
-            "version": (primary := progress_from_status(entry.status).pushed) and primary.version,
+            "version": (primary := progress_from_status(entry.status).primary_version)
+            and primary.version,
             "message": getattr(entry.status.condition("Ready"), "message", ""),
         }
         for entry in stored_deployments
@@ -128,7 +131,7 @@ def deployment(platform: PlatformDep, who: Caller, deployment: str) -> HTMLRespo
     """Renders a deployment's rollout, actions and history."""
     with platform.catalog() as catalog:
         stored_deployment = catalog.get("Deployment", deployment)
-        events = visible_events(who, history_of(catalog, "Deployment", deployment))
+        events = visible_events(who, resource_history(catalog, "Deployment", deployment))
     spec, name = (
         DeploymentSpec.model_validate(stored_deployment.resource.spec),
         stored_deployment.resource.name,
@@ -246,7 +249,7 @@ def _dead_letter_reasons(
     ]
     for definition in visible_sources:
         if isinstance(definition, Source) and definition.name == source:
-            return dead_letters(platform, definition)
+            return count_dead_letter_reasons(platform, definition)
     return []
 
 
@@ -279,7 +282,9 @@ def automation(platform: PlatformDep, who: Caller, after: str = "") -> HTMLRespo
 @routes.add("GET", "/experiments/{experiment}", Role.VIEWER, response_class=HTMLResponse)
 def experiment(platform: PlatformDep, experiment: str) -> HTMLResponse:
     """Renders an experiment's report, with charts."""
-    return HTMLResponse(report_page(experiment_operations.experiment_report(platform, experiment)))
+    return HTMLResponse(
+        render_report_page(experiment_operations.experiment_report(platform, experiment))
+    )
 
 
 @routes.add("GET", "/predictions", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -341,7 +346,7 @@ def _busiest_families(platform: Platform, identity: Identity) -> list[str]:
                 resource.spec["family"],
                 resource.spec.get("model") or resource.spec["family"],
             )
-            if identity.may(Role.VIEWER, projects.get(family, EVERYWHERE)):
+            if identity.may(Role.VIEWER, projects.get(family, ALL_PROJECTS)):
                 request_counts[family] += counts[name].requests if name in counts else 0
     return [family for family, _ in request_counts.most_common(_MAX_MODELS)]
 
@@ -357,10 +362,10 @@ def _traffic_charts(request: Request, clock: Clock) -> list[Chart]:
         recent_metrics.lines("tondo_degraded_total", now), lambda labels: f"level {labels[0]}"
     )
     charts = [
-        time_chart("Requests, by status", "per second", request_lines),
-        time_chart("Latency", "ms", recent_metrics.lines("tondo_request_latency_ms", now)),
-        time_chart("Degraded responses", "per second", degraded_lines),
-        time_chart(
+        build_time_chart("Requests, by status", "per second", request_lines),
+        build_time_chart("Latency", "ms", recent_metrics.lines("tondo_request_latency_ms", now)),
+        build_time_chart("Degraded responses", "per second", degraded_lines),
+        build_time_chart(
             "Features read", "per second", recent_metrics.lines("tondo_feature_states_total", now)
         ),
     ]
@@ -374,7 +379,7 @@ def _visible_changes(platform: Platform, identity: Identity, limit: int) -> list
     """
     lookup_project, can_view_all = (
         subject_project_lookup(platform),
-        identity.may(Role.VIEWER, EVERYWHERE),
+        identity.may(Role.VIEWER, ALL_PROJECTS),
     )
 
     def can_view(row: ProjectAuditEntry) -> bool:
@@ -406,7 +411,9 @@ def _champion_reference(platform: Platform, family: str) -> str:
 
 
 def _provenance_fields(sources: ModelSources, version: ModelRecord) -> dict[str, str]:
-    parameters = ", ".join(f"{n} {v}" for n, v in sources["parameters"].items() if n not in ENDS)
+    parameters = ", ".join(
+        f"{n} {v}" for n, v in sources["parameters"].items() if n not in SPLIT_END_SETTINGS
+    )
     fields = {
         "run": sources["run_id"],
         "commit": sources["commit"],

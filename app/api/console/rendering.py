@@ -9,11 +9,11 @@ from urllib.parse import quote
 from fastapi.responses import HTMLResponse, RedirectResponse
 
 from tondo.app.access.roles import Identity, Role
-from tondo.training.evaluation_page.rendering import template
+from tondo.training.evaluation_page.rendering import load_template
 
 CONSOLE_PATH = "/api/console"
 TEMPLATE_DIR = Path(__file__).parent
-_PAGES = {
+_NAVIGATION_GROUPS = {
     "": {"": "Home"},
     "Serving": {"deployments": "Deployments", "predictions": "Predictions", "metrics": "Metrics"},
     "Models": {
@@ -35,10 +35,10 @@ def render_page(
     name: str, identity: Identity | None, status: int = 200, /, **data: Any
 ) -> HTMLResponse:
     """Renders a console page. Templates can call ``may(role, project)`` to check permissions."""
-    paths = {path for group in _PAGES.values() for path in group}
+    paths = {path for group in _NAVIGATION_GROUPS.values() for path in group}
     context = {
         "home": CONSOLE_PATH,
-        "pages": _PAGES,
+        "pages": _NAVIGATION_GROUPS,
         "active": _PARENT_PAGES.get(name, name if name in paths else f"{name}s"),
         "is_live": name not in ("lineage", "prediction", "problem", "proof"),
         "who": None if identity is None else identity.name,
@@ -47,7 +47,7 @@ def render_page(
         ),
         **data,
     }
-    html = template(TEMPLATE_DIR / f"{name}.html").render(context)
+    html = load_template(TEMPLATE_DIR / f"{name}.html").render(context)
     return HTMLResponse(html, status, {"Cache-Control": "no-store", **_SECURITY_HEADERS})
 
 

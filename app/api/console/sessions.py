@@ -12,7 +12,7 @@ from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden
 
-COOKIE = "tondo_session"
+SESSION_COOKIE = "tondo_session"
 _SESSION_TTL, _TICKET_TTL = 12 * HOUR, MINUTE
 _MAX_SESSIONS = 10_000
 
@@ -37,9 +37,9 @@ class SessionStore:
 
     def ticket(self, authorization: str) -> str:
         """Creates a single-use sign-in ticket that expires after one minute."""
-        return self._add(self._tickets, authorization, _TICKET_TTL)
+        return self._add_credential(self._tickets, authorization, _TICKET_TTL)
 
-    def redeem(self, ticket: str) -> str | None:
+    def redeem_ticket(self, ticket: str) -> str | None:
         """Consumes a ticket and returns its Authorization header, or None if it is invalid."""
         with self._lock:
             entry = self._tickets.pop(ticket, None)
@@ -47,7 +47,7 @@ class SessionStore:
 
     def open(self, authorization: str) -> str:
         """Opens a session and returns its id for the cookie."""
-        return self._add(self._sessions, authorization, _SESSION_TTL)
+        return self._add_credential(self._sessions, authorization, _SESSION_TTL)
 
     def close(self, session: str) -> None:
         """Ends a session."""
@@ -59,7 +59,7 @@ class SessionStore:
         entry = self._sessions.get(session_id)
         return entry.authorization if entry and self._clock.now() < entry.until else ""
 
-    def _add(self, entries: dict[str, _Credential], authorization: str, ttl: int) -> str:
+    def _add_credential(self, entries: dict[str, _Credential], authorization: str, ttl: int) -> str:
         token, now = secrets.token_urlsafe(32), self._clock.now()
         with self._lock:
             for expired_token in [

@@ -9,11 +9,11 @@ from typing import Any
 
 import orjson
 
-from tondo.app.access.roles import EVERYWHERE
+from tondo.app.access.roles import ALL_PROJECTS
 from tondo.app.installation.audit_log.entries import FAILED
-from tondo.app.installation.audit_log.record import MLFLOW, AuditAttempt
+from tondo.app.installation.audit_log.record import MLFLOW_KIND, AuditAttempt
 
-_ROUTE = re.compile(r"/api/2\.0/mlflow[/-](?P<area>[\w-]+)/?(?P<rest>.*)", re.DOTALL)
+_ROUTE_PATTERN = re.compile(r"/api/2\.0/mlflow[/-](?P<area>[\w-]+)/?(?P<rest>.*)", re.DOTALL)
 _READ_ONLY_POSTS = re.compile(
     r"/api/2\.0/mlflow/([\w-]+/search|registered-models/get-latest-versions"
     r"|artifacts/presigned-download-url)"
@@ -24,7 +24,7 @@ _LOGGING_ROUTES = re.compile(
     r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
 )
 """High-volume writes that are not audited. Any other write is audited by default."""
-_NOUNS = {
+_NOUN_BY_AREA = {
     "artifacts": "artifact",
     "experiments": "experiment",
     "logged-models": "logged-model",
@@ -32,7 +32,7 @@ _NOUNS = {
     "registered-models": "model",
     "runs": "run",
 }
-_NAMED_BY_PATH = ("artifacts", "logged-models")
+_AREAS_WITH_NAME_IN_PATH = ("artifacts", "logged-models")
 _AUDITED_FIELDS = ("version", "stage", "archive_existing_versions", "new_name", "key", "run_id")
 """The audited fields. Descriptions, tag values and source URLs may be secret and are omitted."""
 
@@ -53,10 +53,10 @@ def describe_write(
     project: str, method: str, path: str, fields: Mapping[str, Any]
 ) -> tuple[str, str, str, str]:
     """Returns the kind, name (``PROJECT/NOUN/NAME``), action and details to audit for a write."""
-    route_match = _ROUTE.fullmatch(path)
+    route_match = _ROUTE_PATTERN.fullmatch(path)
     area, subpath = (route_match["area"], route_match["rest"]) if route_match else ("server", "")
     fields, verb = dict(fields), "delete" if method == "DELETE" else "set"
-    if area in _NAMED_BY_PATH:
+    if area in _AREAS_WITH_NAME_IN_PATH:
         name, is_tag, key = subpath.removeprefix("artifacts/"), "", ""
         if area == "logged-models":
             name, is_tag, key = subpath.partition("/tags/")
@@ -73,7 +73,12 @@ def describe_write(
     details = ", ".join(
         f"{field}={fields[field]}" for field in _AUDITED_FIELDS if fields.get(field)
     )
-    return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, details
+    return (
+        MLFLOW_KIND,
+        f"{project or ALL_PROJECTS}/{_NOUN_BY_AREA.get(area, area)}/{name}",
+        action,
+        details,
+    )
 
 
 def record_response(attempt: AuditAttempt, path: str, status: int, body: bytes) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 
 app = typer.Typer(help="Start and stop the MLflow tracking server.", no_args_is_help=True)
 
@@ -18,10 +18,10 @@ def start() -> None:
     from tondo.app.installation.services import MLFLOW
 
     cluster = start_service(platform(), MLFLOW, deploy_mlflow)
-    from tondo.app.api.tracking.entrance import PREFIX
+    from tondo.app.api.tracking.proxy import MLFLOW_PREFIX
 
-    note("To connect, use this URL and a key from `tondo keys create NAME --role developer`:")
-    say(f"export MLFLOW_TRACKING_URI={cluster.http}{PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
+    print_note("To connect, use this URL and a key from `tondo keys create NAME --role developer`:")
+    echo(f"export MLFLOW_TRACKING_URI={cluster.http}{MLFLOW_PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
 
 
 @app.command()
@@ -32,4 +32,4 @@ def stop() -> None:
     from tondo.app.installation.services import MLFLOW
 
     stop_service(platform(), MLFLOW, undeploy_mlflow)
-    say("MLflow server stopped")
+    echo("MLflow server stopped")

@@ -13,12 +13,12 @@ from urllib.parse import parse_qsl, urlencode
 import orjson
 from starlette.requests import Request
 
-from tondo.app.api.entrance import Message, Receive, Scope
+from tondo.app.api.auth_middleware import Message, Receive, Scope
 from tondo.app.api.tracking.audit import parse_json_object
 
-NAME = "Default"
+DEFAULT_EXPERIMENT_NAME = "Default"
 _ZERO_IDS = ("0", 0)
-_ID, _IDS = "experiment_id", "experiment_ids"
+_ID_FIELD, _IDS_FIELD = "experiment_id", "experiment_ids"
 _ARTIFACTS_PATH = "/api/2.0/mlflow-artifacts"
 
 
@@ -58,4 +58,6 @@ def _replace_zero_ids(fields: dict[str, Any], experiment_id: str) -> dict[str, A
             return [replace_id(each) for each in value]
         return experiment_id if value in _ZERO_IDS else value
 
-    return fields | {name: replace_id(fields[name]) for name in (_ID, _IDS) if name in fields}
+    return fields | {
+        name: replace_id(fields[name]) for name in (_ID_FIELD, _IDS_FIELD) if name in fields
+    }

@@ -13,30 +13,30 @@ from ray import serve
 
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.entrance import PREFIX, Tracking
+from tondo.app.api.tracking.proxy import MLFLOW_PREFIX, Tracking
 from tondo.app.api.tracking.recording import record_finished_run
-from tondo.app.api.tracking.server import open_server
+from tondo.app.api.tracking.server import create_mlflow_app
 from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
 from tondo.app.installation.services import MLFLOW
 from tondo.features.system.ray_internals import (
-    await_proxies,
-    listen_on_own_address,
-    serve_applications,
+    bind_to_node_address,
+    get_serve_applications,
+    wait_for_proxies,
 )
 
-APP = MLFLOW.application
-_POLL_S = 0.1
+APP_NAME = MLFLOW.application
+_POLL_INTERVAL_S = 0.1
 
 
 class TrackingReplica:
     """The MLflow Serve deployment: one process, on the node that stores its files."""
 
     def __init__(self, home: str) -> None:
-        listen_on_own_address()
+        bind_to_node_address()
         platform = open_primary_platform(home)
-        mlflow_app = open_server(platform.home.tracking)
+        mlflow_app = create_mlflow_app(platform.home.tracking)
         on_run_end = partial(record_finished_run, platform)
         self._app = Tracking(
             mlflow_app, platform, Callers(platform), Refusals(platform), on_run_end
@@ -60,14 +60,14 @@ def deploy(home: str, timeout_s: float = math.inf) -> None:
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(TrackingReplica))
-    target = serve.RunTarget(deployment.bind(home), APP, PREFIX)
+    target = serve.RunTarget(deployment.bind(home), APP_NAME, MLFLOW_PREFIX)
     serve.run_many([target], wait_for_applications_running=math.isinf(timeout_s))
     if math.isfinite(timeout_s):  # Serve's own wait has no timeout
-        await_running(lambda: serve_applications().get(APP, {}), timeout_s)
-        await_proxies()
+        wait_until_running(lambda: get_serve_applications().get(APP_NAME, {}), timeout_s)
+        wait_for_proxies()
 
 
-def await_running(get_application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
+def wait_until_running(get_application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
     """Polls a Serve application until its status is RUNNING.
 
     Raises RuntimeError if the deployment fails or times out.
@@ -79,9 +79,9 @@ def await_running(get_application: Callable[[], Mapping[str, Any]], timeout_s: f
             raise RuntimeError(" ".join(messages) or details["message"])
         if time.monotonic() >= deadline:
             raise RuntimeError(f"the MLflow application did not start within {timeout_s:g} s")
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def undeploy() -> None:
     """Stops the MLflow server without deleting its data."""
-    serve.delete(APP)
+    serve.delete(APP_NAME)

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, run_status
+from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, build_run_status
 from tondo.app.control.client import control
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
@@ -14,7 +14,7 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.runs.service.runs import record_run
 from tondo.features.durations import MILLISECOND
 
-_PHASES = {"FINISHED": SUCCEEDED, "FAILED": FAILED, "KILLED": CANCELLED}
+_PHASE_BY_STATUS = {"FINISHED": SUCCEEDED, "FAILED": FAILED, "KILLED": CANCELLED}
 _log = logging.getLogger("tondo.mlflow")
 
 
@@ -30,7 +30,9 @@ def record_finished_run(
         "parameters": _entries_to_dict(data.get("params", ())),
     }
     ended_at = int(run_info.get("end_time") or run_info["start_time"]) * MILLISECOND
-    status = run_status(_PHASES[run_info["status"]], run_info.get("run_name", ""), ended_at, detail)
+    status = build_run_status(
+        _PHASE_BY_STATUS[run_info["status"]], run_info.get("run_name", ""), ended_at, detail
+    )
     try:
         with control(platform, "mlflow") as control_plane:
             record_run(control_plane, run_info["run_id"], {"model": experiment}, status, project)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tondo.app.api.entrance import App
+from tondo.app.api.auth_middleware import AsgiApp
 
-_SETTINGS = {
+_MLFLOW_SETTINGS = {
     "MLFLOW_DISABLE_TELEMETRY": "true",
     "MLFLOW_ENABLE_WORKSPACES": "true",
     "MLFLOW_SERVER_DISABLE_SECURITY_MIDDLEWARE": "true",  # the proxy checks hosts
@@ -15,9 +15,9 @@ _SETTINGS = {
 }
 
 
-def open_server(folder: Path) -> App:
+def create_mlflow_app(folder: Path) -> AsgiApp:
     """Creates the server, with its database and artifacts in ``folder``. Call once per process."""
-    os.environ.update(_SETTINGS)
+    os.environ.update(_MLFLOW_SETTINGS)
     from a2wsgi import WSGIMiddleware
     from mlflow.server import app, constants
     from mlflow.server.handlers import initialize_backend_stores
@@ -31,5 +31,5 @@ def open_server(folder: Path) -> App:
         constants.SERVE_ARTIFACTS_ENV_VAR: "true",
     }
     initialize_backend_stores(database_url, database_url, "mlflow-artifacts:/")
-    asgi_app: App = WSGIMiddleware(app)
+    asgi_app: AsgiApp = WSGIMiddleware(app)
     return asgi_app

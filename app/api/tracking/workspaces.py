@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
-_VALID_NAME = re.compile(r"[a-z0-9][-a-z0-9]{0,61}[a-z0-9]")
+_WORKSPACE_NAME_PATTERN = re.compile(r"[a-z0-9][-a-z0-9]{0,61}[a-z0-9]")
 _DEFAULT_WORKSPACE = "default"
-_RESERVED = frozenset({_DEFAULT_WORKSPACE, "ajax-api", "api", "static-files", "workspaces"})
+_RESERVED_NAMES = frozenset({_DEFAULT_WORKSPACE, "ajax-api", "api", "static-files", "workspaces"})
 
 
-def workspace_of(project: str) -> str:
+def workspace_for_project(project: str) -> str:
     """Returns a project's workspace name, hashing project names that MLflow would reject."""
     if not project:
         return _DEFAULT_WORKSPACE
-    if _VALID_NAME.fullmatch(project) and project not in _RESERVED:
+    if _WORKSPACE_NAME_PATTERN.fullmatch(project) and project not in _RESERVED_NAMES:
         return project
     return f"project-{sha256(project.encode()).hexdigest()[:12]}"

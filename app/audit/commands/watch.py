@@ -11,7 +11,7 @@ import typer
 from tondo.app.audit.commands.audit import format_action
 from tondo.app.client.session import current_client
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, as_yaml, format_short_time, say
+from tondo.app.terminal.output import Output, OutputOption, echo, format_short_time, format_yaml
 
 if TYPE_CHECKING:
     from tondo.app.audit.results import WatchedChange
@@ -32,14 +32,14 @@ def watch(
     """
     with suppress(KeyboardInterrupt), usage():
         for change in current_client().watch(since):
-            say(_format_change(change, output))
+            echo(_format_change(change, output))
 
 
 def _format_change(change: WatchedChange, output: Output) -> str:
     if output is Output.json:
         return orjson.dumps(change).decode()
     if output is Output.yaml:
-        return as_yaml([change])
+        return format_yaml([change])
     actor, details = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
     outcome = "" if change.get("outcome", "done") == "done" else f"[{change['outcome']}]"
     parts = [format_short_time(change["at"]), actor, format_action(change), outcome, *details]

@@ -19,50 +19,60 @@ from tondo.app.audit.results import (
     ProjectAuditEntry,
     WatchedChange,
 )
-from tondo.app.audit.service.record_marks import CHECKPOINT_ACTION, find_truncated_logs
+from tondo.app.audit.service.checkpoints import CHECKPOINT_ACTION, find_truncated_logs
 from tondo.app.audit.service.rows import (
     attribute_to_trainers,
-    change_row,
-    entry_row,
-    event_row,
+    change_to_row,
+    event_to_row,
     latest_outcomes,
     merge_attempts,
+    registry_entry_to_row,
 )
-from tondo.app.catalog.event_chain import SEAL
+from tondo.app.catalog.event_chain import SEAL_ACTION
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.store import PHASE, Catalog, Event
+from tondo.app.catalog.store import PHASE_ACTION, Catalog, CatalogEvent
 from tondo.app.control.service import KEY_KIND
 from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.installation.audit_log.entries import ACCESS, AuditChange
+from tondo.app.installation.audit_log.entries import ACCESS_KIND, AuditChange
 from tondo.app.installation.audit_log.record import (
-    MLFLOW,
-    PLATFORM,
+    MLFLOW_KIND,
+    PLATFORM_KIND,
     flush_audit_log,
-    lines_after,
-    recorded_changes,
+    read_audit_entries,
+    read_lines_after,
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.times import format_time, parse_time, read_duration_or_zero
+from tondo.app.times import format_time, parse_duration_or_zero, parse_time
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 
-START, NOW = "start", "now"
+START_TOKEN, NOW_TOKEN = "start", "now"
 """Special resume tokens: START replays all changes, and NOW returns only new changes."""
-_CURSOR = r"(\d{1,18})\.(\d{1,18})"
-_TOKEN = re.compile(f"{_CURSOR}-{_CURSOR}(?:-{_CURSOR})?", re.ASCII)
+_CURSOR_PATTERN = r"(\d{1,18})\.(\d{1,18})"
+_TOKEN_PATTERN = re.compile(f"{_CURSOR_PATTERN}-{_CURSOR_PATTERN}(?:-{_CURSOR_PATTERN})?", re.ASCII)
 """Matches a resume token: three cursors, or two if an older release issued it."""
-_AUDIT_ONLY_KINDS = (ACCESS, "Job", KEY_KIND, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
+_AUDIT_ONLY_KINDS = (
+    ACCESS_KIND,
+    "Job",
+    KEY_KIND,
+    "LlmKey",
+    MLFLOW_KIND,
+    PLATFORM_KIND,
+    "Prompt",
+    "Table",
+    "Work",
+)
 """The kinds that appear in the audit log but not in the catalog."""
-_POLL_SECONDS = 0.5
+_POLL_INTERVAL_S = 0.5
 _MAX_SCAN_ENTRIES = 20_000
 """The search for recent changes stops once it has scanned this many entries per log."""
 _RECENT_BYTES = 400 * _MAX_SCAN_ENTRIES
 _HASH_DIGITS = 12
-ReadEntries = Callable[..., Sequence[Event | AuditEntry]]
+LogEntryReader = Callable[..., Sequence[CatalogEvent | AuditEntry]]
 
 
-def changes(
+def list_changes(
     platform: Platform, target: str = "", actor: str = "", since: str = ""
 ) -> list[AuditLogEntry]:
     """Returns changes and attempted changes, each with its ``outcome``, oldest first.
@@ -77,10 +87,10 @@ def changes(
         events = catalog.events(since=start)
         outcomes = latest_outcomes(events, catalog.list("Rule"))
     event_rows = [
-        event_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)
+        event_to_row(e, outcomes.get(e.position, "")) for e in events if is_deliberate_change(e)
     ]
-    attempts = map(change_row, merge_attempts(recorded_changes(platform)))
-    rows = sorted([*event_rows, *map(entry_row, entries), *attempts], key=itemgetter(0))
+    attempts = map(change_to_row, merge_attempts(read_audit_entries(platform)))
+    rows = sorted([*event_rows, *map(registry_entry_to_row, entries), *attempts], key=itemgetter(0))
     return [
         {"at": format_time(timestamp), **row}
         for timestamp, row in rows
@@ -94,7 +104,7 @@ def _parse_since(since: str, now: int) -> int:
     if not since:
         return 0
     try:
-        return now - read_duration_or_zero(since)
+        return now - parse_duration_or_zero(since)
     except BadInput:
         return parse_time(since)
 
@@ -116,13 +126,13 @@ def _normalize_subject(text: str) -> str:
         return text  # a model
 
 
-def is_deliberate_change(event: Event) -> bool:
+def is_deliberate_change(event: CatalogEvent) -> bool:
     """Checks whether an event is a requested change, as opposed to a status or internal update."""
     is_run_update = event.kind == "Run" and event.action == "update"
-    return event.action not in (PHASE, SEAL, CHECKPOINT_ACTION) and not is_run_update
+    return event.action not in (PHASE_ACTION, SEAL_ACTION, CHECKPOINT_ACTION) and not is_run_update
 
 
-def verify(platform: Platform) -> list[AuditLogVerification]:
+def verify_logs(platform: Platform) -> list[AuditLogVerification]:
     """Verifies the catalog log, the model registry log and the change log.
 
     In each result, ``problem`` identifies the first altered entry and is empty if the log is
@@ -163,7 +173,7 @@ def _check_model_registry(platform: Platform) -> tuple[int, str | None]:
 
 def _check_change_log(platform: Platform) -> tuple[int, str | None]:
     verdict = verify_audit(platform.home.changes)
-    if not verdict.whole:
+    if not verdict.is_intact:
         raise DamagedData(f"the audit log was changed at entry {verdict.broken_at}")
     return verdict.records, None
 
@@ -183,7 +193,9 @@ class _Cursor:
         return f"{self.position}.{self.at}"
 
 
-def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> ChangeFeedPage:
+def changes_since(
+    platform: Platform, token: str = START_TOKEN, limit: int = 1_000
+) -> ChangeFeedPage:
     """Returns up to ``limit`` changes and completed attempts after a resume token, oldest first.
 
     Each change has a ``token`` to resume from, and the page has a ``next`` token. START and NOW are
@@ -197,7 +209,7 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         cursors = _parse_token(platform.home, catalog, registry_log, token)
         catalog_cursor, registry_cursor, change_log_cursor = cursors
         flush_audit_log(platform)
-        lines = list(islice(lines_after(platform.home, change_log_cursor.position), limit))
+        lines = list(islice(read_lines_after(platform.home, change_log_cursor.position), limit))
         entries = attribute_to_trainers(
             catalog, registry_log.entries(after=registry_cursor.position, limit=limit)
         )
@@ -209,14 +221,14 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         lambda event: not unread_entries or event.at < unread_entries[0].at, events
     )
     logs = (
-        ((0, _Cursor(e.position, e.at), *event_row(e)) for e in ready_events),
-        ((1, _Cursor(e.position, e.at), *entry_row(e)) for e in entries),
-        ((2, _line_cursor(end, digest), *change_row(change)) for end, digest, change in lines),
+        ((0, _Cursor(e.position, e.at), *event_to_row(e)) for e in ready_events),
+        ((1, _Cursor(e.position, e.at), *registry_entry_to_row(e)) for e in entries),
+        ((2, _line_cursor(end, digest), *change_to_row(change)) for end, digest, change in lines),
     )
     changes: list[WatchedChange] = []
     for log_index, position, timestamp, row in islice(merge(*logs, key=itemgetter(2)), limit):
         cursors[log_index] = position
-        if row["action"] not in (SEAL, CHECKPOINT_ACTION):
+        if row["action"] not in (SEAL_ACTION, CHECKPOINT_ACTION):
             changes.append({"token": _format_token(cursors), "at": format_time(timestamp), **row})
     return {"changes": changes, "next": _format_token(cursors)}
 
@@ -246,11 +258,14 @@ def latest_changes(
             )
             outcomes = latest_outcomes(events, catalog.list("Rule"))
             changes = [
-                (*event_row(event, outcomes.get(event.position, "")), event.data.get("project", ""))
+                (
+                    *event_to_row(event, outcomes.get(event.position, "")),
+                    event.data.get("project", ""),
+                )
                 for event in filter(is_deliberate_change, events)
             ]
-            changes += [(*entry_row(entry), "") for entry in entries]
-            changes += [(*change_row(change), "") for change in key_changes]
+            changes += [(*registry_entry_to_row(entry), "") for entry in entries]
+            changes += [(*change_to_row(change), "") for change in key_changes]
             changes.sort(key=itemgetter(0), reverse=True)
             # Results are complete only back to the oldest entry read from each partial log.
             start_times = [events[0].at] if events and catalog.position() > scan_depth else []
@@ -272,34 +287,34 @@ def latest_changes(
 def _recent_changes(home: Home) -> Iterator[AuditChange]:
     """Reads only the tail of the change log, since the console polls it every few seconds."""
     start = _last_line_cursor(home, max(_last_line_cursor(home).position - _RECENT_BYTES, 0))
-    return (change for _, _, change in lines_after(home, start.position))
+    return (change for _, _, change in read_lines_after(home, start.position))
 
 
-def follow(platform: Platform, token: str = NOW) -> Iterator[WatchedChange]:
+def follow(platform: Platform, token: str = NOW_TOKEN) -> Iterator[WatchedChange]:
     """Polls indefinitely, yielding each change recorded after ``token``."""
     while True:
         page = changes_since(platform, token)
         yield from page["changes"]
         if page["next"] == token:
-            time.sleep(_POLL_SECONDS)
+            time.sleep(_POLL_INTERVAL_S)
         token = page["next"]
 
 
 def _parse_token(home: Home, catalog: Catalog, registry_log: Audit, token: str) -> list[_Cursor]:
     """Parses a token into cursors for the catalog, the model registry and the change log."""
-    if token == START:
+    if token == START_TOKEN:
         return [_Cursor(), _Cursor(), _Cursor()]
-    if token == NOW:
+    if token == NOW_TOKEN:
         end_cursors = (
             _cursor_at(catalog.events, catalog.position()),
             _cursor_at(registry_log.entries, registry_log.position()),
         )
         return [end_cursors[0] or _Cursor(), end_cursors[1] or _Cursor(), _last_line_cursor(home)]
-    token_match = _TOKEN.fullmatch(token)
+    token_match = _TOKEN_PATTERN.fullmatch(token)
     if token_match is None:
         raise BadInput(
             f"{token!r} is not a valid resume token",
-            f"Pass the token of an earlier change, or {START} or {NOW}.",
+            f"Pass the token of an earlier change, or {START_TOKEN} or {NOW_TOKEN}.",
         )
     catalog_cursor, registry_cursor = (
         _Cursor(int(token_match[1]), int(token_match[2])),
@@ -320,7 +335,8 @@ def _parse_token(home: Home, catalog: Catalog, registry_log: Audit, token: str) 
     ) != actual_cursors or change_log_cursor != _last_line_cursor(home, change_log_cursor.position):
         raise Conflict(
             "the resume token is from another installation or refers to deleted entries",
-            f"Reload the current state and continue with the token {NOW}, or replay from {START}.",
+            f"Reload the current state and continue with the token {NOW_TOKEN}, or replay "
+            f"from {START_TOKEN}.",
         )
     return [catalog_cursor, registry_cursor, change_log_cursor]
 
@@ -341,7 +357,7 @@ def _line_cursor(end: int, digest: str) -> _Cursor:
     return _Cursor(end, int(digest[:_HASH_DIGITS], 16))
 
 
-def _cursor_at(read_entries: ReadEntries, position: int) -> _Cursor | None:
+def _cursor_at(read_entries: LogEntryReader, position: int) -> _Cursor | None:
     """Returns the cursor for a log position, or None if there is no entry there."""
     if position == 0:
         return _Cursor()

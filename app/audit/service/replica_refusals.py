@@ -8,10 +8,10 @@ from pathlib import Path
 from tondo.app.installation.audit_log.record import record_refusals
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.other_nodes import home_placement
-from tondo.serving.refusals import Refusal
+from tondo.serving.refusals import RejectedRequest
 
 
-def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
+def send_refusals(platform: Platform, refusals: Mapping[RejectedRequest, int]) -> None:
     """Records rejected requests in the audit log.
 
     On a node that has only a copy of the Tondo home, the write is delegated to a Ray task on the
@@ -22,10 +22,10 @@ def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
         return
     import ray
 
-    task = ray.remote(_record_at_home).options(num_cpus=0, **home_placement(platform.home))
+    task = ray.remote(_record_on_home_node).options(num_cpus=0, **home_placement(platform.home))
     # No timeout: an abandoned task could still run, and the retry would count twice.
     ray.get(task.remote(str(platform.home.root), dict(refusals)))
 
 
-def _record_at_home(home: str, refusals: Mapping[Refusal, int]) -> None:
+def _record_on_home_node(home: str, refusals: Mapping[RejectedRequest, int]) -> None:
     record_refusals(platform_at(Path(home)), refusals)

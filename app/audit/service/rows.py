@@ -9,9 +9,9 @@ from tondo.app.audit.results import AuditedAction
 from tondo.app.automation.service.feed import rule_cursor
 from tondo.app.catalog import run_status
 from tondo.app.catalog.resources import StoredResource
-from tondo.app.catalog.store import PHASE, Catalog, Event
+from tondo.app.catalog.store import PHASE_ACTION, Catalog, CatalogEvent
 from tondo.app.installation.audit_log.entries import (
-    ACCESS,
+    ACCESS_KIND,
     CANCELLED,
     DONE,
     DRY_RUN,
@@ -20,7 +20,7 @@ from tondo.app.installation.audit_log.entries import (
     NOT_RECORDED,
     REFUSED,
     RUNNING,
-    UNSUCCESSFUL,
+    UNSUCCESSFUL_OUTCOMES,
     AuditChange,
 )
 from tondo.training.gallery import AuditEntry
@@ -34,20 +34,20 @@ _RULE_FAILED = "failed"
 _KEY_KIND = "Key"
 
 
-def event_row(event: Event, outcome: str = "") -> tuple[int, AuditedAction]:
+def event_to_row(event: CatalogEvent, outcome: str = "") -> tuple[int, AuditedAction]:
     """Converts a catalog event to a (timestamp in UTC µs, audit row) pair.
 
     Pass ``outcome`` if a later event determined the outcome.
     """
     summary = event.data.get("order", f"generation {event.generation}")
-    if event.action == PHASE:
+    if event.action == PHASE_ACTION:
         summary = f"{event.data['from'] or 'none'} -> {event.data['to']}"
     subject, reason = f"{event.kind}/{event.name}", event.data.get("reason", "")
-    outcome = outcome or _outcome_of(event)
+    outcome = outcome or _event_outcome(event)
     return event.at, _build_row(event.actor, event.action, subject, summary, reason, outcome)
 
 
-def entry_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
+def registry_entry_to_row(entry: AuditEntry) -> tuple[int, AuditedAction]:
     """Converts a model registry entry to a (timestamp in UTC µs, audit row) pair."""
     data, subject = entry.data, entry.subject
     summary = f"run {data['run']}" if data.get("run") else ""
@@ -76,11 +76,11 @@ def attribute_to_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> li
     return [with_trainer_as_actor(entry) for entry in entries]
 
 
-def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
+def change_to_row(change: AuditChange) -> tuple[int, AuditedAction]:
     """Converts a change log entry to a (timestamp in UTC µs, audit row) pair."""
     change = _upgrade_entry(change)
     subject = f"{change.kind}/{change.name}" if change.kind else change.name
-    needs_suffix = change.outcome in UNSUCCESSFUL and change.action != "refuse"
+    needs_suffix = change.outcome in UNSUCCESSFUL_OUTCOMES and change.action != "refuse"
     action = change.action + FAILED_SUFFIX * needs_suffix
     count_text = f"{change.count:,} times" if change.count > 1 else ""
     summary = ", ".join(filter(None, (change.what, count_text)))
@@ -88,7 +88,9 @@ def change_row(change: AuditChange) -> tuple[int, AuditedAction]:
     return change.at, {**row, "count": change.count}
 
 
-def latest_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) -> Mapping[int, str]:
+def latest_outcomes(
+    events: Iterable[CatalogEvent], rules: Iterable[StoredResource]
+) -> Mapping[int, str]:
     """Returns the latest outcome of each training run and rule decision.
 
     Each key is the position of the event that started the run or decision.
@@ -98,8 +100,8 @@ def latest_outcomes(events: Iterable[Event], rules: Iterable[StoredResource]) ->
         key = event.kind, event.name
         if event.kind == "Run" and event.action == "create":
             latest_positions[key] = event.position
-        elif event.kind == "Run" and event.action == PHASE and key in latest_positions:
-            outcomes[latest_positions[key]] = _outcome_of(event)
+        elif event.kind == "Run" and event.action == PHASE_ACTION and key in latest_positions:
+            outcomes[latest_positions[key]] = _event_outcome(event)
         elif event.kind == "Rule" and event.action == "order":
             if event.data.get("order") == _RULE_FAILED and key in latest_positions:
                 outcomes[latest_positions[key]] = FAILED
@@ -135,7 +137,7 @@ def _upgrade_entry(change: AuditChange) -> AuditChange:
     """Infers the missing outcome of a legacy (format 1) entry, where possible."""
     if change.outcome != NOT_RECORDED:
         return change
-    if change.kind == ACCESS:
+    if change.kind == ACCESS_KIND:
         summary, _, repeat_count = change.what.removesuffix(" times").rpartition(", ")
         if change.what.endswith(" times") and repeat_count.replace(",", "").isdecimal():
             return replace(
@@ -147,8 +149,8 @@ def _upgrade_entry(change: AuditChange) -> AuditChange:
     return replace(change, outcome=DRY_RUN) if "dryRun=True" in change.what else change
 
 
-def _outcome_of(event: Event) -> str:
-    if event.kind == "Run" and event.action == PHASE:
+def _event_outcome(event: CatalogEvent) -> str:
+    if event.kind == "Run" and event.action == PHASE_ACTION:
         return _RUN_OUTCOMES.get(event.data["to"], DONE)
     if event.kind == "Run" and event.action == "create":
         return RUNNING

@@ -6,15 +6,15 @@ import re
 from copy import copy
 from typing import TypeVar
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.audit.results import AuditLogEntry
 from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.control.service import KEY_KIND
-from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
-from tondo.app.installation.audit_log.record import MLFLOW
+from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
+from tondo.app.installation.audit_log.record import MLFLOW_KIND
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import strip_suggestions
-from tondo.app.runs.service.request import family_of
+from tondo.app.runs.service.request import family_from_run_id
 from tondo.app.times import parse_time
 from tondo.serving.web.project_keys import project_of_key
 
@@ -32,7 +32,7 @@ def visible_entries(
 
     Only owners see the entries for a project's keys. Operators see all entries.
     """
-    if identity.may(Role.OPERATOR, EVERYWHERE):
+    if identity.may(Role.OPERATOR, ALL_PROJECTS):
         return entries
     with platform.catalog() as catalog:
         history = OwnershipHistory(catalog)
@@ -53,7 +53,7 @@ def visible_entries(
             project = history.project_at(request[1], timestamp)
             is_project_key = entry["actor"].startswith(f"key:{project}/")
             return bool(project) and is_project_key and identity.may(Role.OWNER, project)
-        project = _project_of(history, subject, timestamp)
+        project = _owning_project(history, subject, timestamp)
         role = Role.OWNER if subject.startswith(f"{KEY_KIND}/") else Role.VIEWER
         return bool(project) and identity.may(role, project)
 
@@ -62,7 +62,7 @@ def visible_entries(
 
 def redact_entry(identity: Identity, row: Entry) -> Entry:
     """Redacts an entry's error message, which may mention projects hidden from the caller."""
-    if row["outcome"] not in UNSUCCESSFUL or identity.may(Role.VIEWER, EVERYWHERE):
+    if row["outcome"] not in UNSUCCESSFUL_OUTCOMES or identity.may(Role.VIEWER, ALL_PROJECTS):
         return row
     redacted_row = copy(row)
     redacted_row["reason"] = (
@@ -71,17 +71,17 @@ def redact_entry(identity: Identity, row: Entry) -> Entry:
     return redacted_row
 
 
-def _project_of(history: OwnershipHistory, subject: str, timestamp: int) -> str:
+def _owning_project(history: OwnershipHistory, subject: str, timestamp: int) -> str:
     kind, slash, name = subject.partition("/")
     if not slash:  # family:version or family@alias
         return history.project_at(
             f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", timestamp
         )
-    if kind == MLFLOW:
+    if kind == MLFLOW_KIND:
         return name.partition("/")[0]
     if kind in (KEY_KIND, "Prompt"):  # both are named PROJECT/NAME
         return project_of_key(name)
     project = history.project_at(subject, timestamp)
     if kind == "Run" and not project:
-        return history.project_at(f"ModelFamily/{family_of(name)}", timestamp)
+        return history.project_at(f"ModelFamily/{family_from_run_id(name)}", timestamp)
     return project

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.catalog.cron import latest_time
+from tondo.app.catalog.cron import latest_occurrence
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.times import format_time
 from tondo.features.durations import MINUTE
 
-MISSED_AFTER = 10 * MINUTE
+MISSED_RUN_THRESHOLD = 10 * MINUTE
 """The delay after which a scheduled run counts as missed."""
 
 
@@ -22,39 +22,41 @@ class StartRun:
 
 
 @dataclass(frozen=True, slots=True)
-class Skip:
+class SkipRun:
     """The decision to skip a missed run."""
 
     why: str
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class NotDue:
     """The decision to take no action yet."""
 
     why: str
 
 
-Decision = StartRun | Skip | Wait
+ScheduleDecision = StartRun | SkipRun | NotDue
 
 
-def decide_by_time(spec: ScheduleSpec, due_at: int | None, active_run: str, now: int) -> Decision:
+def decide_by_time(
+    spec: ScheduleSpec, due_at: int | None, active_run: str, now: int
+) -> ScheduleDecision:
     """Decides whether to start the run scheduled for ``due_at`` (UTC µs).
 
     ``active_run`` is the ID of the schedule's active run, if any. A schedule's runs never overlap.
     """
     if active_run:
-        return Wait(f"run {active_run} has not finished")
+        return NotDue(f"run {active_run} has not finished")
     if due_at is None:
-        return Wait("no cron expression is set")
+        return NotDue("no cron expression is set")
     if now < due_at:
-        return Wait(f"the next run is at {format_time(due_at)}")
-    last_due_at = latest_time(spec.cron, spec.timezone, due_at, now)
-    if now - last_due_at < MISSED_AFTER:
+        return NotDue(f"the next run is at {format_time(due_at)}")
+    last_due_at = latest_occurrence(spec.cron, spec.timezone, due_at, now)
+    if now - last_due_at < MISSED_RUN_THRESHOLD:
         return StartRun(f"a run was due at {format_time(last_due_at)}")
     missed_reason = f"the run at {format_time(last_due_at)} was missed"
     if spec.missed == "skip":
-        return Skip(f"{missed_reason}; the schedule skips missed runs")
+        return SkipRun(f"{missed_reason}; the schedule skips missed runs")
     return StartRun(f"{missed_reason}; starting a catch-up run")
 
 
@@ -64,7 +66,7 @@ def decide_by_changes(
     change_times: Mapping[str, int],
     now: int,
     last_trained_at: int | None = None,
-) -> Decision:
+) -> ScheduleDecision:
     """Decides whether input changes should trigger a run. Timestamps are UTC µs.
 
     ``change_times`` maps watched tables and models to change times. ``last_started_at`` is the
@@ -79,7 +81,7 @@ def decide_by_changes(
         if last_trained_at is None or changed_at > last_trained_at
     ]
     if not changed_inputs:
-        return Wait("nothing has changed since the last run")
+        return NotDue("nothing has changed since the last run")
     if now < last_started_at + spec.cool_down:
-        return Wait(f"cooling down until {format_time(last_started_at + spec.cool_down)}")
+        return NotDue(f"cooling down until {format_time(last_started_at + spec.cool_down)}")
     return StartRun(f"{', '.join(changed_inputs)} changed")

@@ -11,15 +11,15 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.automation.service.feed import Firing
-from tondo.app.automation.service.happenings import RULE, AuditedRegistry
+from tondo.app.automation.service.rule_events import RULE_ALERT_KIND, AuditedRegistry
 from tondo.app.catalog.production import was_champion
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.run_status import gate_failure
+from tondo.app.catalog.run_status import gate_failure_reason
 from tondo.app.catalog.specs import CHAMPION, parse_version_reference
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.service import ControlService, apply_arguments
+from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.runs.service.request import RunRequest
@@ -45,7 +45,7 @@ class RuleActions:
     def __call__(self, rule: Resource, firing: Firing) -> str:
         """Executes the action idempotently and returns a summary."""
         handlers = {
-            "alert": self._alert,
+            "alert": self._raise_alert,
             "deploy": self._deploy,
             "promote": self._promote,
             "retire": self._retire,
@@ -53,9 +53,9 @@ class RuleActions:
         }
         return handlers[firing.then](rule, firing)
 
-    def _alert(self, rule: Resource, firing: Firing) -> str:
+    def _raise_alert(self, rule: Resource, firing: Firing) -> str:
         hint = f"Run: tondo why {rule.address}"
-        alert = Alert(rule.address, RULE, firing.why, hint, version=firing.changes)
+        alert = Alert(rule.address, RULE_ALERT_KIND, firing.why, hint, version=firing.changes)
         self.alerts.tell(alert, self.clock.now(), deliver=self.is_heard)
         return "an alert was raised"
 
@@ -97,11 +97,11 @@ class RuleActions:
         replaced_versions = (
             [current_version] if firing.alias == CHAMPION and current_version is not None else []
         )
-        return self._with_warnings(summary, version, replaced_versions)
+        return self._append_warnings(summary, version, replaced_versions)
 
     def _deploy(self, rule: Resource, firing: Firing) -> str:
         """Updates the deployments that are pinned to a version number."""
-        deployments = self._deployments(rule, firing)
+        deployments = self._family_deployments(rule, firing)
         references = {
             deployment.address: parse_version_reference(deployment.spec["version"])
             for deployment in deployments
@@ -139,17 +139,17 @@ class RuleActions:
             for deployment in targets
         ]
         self.commands.apply(
-            **apply_arguments(updated_deployments, []), actor=rule.address, reason=firing.why
+            **build_apply_arguments(updated_deployments, []), actor=rule.address, reason=firing.why
         )
         summary, replaced_versions = (
             f"{_join_addresses(targets)} was updated to this version",
             [pinned_versions[d.address] for d in targets],
         )
-        return self._with_warnings(
+        return self._append_warnings(
             summary, self.gallery.get(firing.family, firing.version), replaced_versions
         )
 
-    def _with_warnings(
+    def _append_warnings(
         self, summary: str, version: ModelVersion, replaced_versions: Iterable[int]
     ) -> str:
         """Appends a warning for each replaced version that was not compared with ``version``."""
@@ -163,7 +163,7 @@ class RuleActions:
 
     def _retire(self, rule: Resource, firing: Firing) -> str:
         """Deletes the model family's deployments."""
-        deployments = self._deployments(rule, firing)
+        deployments = self._family_deployments(rule, firing)
         targets = [
             deployment
             for deployment in deployments
@@ -182,7 +182,7 @@ class RuleActions:
         if last_move and last_move.to != firing.version and (last_move.to or 0) < firing.version:
             raise Conflict(
                 f"{last_move.actor or 'a user'} removed the {alias} alias from this version",
-                f"To promote it anyway: tondo models promote {firing.about} --alias {alias}",
+                f"To promote it anyway: tondo models promote {firing.version_name} --alias {alias}",
             )
 
     def _check_passed_gates(self, version: ModelVersion) -> None:
@@ -193,14 +193,14 @@ class RuleActions:
         if was_champion(self.gallery, version):
             return
         hint = f"To promote it anyway: tondo models promote {version.name}"
-        if failure := gate_failure(self.catalog, version):
+        if failure := gate_failure_reason(self.catalog, version):
             raise Conflict(
                 f"the version failed its gates: {failure}", f"{hint} --force --reason TEXT"
             )
         if version.lineage.origin:
             raise Conflict("the version was imported without a gate check", hint)
 
-    def _deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
+    def _family_deployments(self, rule: Resource, firing: Firing) -> list[Resource]:
         """Returns the family's deployments, limited to the rule's project if it has one.
 
         If the family belongs to another project, that project's deployments are included.
@@ -234,7 +234,7 @@ class RuleActions:
         events = self.catalog.events("Deployment", deployment.name)
         return any(
             (event.actor, event.action) == (rule.address, "delete")
-            and str(event.data.get("reason")).startswith(f"{firing.about} ")
+            and str(event.data.get("reason")).startswith(f"{firing.version_name} ")
             for event in events
         )
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tondo.app.automation.results import ScheduleBackfillRun
-from tondo.app.catalog.cron import times_between
+from tondo.app.catalog.cron import occurrences_between
 from tondo.app.catalog.run_status import ACTIVE_PHASES
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.training import run_in_process, submit
+from tondo.app.runs.service.training import run_in_process, submit_and_wait
 from tondo.app.times import format_time
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.splits import RollingSplit
@@ -37,7 +37,7 @@ class BackfillPlan:
             why=f"Schedule/{self.schedule}: backfill for {format_time(moment)}",
             if_new=True,
         )
-        train = run_in_process if self.platform.cluster() is None else submit
+        train = run_in_process if self.platform.cluster() is None else submit_and_wait
         try:
             result = train(self.platform, request, advance)
         except Cancelled:
@@ -72,7 +72,7 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
             name = run.resource.name
             hint = f"Wait for it to finish: tondo runs follow {name}"
             raise Conflict(f"scheduled run {name} has not finished", hint)
-    scheduled_times = times_between(spec.cron, spec.timezone, *span) if spec.cron else []
+    scheduled_times = occurrences_between(spec.cron, spec.timezone, *span) if spec.cron else []
     if not scheduled_times:
         raise BadInput(
             f"Schedule/{schedule} has no scheduled runs in this time range",

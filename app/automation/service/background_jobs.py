@@ -22,11 +22,11 @@ from tondo.app.installation.jobs.records import (
     read_records,
     write_record,
 )
-from tondo.app.retries import backoff
+from tondo.app.retries import backoff_delay
 from tondo.features.durations import HOUR, MINUTE
 
 _MIN_BACKOFF, _MAX_BACKOFF = MINUTE, 30 * MINUTE
-_STUCK_HOURS = 6
+_STUCK_THRESHOLD_HOURS = 6
 
 
 class BackgroundJobRunner(Protocol):
@@ -88,7 +88,7 @@ class BackgroundJobs:
         if not outcome.failure:
             clear_record(self.platform.home, record.kind, record.subject)
             return None
-        delay = backoff(record.failures, _MIN_BACKOFF, _MAX_BACKOFF)
+        delay = backoff_delay(record.failures, _MIN_BACKOFF, _MAX_BACKOFF)
         record = replace(record, retry=self.platform.clock.now() + delay)
         if not outcome.was_stopped:  # a restart neither raises nor resolves an alert
             record = replace(record, failure=outcome.failure, failures=record.failures + 1)
@@ -114,9 +114,10 @@ def check_for_stuck_jobs(platform: Platform) -> None:
 
     Only one job of each kind runs at a time, so a hung job blocks all projects.
     """
-    cluster, cutoff = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
+    cluster, cutoff = platform.cluster(), platform.clock.now() - _STUCK_THRESHOLD_HOURS * HOUR
     if cluster is not None and (stuck_jobs := chores_started_before(cluster, cutoff)):
         raise Unavailable(
-            f"job {stuck_jobs[0]} has been running for over {_STUCK_HOURS} hours and is blocking "
+            f"job {stuck_jobs[0]} has been running for over {_STUCK_THRESHOLD_HOURS} "
+            "hours and is blocking "
             f"other jobs of the same kind. To stop it, run: ray job stop {stuck_jobs[0]}"
         )

@@ -6,10 +6,10 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
-from tondo.app.automation.service.happenings import AuditedRegistry, RuleEvent, RuleEventLog
-from tondo.app.catalog.cron import latest_time, times_after
-from tondo.app.catalog.resources import Condition, Status, StoredResource
-from tondo.app.catalog.selecting import FamilyScope, family_scopes, is_pattern, rule_applies_to
+from tondo.app.automation.service.rule_events import AuditedRegistry, RuleEvent, RuleEventLog
+from tondo.app.catalog.cron import latest_occurrence, occurrences_after
+from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
+from tondo.app.catalog.selecting import FamilyScope, family_scopes, is_glob_pattern, rule_applies_to
 from tondo.app.catalog.specs import SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.policy.retraining import WATCHING
@@ -46,7 +46,7 @@ class Firing:
     tries: int = 0
 
     @property
-    def about(self) -> str:
+    def version_name(self) -> str:
         """The model version that triggered the rule, as ``family:version``."""
         return f"{self.family}:{self.version}"
 
@@ -56,7 +56,7 @@ class RuleCursor:
     """Tracks how far a rule has read its event log.
 
     For scheduled rules, ``position`` is the last scheduled time (UTC µs), and ``family`` is the
-    last family processed, or empty once all are done. For ``scope``, see ``scope_of``.
+    last family processed, or empty once all are done. For ``scope``, see ``serialize_scope``.
     """
 
     event: str
@@ -79,13 +79,13 @@ class RuleEventFeed:
     logs: Mapping[str, RuleEventLog]
     clock: Clock
     _positions: dict[tuple[Key, str], int] = field(default_factory=dict)
-    _latest: dict[int, int] = field(default_factory=dict)
+    _latest_positions: dict[int, int] = field(default_factory=dict)
     _pages: dict[tuple[int, int], Sequence[RuleEvent]] = field(default_factory=dict)
     _family_scopes: Mapping[str, FamilyScope] = field(default_factory=dict)
 
-    def renew(self) -> None:
+    def clear_page_cache(self) -> None:
         """Clears the cached log pages at the start of a poll."""
-        self._latest, self._pages, self._family_scopes = {}, {}, {}
+        self._latest_positions, self._pages, self._family_scopes = {}, {}, {}
 
     def start(self, rule: StoredResource, spec: RuleSpec, course: RuleCursor | None) -> int:
         """Returns the starting position for a rule that is new or has a new scope."""
@@ -109,9 +109,9 @@ class RuleEventFeed:
         )
         last_position = max(cursor.position, cached_position)
         log_id = id(log)
-        if log_id not in self._latest:
-            self._latest[log_id] = log.latest()
-        if self._latest[log_id] <= last_position:
+        if log_id not in self._latest_positions:
+            self._latest_positions[log_id] = log.latest()
+        if self._latest_positions[log_id] <= last_position:
             return (), cursor
         if (log_id, last_position) not in self._pages:
             self._pages[log_id, last_position] = log.after(last_position, PAGE_SIZE)
@@ -123,7 +123,7 @@ class RuleEventFeed:
         ]
         end = page[-1].position if page else last_position
         if len(page) < PAGE_SIZE:
-            end = max(end, self._latest[log_id])  # the page may include newer entries
+            end = max(end, self._latest_positions[log_id])  # the page may include newer entries
         events = [(event, replace(cursor, position=event.position)) for event in matches]
         return events, replace(cursor, position=end)
 
@@ -135,7 +135,7 @@ class RuleEventFeed:
     def applies_to(self, rule: StoredResource, spec: RuleSpec, family: str) -> bool:
         """Returns whether a rule applies to a family."""
         project = rule.resource.project
-        needs_scopes = bool(spec.labels) or (project != "" and is_pattern(spec.given))
+        needs_scopes = bool(spec.labels) or (project != "" and is_glob_pattern(spec.given))
         if needs_scopes and not self._family_scopes:
             stored_resources = self.catalog.list("Deployment", "ModelFamily", "Project")
             self._family_scopes = family_scopes(entry.resource for entry in stored_resources)
@@ -152,10 +152,10 @@ class RuleEventFeed:
             cursor = replace(cursor, position=now, family="")
         due_at = cursor.position
         if not cursor.family:
-            next_due_at = next(times_after(spec.cron, spec.timezone, due_at), None)
+            next_due_at = next(occurrences_after(spec.cron, spec.timezone, due_at), None)
             if next_due_at is None or next_due_at > now:
                 return (), cursor
-            due_at = latest_time(spec.cron, spec.timezone, next_due_at, now)
+            due_at = latest_occurrence(spec.cron, spec.timezone, next_due_at, now)
         families = (name for name in self.gallery.families() if name > cursor.family)
         pending_families = [family for family in families if self.applies_to(rule, spec, family)]
         text = f"was due for a scheduled check at {format_time(due_at)}"
@@ -172,7 +172,7 @@ def rule_key(rule: StoredResource) -> Key:
     return rule.resource.name, rule.created_at
 
 
-def scope_of(rule: StoredResource, spec: RuleSpec) -> str:
+def serialize_scope(rule: StoredResource, spec: RuleSpec) -> str:
     """Serializes a rule's scope. An edited rule retains its cursor if the scope is unchanged."""
     schedule, labels = (spec.cron, spec.timezone), sorted(spec.labels.items())
     return json.dumps([rule.resource.project, spec.given, labels, spec.when, *schedule])
@@ -192,10 +192,10 @@ def build_rule_status(
     previous_status: Status,
     cursor: RuleCursor,
     now: int,
-    *conditions: Condition,
+    *conditions: StatusCondition,
 ) -> Status:
     """Builds a rule's status from a cursor, replacing conditions of the same type."""
     detail = {name: value for name, value in asdict(cursor).items() if value is not None}
     return Status(
-        rule.generation, WATCHING, previous_status.with_conditions(now, *conditions), detail
+        rule.generation, WATCHING, previous_status.merge_conditions(now, *conditions), detail
     )

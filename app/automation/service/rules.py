@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.automation.service.actions import RuleActions, TrainCallback
 from tondo.app.automation.service.feed import (
     Firing,
@@ -21,11 +21,11 @@ from tondo.app.automation.service.feed import (
     build_rule_status,
     rule_cursor,
     rule_key,
-    scope_of,
+    serialize_scope,
 )
-from tondo.app.automation.service.happenings import AuditedRegistry, RuleEvent, event_logs
+from tondo.app.automation.service.rule_events import AuditedRegistry, RuleEvent, event_logs
 from tondo.app.catalog.conditions import evaluate
-from tondo.app.catalog.resources import Condition, Status, StoredResource
+from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
@@ -34,8 +34,8 @@ from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import (
-    ACTED,
-    WAITED,
+    ACTED_CONDITION,
+    WAITED_CONDITION,
     RetrainingPolicy,
     rate_limit_reason,
 )
@@ -50,7 +50,7 @@ _CHECKPOINT_ENTRIES = 100
 """The number of non-matching log entries after which a rule's position is persisted."""
 _MAX_ATTEMPTS = 5
 """The maximum attempts per action. Failures during a platform outage do not count."""
-_FAILED = "failed"
+_FAILED_ACTION = "failed"
 """Marks a failed action in the audit log; it does not count toward the rule's limits."""
 _log = logging.getLogger("tondo.control")
 
@@ -70,7 +70,7 @@ class RuleEngine:
 
     def __call__(self) -> bool:
         """Polls every rule for new events. Returns whether any rule fired."""
-        self.feed.renew()
+        self.feed.clear_page_cache()
         self._deadline = self.clock.now() + _POLL_BUDGET
         rules = self.catalog.list("Rule")
         current_keys = {(rule_key(rule), rule.generation) for rule in rules}
@@ -98,12 +98,12 @@ class RuleEngine:
         rule, cursor = self._load_cursor(rule, spec)
         has_acted = cursor.firing is not None
         if has_acted:
-            rule, cursor = self._finish(rule, cursor)
+            rule, cursor = self._execute_pending_action(rule, cursor)
         events, end = self.feed.new_events(rule, spec, cursor)
-        conditions: tuple[Condition, ...] = ()
+        conditions: tuple[StatusCondition, ...] = ()
         for index, (event, next_cursor) in enumerate(events):
             is_over_budget = index > 0 and self.clock.now() >= self._deadline
-            decision = None if is_over_budget else self._decide(rule, spec, event)
+            decision = None if is_over_budget else self._decide_action(rule, spec, event)
             if decision is None:
                 end = cursor
                 break
@@ -111,7 +111,10 @@ class RuleEngine:
                 rule, cursor = self._fire(rule, next_cursor, decision, *conditions)
                 has_acted, conditions = True, ()
             else:
-                conditions, cursor = (Condition(WAITED, True, spec.when, decision),), next_cursor
+                conditions, cursor = (
+                    (StatusCondition(WAITED_CONDITION, True, spec.when, decision),),
+                    next_cursor,
+                )
         stored_cursor = rule_cursor(rule)
         needs_checkpoint = (
             stored_cursor is None
@@ -119,7 +122,7 @@ class RuleEngine:
             or spec.when == SCHEDULE
         )
         if conditions or (needs_checkpoint and end != stored_cursor):
-            self._save(rule, end, *conditions)
+            self._save_cursor(rule, end, *conditions)
         self.feed.mark_seen(rule, end)
         return has_acted
 
@@ -127,19 +130,21 @@ class RuleEngine:
         self, rule: StoredResource, spec: RuleSpec
     ) -> tuple[StoredResource, RuleCursor]:
         """Loads the rule's cursor. If the rule's scope changed, earlier events are skipped."""
-        cursor, scope = rule_cursor(rule), scope_of(rule, spec)
+        cursor, scope = rule_cursor(rule), serialize_scope(rule, spec)
         if cursor and rule.status.observed_generation == rule.generation:
             return rule, replace(cursor, scope=scope)
         firing = (
             cursor.firing if cursor and self._still_applies(rule, spec, cursor.firing) else None
         )
         if cursor and cursor.scope == scope:
-            return self._save(rule, replace(cursor, firing=firing))
+            return self._save_cursor(rule, replace(cursor, firing=firing))
         cursor = RuleCursor(
             spec.when, self.feed.start(rule, spec, cursor), firing=firing, scope=scope
         )
         text = "no matching event has occurred yet"
-        return self._save(rule, cursor, Condition(WAITED, True, spec.when, text))
+        return self._save_cursor(
+            rule, cursor, StatusCondition(WAITED_CONDITION, True, spec.when, text)
+        )
 
     def _still_applies(self, rule: StoredResource, spec: RuleSpec, firing: Firing | None) -> bool:
         """Returns whether a pending action still applies after the rule was edited."""
@@ -148,7 +153,7 @@ class RuleEngine:
         is_same_action = (spec.then, spec.alias) == (firing.then, firing.alias)
         return is_same_action and self.feed.applies_to(rule, spec, firing.family)
 
-    def _decide(
+    def _decide_action(
         self, rule: StoredResource, spec: RuleSpec, event: RuleEvent
     ) -> Firing | str | None:
         """Returns the action for an event, or the reason for skipping the event.
@@ -231,56 +236,58 @@ class RuleEngine:
             cutoff = self.clock.now() - max(spec.cool_down, spec.budget_window)
             for event in self.catalog.events("Rule", rule.resource.name, since=cutoff):
                 family = str(event.data.get("of")).rpartition(":")[0]
-                if event.data.get("order") == _FAILED:
+                if event.data.get("order") == _FAILED_ACTION:
                     del times_by_family[family][-1:]
                 else:
                     times_by_family[family].append(event.at)
         return self._action_history[key]
 
     def _fire(
-        self, rule: StoredResource, cursor: RuleCursor, firing: Firing, *conditions: Condition
+        self, rule: StoredResource, cursor: RuleCursor, firing: Firing, *conditions: StatusCondition
     ) -> tuple[StoredResource, RuleCursor]:
         """Records a decision for auditing and crash recovery, then executes it."""
         cursor = replace(cursor, firing=firing)
         rule = self._save_with_audit(
-            rule, cursor, firing.about, firing.then, firing.why, *conditions
+            rule, cursor, firing.version_name, firing.then, firing.why, *conditions
         )
         self._action_history[rule_key(rule), rule.generation][firing.family].append(
             self.clock.now()
         )
-        return self._finish(rule, cursor)
+        return self._execute_pending_action(rule, cursor)
 
-    def _finish(
+    def _execute_pending_action(
         self, rule: StoredResource, cursor: RuleCursor
     ) -> tuple[StoredResource, RuleCursor]:
         """Executes the pending action, unless it completed before a crash."""
         firing = cursor.firing
         assert firing is not None
         try:
-            text = f"{firing.about}: {self.act(rule.resource, firing)}"
+            text = f"{firing.version_name}: {self.act(rule.resource, firing)}"
         except Exception as error:
             return self._handle_failure(rule, cursor, firing, error)
-        condition = Condition(ACTED, True, firing.then, text)
-        return self._save(rule, replace(cursor, firing=None), condition)
+        condition = StatusCondition(ACTED_CONDITION, True, firing.then, text)
+        return self._save_cursor(rule, replace(cursor, firing=None), condition)
 
     def _handle_failure(
         self, rule: StoredResource, cursor: RuleCursor, firing: Firing, error: Exception
     ) -> tuple[StoredResource, RuleCursor]:
         """Records a failed action, and re-raises the error if a retry may succeed."""
         message, hint = getattr(error, "what", str(error)), getattr(error, "hint", "")
-        text, is_rejected = f"{firing.about}: {message}", isinstance(error, TondoError)
+        text, is_rejected = f"{firing.version_name}: {message}", isinstance(error, TondoError)
         attempts = firing.tries + (0 if isinstance(error, Unavailable) else 1)
         if isinstance(error, Unavailable) or (not is_rejected and attempts < _MAX_ATTEMPTS):
-            condition = Condition(ACTED, False, "TryingAgain", text, hint=hint)
-            self._save(rule, replace(cursor, firing=replace(firing, tries=attempts)), condition)
+            condition = StatusCondition(ACTED_CONDITION, False, "TryingAgain", text, hint=hint)
+            self._save_cursor(
+                rule, replace(cursor, firing=replace(firing, tries=attempts)), condition
+            )
             raise error
         reason = "Refused" if is_rejected else "Failed"
-        condition = Condition(ACTED, False, reason, text, hint=hint)
+        condition = StatusCondition(ACTED_CONDITION, False, reason, text, hint=hint)
         cursor = replace(cursor, firing=None)
         if action_times := self._action_history.get((rule_key(rule), rule.generation)):
             del action_times[firing.family][-1:]
         return self._save_with_audit(
-            rule, cursor, firing.about, _FAILED, message, condition
+            rule, cursor, firing.version_name, _FAILED_ACTION, message, condition
         ), cursor
 
     def _save_with_audit(
@@ -290,7 +297,7 @@ class RuleEngine:
         subject: str,
         action: str,
         reason: str,
-        *conditions: Condition,
+        *conditions: StatusCondition,
     ) -> StoredResource:
         """Saves the cursor together with an audit log entry."""
 
@@ -302,8 +309,8 @@ class RuleEngine:
             "Rule", rule.resource.name, update_status, rule.resource.address, data
         )
 
-    def _save(
-        self, rule: StoredResource, cursor: RuleCursor, *conditions: Condition
+    def _save_cursor(
+        self, rule: StoredResource, cursor: RuleCursor, *conditions: StatusCondition
     ) -> tuple[StoredResource, RuleCursor]:
         status = build_rule_status(rule, rule.status, cursor, self.clock.now(), *conditions)
         return self.catalog.set_status("Rule", rule.resource.name, status), cursor

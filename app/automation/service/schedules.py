@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.automation.policy.schedules import (
-    Decision,
-    Skip,
+    NotDue,
+    ScheduleDecision,
+    SkipRun,
     StartRun,
-    Wait,
     decide_by_changes,
     decide_by_time,
 )
-from tondo.app.catalog.cron import times_after
-from tondo.app.catalog.resources import Condition, Status, StoredResource
+from tondo.app.catalog.cron import occurrences_after
+from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_status import (
     ACTIVE_PHASES,
     FAILED,
@@ -25,18 +25,18 @@ from tondo.app.catalog.run_status import (
     PENDING,
     SUCCEEDED,
     UNCHANGED,
+    build_run_status,
     failure_detail,
     final_status,
     run_message,
-    run_status,
     save_run,
 )
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.model_files import project_of
-from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
+from tondo.app.runs.service.model_files import find_project_dir
+from tondo.app.runs.service.request import RunRequest, job_id_for_run, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time, parse_time
 from tondo.features.definitions.library import resolve
@@ -66,7 +66,9 @@ class TrainingScheduler:
         try:
             return self._reconcile(schedule, quotas)
         except TondoError as error:
-            status = error_status(schedule.status, "Training", error, self.platform.clock.now())
+            status = build_error_status(
+                schedule.status, "Training", error, self.platform.clock.now()
+            )
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
@@ -84,15 +86,15 @@ class TrainingScheduler:
         scheduled_runs = [
             run for run in runs if run.status.detail.get("by") == schedule.resource.address
         ]
-        due_at = due_time(schedule, spec, now)
+        due_at = next_due_time(schedule, spec, now)
         decision = decide_by_time(spec, due_at, active_run, now)
-        is_cron_triggered = not isinstance(decision, Wait)
-        if isinstance(decision, Wait) and not active_run:
+        is_cron_triggered = not isinstance(decision, NotDue)
+        if isinstance(decision, NotDue) and not active_run:
             decision = self._check_changes(spec, scheduled_runs, decision, now)
         if isinstance(decision, StartRun) and (quota_error := quotas.over(spec.family)):
-            decision, is_cron_triggered = Wait(quota_error), False
+            decision, is_cron_triggered = NotDue(quota_error), False
         if is_cron_triggered:
-            due_at = next(times_after(spec.cron, spec.timezone, now), None)
+            due_at = next(occurrences_after(spec.cron, spec.timezone, now), None)
         is_due = isinstance(decision, StartRun)
         run = self._create_run(schedule, spec, decision.why, now) if is_due else None
         # Store the next due time before starting the job, so that it cannot start twice.
@@ -103,13 +105,13 @@ class TrainingScheduler:
         status = _build_status(schedule, decision, due_at, current_run, finished_runs, now)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         if run is not None:
-            self._start(schedule, spec, run)
-            quotas.renew()
+            self._submit_run(schedule, spec, run)
+            quotas.clear_cache()
         return run is not None
 
     def _check_changes(
-        self, spec: ScheduleSpec, runs: Sequence[StoredResource], cron_wait: Wait, now: int
-    ) -> Decision:
+        self, spec: ScheduleSpec, runs: Sequence[StoredResource], cron_wait: NotDue, now: int
+    ) -> ScheduleDecision:
         if not (spec.new_data or spec.upstream):
             return cron_wait
         last_started_at = runs[-1].created_at if runs else None
@@ -119,11 +121,11 @@ class TrainingScheduler:
         change_times = self._table_change_times(spec, runs) if spec.new_data else {}
         with self.platform.gallery() as gallery:
             for name in spec.upstream:
-                if (changed_at := _changed_at(gallery, name)) is not None:
+                if (changed_at := _model_change_time(gallery, name)) is not None:
                     change_times[name] = changed_at
         decision = decide_by_changes(spec, last_started_at, change_times, now, trained_at)
-        has_both_reasons = isinstance(decision, Wait) and spec.cron
-        return Wait(f"{cron_wait.why}; {decision.why}") if has_both_reasons else decision
+        has_both_reasons = isinstance(decision, NotDue) and spec.cron
+        return NotDue(f"{cron_wait.why}; {decision.why}") if has_both_reasons else decision
 
     def _table_change_times(
         self, spec: ScheduleSpec, runs: Sequence[StoredResource]
@@ -146,20 +148,26 @@ class TrainingScheduler:
         run_spec = {
             "model": spec.family,
             "settings": dict(spec.settings),
-            "job": job_of(name),
+            "job": job_id_for_run(name),
             "why": f"{schedule.resource.address}: {reason}",
         }
-        status = run_status(PENDING, "the job is starting", now, {"by": schedule.resource.address})
+        status = build_run_status(
+            PENDING, "the job is starting", now, {"by": schedule.resource.address}
+        )
         return save_run(self.catalog, name, run_spec, status)
 
-    def _start(self, schedule: StoredResource, spec: ScheduleSpec, run: StoredResource) -> None:
+    def _submit_run(
+        self, schedule: StoredResource, spec: ScheduleSpec, run: StoredResource
+    ) -> None:
         name = run.resource.name
         try:
             origin = self.catalog.get("ModelFamily", spec.family).resource.origin
             request = RunRequest(
                 spec.family,
                 {key: str(value) for key, value in spec.settings.items()},
-                project=project_of(Path(origin)) if origin else None,  # None for uploaded code
+                project=find_project_dir(Path(origin))
+                if origin
+                else None,  # None for uploaded code
                 promote=spec.promote,
                 run_id=name,
                 why=run.resource.spec["why"],
@@ -175,7 +183,7 @@ class TrainingScheduler:
             self.catalog.set_status("Run", name, status)
 
 
-def due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | None:
+def next_due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | None:
     """Returns the next scheduled time that has not been processed.
 
     If the schedule was edited, the search starts at ``now``.
@@ -185,13 +193,15 @@ def due_time(schedule: StoredResource, spec: ScheduleSpec, now: int) -> int | No
     next_time = schedule.status.detail.get("next")
     if next_time and schedule.status.observed_generation == schedule.generation:
         return parse_time(next_time)
-    return next(times_after(spec.cron, spec.timezone, now), None)
+    return next(occurrences_after(spec.cron, spec.timezone, now), None)
 
 
-def error_status(previous_status: Status, activity: str, error: TondoError, now: int) -> Status:
+def build_error_status(
+    previous_status: Status, activity: str, error: TondoError, now: int
+) -> Status:
     """Returns a schedule's status after an error, preserving its run information."""
     old_condition = previous_status.condition(activity)
-    new_condition = Condition(
+    new_condition = StatusCondition(
         activity,
         bool(old_condition and old_condition.status),
         "Refused",
@@ -204,13 +214,13 @@ def error_status(previous_status: Status, activity: str, error: TondoError, now:
     return replace(
         previous_status,
         phase="Refused",
-        conditions=(new_condition.since(previous_status, now), *other_conditions),
+        conditions=(new_condition.with_transition_time(previous_status, now), *other_conditions),
     )
 
 
 def _build_status(
     schedule: StoredResource,
-    decision: Decision,
+    decision: ScheduleDecision,
     due_at: int | None,
     active_run: str,
     finished_runs: Sequence[StoredResource],
@@ -219,14 +229,16 @@ def _build_status(
     """Builds a schedule's status: its activity, last result and skipped runs."""
     phase = "Training" if active_run else "Waiting"
     last_run = finished_runs[-1] if finished_runs else None
-    conditions = [Condition("Training", bool(active_run), phase, decision.why)]
+    conditions = [StatusCondition("Training", bool(active_run), phase, decision.why)]
     if last_run is not None:
         has_succeeded = last_run.status.phase in (SUCCEEDED, UNCHANGED)
         text = f"{last_run.resource.name}: {run_message(last_run)}"
-        conditions.append(Condition("LastRunSucceeded", has_succeeded, last_run.status.phase, text))
+        conditions.append(
+            StatusCondition("LastRunSucceeded", has_succeeded, last_run.status.phase, text)
+        )
     skip_condition = schedule.status.condition("Skipped")
-    if isinstance(decision, Skip):
-        skip_condition = Condition("Skipped", True, "Missed", decision.why, at=now)
+    if isinstance(decision, SkipRun):
+        skip_condition = StatusCondition("Skipped", True, "Missed", decision.why, at=now)
     if skip_condition is not None and not isinstance(decision, StartRun):
         conditions.append(skip_condition)
     detail: dict[str, Any] = {
@@ -236,12 +248,12 @@ def _build_status(
         "lastResult": last_run.status.phase if last_run else None,
     }
     timestamped_conditions = tuple(
-        condition.since(schedule.status, now) for condition in conditions
+        condition.with_transition_time(schedule.status, now) for condition in conditions
     )
     return Status(schedule.generation, phase, timestamped_conditions, detail)
 
 
-def _changed_at(gallery: Gallery, name: str) -> int | None:
+def _model_change_time(gallery: Gallery, name: str) -> int | None:
     """Returns the timestamp of a family's newest version, or of an alias's last update."""
     family, reference = read_reference(name)
     if isinstance(reference, str):

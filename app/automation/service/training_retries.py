@@ -10,16 +10,16 @@ from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.run_status import (
     FAILED,
     PENDING,
+    build_run_status,
     failure_detail,
     final_status,
-    run_status,
     save_run,
 )
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
-from tondo.app.retries import backoff
-from tondo.app.runs.service.model_files import project_of
-from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
+from tondo.app.retries import backoff_delay
+from tondo.app.runs.service.model_files import find_project_dir
+from tondo.app.runs.service.request import RunRequest, job_id_for_run, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 
@@ -68,7 +68,9 @@ class TrainingRetries:
             attempts += 1
         if not 0 < attempts < MAX_ATTEMPTS:
             return None
-        retry_at = runs[0].status.detail["at"] + backoff(attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF)
+        retry_at = runs[0].status.detail["at"] + backoff_delay(
+            attempts - 1, _MIN_BACKOFF, _MAX_BACKOFF
+        )
         return runs[0] if self.platform.clock.now() >= retry_at else None
 
     def _find_trigger(self, run: StoredResource) -> StoredResource | None:
@@ -90,14 +92,16 @@ class TrainingRetries:
             self.platform.clock.now,
         )
         name = new_run_id(spec["model"])
-        status = run_status(PENDING, f"retrying {failed_run.resource.name}", now(), {"by": actor})
-        run = save_run(self.catalog, name, {**spec, "job": job_of(name)}, status)
+        status = build_run_status(
+            PENDING, f"retrying {failed_run.resource.name}", now(), {"by": actor}
+        )
+        run = save_run(self.catalog, name, {**spec, "job": job_id_for_run(name)}, status)
         try:
             origin = self.catalog.get("ModelFamily", spec["model"]).resource.origin
             request = RunRequest(
                 spec["model"],
                 {key: str(value) for key, value in spec.get("settings", {}).items()},
-                project=project_of(Path(origin)) if origin else None,
+                project=find_project_dir(Path(origin)) if origin else None,
                 promote=trigger.resource.kind == "Rule" or bool(trigger.resource.spec["promote"]),
                 run_id=name,
                 why=spec["why"],

@@ -5,21 +5,21 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tondo.app.automation.policy.schedules import StartRun, Wait, decide_by_time
-from tondo.app.automation.service.schedules import due_time, error_status
-from tondo.app.catalog.cron import times_after
-from tondo.app.catalog.resources import Condition, Status, StoredResource
+from tondo.app.automation.policy.schedules import NotDue, StartRun, decide_by_time
+from tondo.app.automation.service.schedules import build_error_status, next_due_time
+from tondo.app.catalog.cron import occurrences_after
+from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.installation.jobs.outcomes import JobOutcome
-from tondo.app.retries import backoff
+from tondo.app.retries import backoff_delay
 from tondo.app.times import format_time, parse_time
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.clock import Clock
 
-_BUSY = "Materializing"
+_MATERIALIZING = "Materializing"
 
 
 class MaterializationRunner(Protocol):
@@ -50,32 +50,32 @@ class ViewScheduler:
         try:
             return self._reconcile(schedule)
         except TondoError as error:
-            status = error_status(schedule.status, _BUSY, error, self.clock.now())
+            status = build_error_status(schedule.status, _MATERIALIZING, error, self.clock.now())
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
     def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
-        busy_condition = schedule.status.condition(_BUSY)
+        busy_condition = schedule.status.condition(_MATERIALIZING)
         was_busy = busy_condition is not None and busy_condition.status
         outcome = self.jobs.outcome(spec.view) if was_busy else None
         is_busy, last_run_condition = (
             was_busy and outcome is None,
             _last_run_condition(schedule, spec.view, outcome),
         )
-        due_at = due_time(schedule, spec, now)
+        due_at = next_due_time(schedule, spec, now)
         decision = decide_by_time(spec, due_at, f"for {spec.view}" if is_busy else "", now)
         retry_at, retry_count = _next_retry(schedule, outcome, now)
-        if isinstance(decision, Wait) and retry_at is not None and now >= retry_at:
+        if isinstance(decision, NotDue) and retry_at is not None and now >= retry_at:
             decision = StartRun("the last job timed out or was interrupted")
         if isinstance(decision, StartRun) and not self.jobs.start(spec.view):
-            decision = Wait("another view is being materialized")
-        if not isinstance(decision, Wait):
-            due_at = next(times_after(spec.cron, spec.timezone, now), None)
+            decision = NotDue("another view is being materialized")
+        if not isinstance(decision, NotDue):
+            due_at = next(occurrences_after(spec.cron, spec.timezone, now), None)
         is_busy = is_busy or isinstance(decision, StartRun)
-        phase = _BUSY if is_busy else "Waiting"
+        phase = _MATERIALIZING if is_busy else "Waiting"
         conditions = [
-            Condition(_BUSY, is_busy, phase, decision.why),
+            StatusCondition(_MATERIALIZING, is_busy, phase, decision.why),
             *([last_run_condition] if last_run_condition else []),
         ]
         detail: dict[str, Any] = {
@@ -88,7 +88,7 @@ class ViewScheduler:
                 "retries": retry_count,
             }
         timestamped_conditions = tuple(
-            condition.since(schedule.status, now) for condition in conditions
+            condition.with_transition_time(schedule.status, now) for condition in conditions
         )
         status = Status(schedule.generation, phase, timestamped_conditions, detail)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
@@ -97,7 +97,7 @@ class ViewScheduler:
 
 def _last_run_condition(
     schedule: StoredResource, view: str, outcome: JobOutcome | None
-) -> Condition | None:
+) -> StatusCondition | None:
     """Builds the status condition for the last job. Pass ``outcome`` if the job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
@@ -105,7 +105,7 @@ def _last_run_condition(
     reason, text = (
         (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date in the online store")
     )
-    return Condition("LastRunSucceeded", not failure, reason, text)
+    return StatusCondition("LastRunSucceeded", not failure, reason, text)
 
 
 def _next_retry(
@@ -117,7 +117,7 @@ def _next_retry(
     if outcome is None:
         return parse_time(detail["retry"]) if detail.get("retry") else None, retry_count
     return (
-        (now + backoff(retry_count, MINUTE, HOUR), retry_count + 1)
+        (now + backoff_delay(retry_count, MINUTE, HOUR), retry_count + 1)
         if outcome.transient
         else (None, 0)
     )

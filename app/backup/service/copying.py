@@ -21,13 +21,13 @@ import orjson
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.times import format_time
 
-HOME = "home"
+HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
 BACKUP_MANIFEST, DIGESTS_FILE = "backup.json", "SHA256SUMS"
 _FORMAT_VERSION = 1
-_CONTENT_ADDRESSED = frozenset({"artifacts", "snapshots"})
+_CONTENT_ADDRESSED_FOLDERS = frozenset({"artifacts", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
-_EXCLUDED = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
+_EXCLUDED_PATHS = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
 """Caches and locks, which are not backed up."""
 _TEMPORARY_SUFFIXES = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 
@@ -118,7 +118,7 @@ def copy_consistently(file: Path, path: str, destination: Path) -> CopiedFile:
 
 def files_to_back_up(root: Path, name: str) -> Iterator[str]:
     """Yields the relative paths of the files to back up. ``name`` may be a file or a folder."""
-    if name in _EXCLUDED:
+    if name in _EXCLUDED_PATHS:
         return
     if not (root / name).is_dir():
         yield name
@@ -138,7 +138,7 @@ def _is_unchanged(file: Path, destination: Path) -> bool:
 
 def _is_database(path: str) -> bool:
     """Checks whether a path is a database file that other processes modify in place."""
-    return path.partition("/")[0] not in _CONTENT_ADDRESSED and path.endswith(
+    return path.partition("/")[0] not in _CONTENT_ADDRESSED_FOLDERS and path.endswith(
         (".db", "versions.lmdb", ".head", "data.mdb")
     )
 
@@ -169,7 +169,7 @@ class BackupManifest:
     format: int = _FORMAT_VERSION
 
 
-def file_timestamp(timestamp: int) -> str:
+def format_file_timestamp(timestamp: int) -> str:
     """Formats a timestamp (UTC µs) for use in a file name."""
     return format_time(timestamp).replace(":", "-")
 
@@ -178,7 +178,9 @@ def write_backup_manifest(
     folder: Path, manifest: BackupManifest, copied_files: Mapping[str, CopiedFile]
 ) -> None:
     """Writes the digests in ``sha256sum`` format, then the manifest."""
-    lines = (f"{copy.digest}  {HOME}/{path}\n" for path, copy in sorted(copied_files.items()))
+    lines = (
+        f"{copy.digest}  {HOME_FOLDER}/{path}\n" for path, copy in sorted(copied_files.items())
+    )
     with (folder / DIGESTS_FILE).open("w") as file:
         file.writelines(lines)
     (folder / BACKUP_MANIFEST).write_bytes(
@@ -211,7 +213,7 @@ def read_digests(folder: Path) -> dict[str, str]:
 
 def parse_digests(text: str) -> dict[str, str]:
     """Parses the contents of a SHA256SUMS file into digests keyed by path."""
-    pairs = (line.partition(f"  {HOME}/") for line in text.split("\n") if line)
+    pairs = (line.partition(f"  {HOME_FOLDER}/") for line in text.split("\n") if line)
     return {path: digest for digest, _, path in pairs}
 
 

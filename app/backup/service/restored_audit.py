@@ -23,27 +23,27 @@ from tondo.app.audit.results import AuditedAction
 from tondo.app.audit.service.log import is_deliberate_change
 from tondo.app.audit.service.rows import (
     attribute_to_trainers,
-    entry_row,
-    event_row,
+    event_to_row,
     latest_outcomes,
+    registry_entry_to_row,
 )
 from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import BackupManifest
-from tondo.app.backup.service.restoring import report_row
+from tondo.app.backup.service.restoring import build_report_row
 from tondo.app.control.service import KEY_KIND
 from tondo.app.installation.audit_log.entries import (
-    ACCESS,
+    ACCESS_KIND,
     DONE,
     INTERRUPTED,
     NOT_RECORDED,
     RUNNING,
     AuditChange,
 )
-from tondo.app.installation.audit_log.record import PLATFORM, flush_audit_log
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, flush_audit_log
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
-from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
+from tondo.genai_gateway.records.chain import encode_chained_line, last_line, verify_audit
 from tondo.training.gallery import Audit
 
 _KEY_KINDS = (KEY_KIND, "LlmKey")
@@ -51,9 +51,9 @@ _KEY_KINDS = (KEY_KIND, "LlmKey")
 _MUTATING_OUTCOMES = (DONE, INTERRUPTED, NOT_RECORDED)
 """The outcomes of operations that changed state or may have changed it."""
 _UNDO_NOTE = "undone by the restore at"
-_PRESERVED_KINDS = (*_KEY_KINDS, ACCESS, "Job", PLATFORM, "Work")
+_PRESERVED_KINDS = (*_KEY_KINDS, ACCESS_KIND, "Job", PLATFORM_KIND, "Work")
 _READ_ERRORS = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
-_identity = attrgetter("at", "actor", "action", "kind", "name")
+_change_key = attrgetter("at", "actor", "action", "kind", "name")
 """The fields that identify an entry before and after it is carried over."""
 
 
@@ -68,11 +68,11 @@ def preserve_audit_log(
     with suppress(*_READ_ERRORS):
         flush_audit_log(platform, is_final=True)
     log_entries, is_intact = _read_log(platform.home.changes)
-    backup_counts = Counter(map(_identity, _read_log(backup.home.changes)[0]))
+    backup_counts = Counter(map(_change_key, _read_log(backup.home.changes)[0]))
     store_entries = list[AuditChange]()
     for read_entries in (_catalog_entries, _registry_entries):
         with suppress(*_READ_ERRORS):  # the restore report lists unreadable stores
-            backup_counts.update(map(_identity, read_entries(backup)))
+            backup_counts.update(map(_change_key, read_entries(backup)))
             store_entries += read_entries(platform)
     new_changes = list(_missing_changes(log_entries, backup_counts))
     undo_note = (
@@ -95,17 +95,19 @@ def _summarize_changes(
     groups = defaultdict[tuple[str, str, str], list[AuditChange]](list)
     for change in new_changes:
         is_lost = _UNDO_NOTE not in change.reason  # or else an earlier restore has reported it
-        is_backup = (change.kind, change.name) == (PLATFORM, "backup")
+        is_backup = (change.kind, change.name) == (PLATFORM_KIND, "backup")
         if change.outcome in _MUTATING_OUTCOMES and is_lost and not is_backup:
             groups[change.kind, change.name, change.action].append(change)
     for (kind, name, action), changes in groups.items():
         count_suffix = f", {len(changes):,} times" if len(changes) > 1 else ""
         suffix = " (kept)" if kind in _KEY_KINDS else ""
-        yield report_row(
+        yield build_report_row(
             kind.lower() or "model", name, f"{action}{count_suffix}{suffix}", changes[-1].at
         )
     for log in damaged_logs:
-        yield report_row("audit log", log, "damaged; some entries exist only in the previous home")
+        yield build_report_row(
+            "audit log", log, "damaged; some entries exist only in the previous home"
+        )
 
 
 def _missing_changes(
@@ -116,8 +118,8 @@ def _missing_changes(
     Compares by content, because positions diverge after a restore.
     """
     for change in changes:
-        if backup_counts[_identity(change)]:
-            backup_counts[_identity(change)] -= 1
+        if backup_counts[_change_key(change)]:
+            backup_counts[_change_key(change)] -= 1
         else:
             yield change
 
@@ -143,7 +145,7 @@ def _read_log(path: Path) -> tuple[list[AuditChange], bool]:
         try:
             data = orjson.loads(line)
             expected_hash, previous_hash = (
-                chained_line(previous_hash, data["record"])[0],
+                encode_chained_line(previous_hash, data["record"])[0],
                 data["hash"],
             )
             if expected_hash == previous_hash:
@@ -160,7 +162,7 @@ def _catalog_entries(platform: Platform) -> list[AuditChange]:
         events = catalog.events()
         outcomes = latest_outcomes(events, catalog.list("Rule"))
     return [
-        _to_audit_change(*event_row(e, outcomes.get(e.position, "")))
+        _to_audit_change(*event_to_row(e, outcomes.get(e.position, "")))
         for e in events
         if is_deliberate_change(e)
     ]
@@ -172,7 +174,7 @@ def _registry_entries(platform: Platform) -> list[AuditChange]:
     # Only the actor comes from the catalog, which may be what is damaged.
     with suppress(*_READ_ERRORS), platform.catalog() as catalog:
         entries = attribute_to_trainers(catalog, entries)
-    return [_to_audit_change(*entry_row(entry)) for entry in entries]
+    return [_to_audit_change(*registry_entry_to_row(entry)) for entry in entries]
 
 
 def _to_audit_change(timestamp: int, row: AuditedAction) -> AuditChange:
@@ -193,7 +195,7 @@ def _append_changes(path: Path, changes: list[AuditChange]) -> None:
         file.truncate(end)
         file.seek(end)
         for change in changes:
-            last_hash, line = chained_line(last_hash, asdict(change))
+            last_hash, line = encode_chained_line(last_hash, asdict(change))
             file.write(line)
         file.flush()
         os.fsync(file.fileno())
@@ -204,7 +206,7 @@ def _copy_gateway_logs(platform: Platform, backup: Platform) -> Iterator[str]:
     for path in sorted(platform.home.gateway.parent.glob("audit/*.jsonl")):
         backup_path = backup.home.root / path.relative_to(platform.home.root)
         verdict = verify_audit(path)
-        if not verdict.whole:
+        if not verdict.is_intact:
             yield f"llm/{path.name}"
         elif not backup_path.exists() or verdict.records > verify_audit(backup_path).records:
             backup_path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -16,21 +16,25 @@ import orjson
 
 from tondo.app.backup.results import LostChange
 from tondo.app.backup.service.copying import (
-    HOME,
+    HOME_FOLDER,
     BackupManifest,
-    file_timestamp,
     find_backup,
+    format_file_timestamp,
     read_backup_manifest,
     read_digests,
 )
 from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.errors import Conflict, DamagedData, Unavailable
-from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
-from tondo.app.installation.audit_log.record import PLATFORM, record_failure, recorded_changes
+from tondo.app.installation.audit_log.entries import UNSUCCESSFUL_OUTCOMES
+from tondo.app.installation.audit_log.record import (
+    PLATFORM_KIND,
+    read_audit_entries,
+    record_failure,
+)
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
-from tondo.features.offline.lake_place import CATALOG
+from tondo.features.offline.lake_location import CATALOG_FILE
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.gallery.port import Audit
 
@@ -88,10 +92,12 @@ _RESTORE_FAILED_HINT = (
 
 def backup_locations(platform: Platform) -> list[str]:
     """Returns the backup paths and URLs from the audit log, oldest first."""
-    changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
+    changes = (
+        c for c in read_audit_entries(platform) if (c.kind, c.name) == (PLATFORM_KIND, "backup")
+    )
     # A failed restore's location may be a typo, or hold someone else's backups.
     trusted_changes = (
-        c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL)
+        c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL_OUTCOMES)
     )
     return list(dict.fromkeys(change.what for change in trusted_changes if change.what))
 
@@ -104,7 +110,7 @@ def audit_failed_restore(platform: Platform, location: str) -> Iterator[None]:
     except BaseException as error:
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             if any(platform.home.root.iterdir()):  # an empty home must stay empty for a retry
-                record_failure(platform, error, PLATFORM, "backup", "restore", location)
+                record_failure(platform, error, PLATFORM_KIND, "backup", "restore", location)
         raise
 
 
@@ -116,12 +122,12 @@ def copy_and_verify(folder: Path, staging_folder: Path, on_progress: ProgressCal
         destination = staging_folder / path
         destination.parent.mkdir(parents=True, exist_ok=True)
         with suppress(FileNotFoundError):
-            shutil.copy2(folder / HOME / path, destination)
+            shutil.copy2(folder / HOME_FOLDER / path, destination)
             with destination.open("rb") as file:
                 if hashlib.file_digest(file, "sha256").hexdigest() == digest:
                     continue
         raise DamagedData(
-            f"{folder / HOME / path} differs from what was backed up", "Use another backup."
+            f"{folder / HOME_FOLDER / path} differs from what was backed up", "Use another backup."
         )
 
 
@@ -130,7 +136,7 @@ def _preserve_api_keys(home: Path, staging_folder: Path) -> None:
     for name in ("keys", "llm/keys.json"):
         if not (home / "keys").exists() and not (home / name).exists():
             continue
-        _remove(staging_folder / name)
+        _remove_path(staging_folder / name)
         if (home / name).is_dir():
             shutil.copytree(home / name, staging_folder / name)
         elif (home / name).exists():
@@ -138,7 +144,7 @@ def _preserve_api_keys(home: Path, staging_folder: Path) -> None:
             shutil.copy2(home / name, staging_folder / name)
 
 
-def _remove(path: Path) -> None:
+def _remove_path(path: Path) -> None:
     if path.is_dir():
         shutil.rmtree(path)
     else:
@@ -150,7 +156,7 @@ def _swap_home(home: Path, staging_folder: Path, now: int) -> Path | None:
     if not home.exists() or not any(home.iterdir()):
         staging_folder.rename(home)
         return None
-    previous_home = home.with_name(f"{home.name}.before-{file_timestamp(now)}")
+    previous_home = home.with_name(f"{home.name}.before-{format_file_timestamp(now)}")
     home.rename(previous_home)
     try:
         staging_folder.rename(home)
@@ -183,12 +189,14 @@ def _lost_changes(
             rows += compare(platform, restored_platform)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(
-                report_row(name, "all", f"unknown, because the data cannot be read: {error}")
+                build_report_row(name, "all", f"unknown, because the data cannot be read: {error}")
             )
     return [*rows, *merge_audit_log(platform, restored_platform, read_backup_manifest(backup))]
 
 
-def report_row(category: str, name: str, change: str, timestamp: int | None = None) -> LostChange:
+def build_report_row(
+    category: str, name: str, change: str, timestamp: int | None = None
+) -> LostChange:
     """Builds a row of the restore report. ``timestamp`` is in UTC µs."""
     return {
         "what": category,
@@ -201,7 +209,7 @@ def report_row(category: str, name: str, change: str, timestamp: int | None = No
 def _lost_resources(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
     with live_platform.catalog() as catalog, restored_platform.catalog() as restored_catalog:
         for event in catalog.events(after=restored_catalog.position()):
-            yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
+            yield build_report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
 def _lost_registry_entries(
@@ -209,22 +217,22 @@ def _lost_registry_entries(
 ) -> Iterator[LostChange]:
     with live_platform.gallery() as gallery, restored_platform.gallery() as restored_gallery:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, restored_gallery).position()):
-            yield report_row("model", entry.subject, entry.action, entry.at)
+            yield build_report_row("model", entry.subject, entry.action, entry.at)
 
 
 def _lost_rows(live_platform: Platform, restored_platform: Platform) -> Iterator[LostChange]:
     restored_counts = _row_counts(restored_platform.home.lake)
     for name, rows in _row_counts(live_platform.home.lake).items():
         if rows != restored_counts.get(name, 0):
-            yield report_row("table", name, f"{rows - restored_counts.get(name, 0):+,} rows")
+            yield build_report_row("table", name, f"{rows - restored_counts.get(name, 0):+,} rows")
 
 
 def _row_counts(lake: Path) -> Mapping[str, int]:
     """Returns each table's row count, using only its metadata."""
-    if not (lake / CATALOG).exists():
+    if not (lake / CATALOG_FILE).exists():
         return {}
     query = "SELECT table_namespace || '.' || table_name, metadata_location FROM iceberg_tables"
-    with closing(sqlite3.connect(lake / CATALOG, timeout=30)) as catalog:
+    with closing(sqlite3.connect(lake / CATALOG_FILE, timeout=30)) as catalog:
         files = dict(catalog.execute(query))
     counts = {}
     for name, location in files.items():
@@ -244,12 +252,12 @@ def _lost_events(live_platform: Platform, restored_platform: Platform) -> Iterat
         advice = (
             "newer events remain in the log: apply your current sources before running tondo up"
         )
-        yield report_row("stream", "all", advice)
+        yield build_report_row("stream", "all", advice)
     for stream in sorted(live_platform.home.log.glob("*/partitions")):
         name = stream.parent.name
         lost_count = _event_count(live_platform, name) - _event_count(restored_platform, name)
         if lost_count:
-            yield report_row("stream", name, f"{lost_count:+,} events")
+            yield build_report_row("stream", name, f"{lost_count:+,} events")
 
 
 def _event_count(platform: Platform, stream: str) -> int:
@@ -268,4 +276,4 @@ def _lost_erasures(
     for erasure in undone_erasures(
         live_platform.home.erasures, restored_platform.home.erasures, backup
     ):
-        yield report_row("erasure", erasure, "must be repeated: tondo features erase")
+        yield build_report_row("erasure", erasure, "must be repeated: tondo features erase")

@@ -13,16 +13,15 @@ from typing_extensions import TypedDict
 from tondo.app.backup.results import BackupCleanup, ErasedBackup
 from tondo.app.backup.service.copying import (
     BACKUP_MANIFEST,
-    HOME,
+    HOME_FOLDER,
     BackupCopier,
     list_backups,
     read_backup_manifest,
     write_backup_manifest,
 )
+from tondo.app.backup.service.create import PARTIAL_PREFIX, copy_home, lock_backup_folder
 from tondo.app.backup.service.erased import content_digest
-from tondo.app.backup.service.making import PARTIAL_PREFIX, copy_home, lock_backup_folder
-from tondo.app.backup.service.restoring import backup_locations, copy_and_verify
-from tondo.app.backup.service.stored import (
+from tondo.app.backup.service.object_storage import (
     download_backup,
     is_storage_url,
     list_remote_backups,
@@ -30,20 +29,21 @@ from tondo.app.backup.service.stored import (
     replace_remote_backup,
     to_local_path,
 )
+from tondo.app.backup.service.restoring import backup_locations, copy_and_verify
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
 
 
-class _Proof(TypedDict):
+class _ErasureProof(TypedDict):
     rows: int
     left: list[str]
 
 
-EraseFunction = Callable[[Platform], _Proof]
+EraseFunction = Callable[[Platform], _ErasureProof]
 """Erases the entity from an installation, and returns the proof."""
-_UNREACHABLE = "not reachable from here: remove old backups"
+_UNREACHABLE_MESSAGE = "not reachable from here: remove old backups"
 
 
 def erase_in_backups(
@@ -65,9 +65,9 @@ def erase_in_backups(
     ]
 
 
-def has_leftovers(row: ErasedBackup) -> bool:
+def has_remaining_data(row: ErasedBackup) -> bool:
     """Checks whether a reachable backup may still contain the entity's data."""
-    return bool(row["left"]) and row["left"] != _UNREACHABLE
+    return bool(row["left"]) and row["left"] != _UNREACHABLE_MESSAGE
 
 
 def _erase_in_folder(
@@ -75,7 +75,7 @@ def _erase_in_folder(
 ) -> Iterator[ErasedBackup]:
     folder = to_local_path(location).absolute()
     if not folder.is_dir():
-        yield {"backup": location, "rows": None, "left": _UNREACHABLE}
+        yield {"backup": location, "rows": None, "left": _UNREACHABLE_MESSAGE}
         return
     if (folder / BACKUP_MANIFEST).is_file():  # a restore logs the path of a single backup
         folder = folder.parent
@@ -98,7 +98,7 @@ def _erase_in_storage(
     try:
         names = list_remote_backups(storage)
     except (TondoError, OSError):
-        yield {"backup": url, "rows": None, "left": _UNREACHABLE}
+        yield {"backup": url, "rows": None, "left": _UNREACHABLE_MESSAGE}
         return
 
     def rewrite(name: str) -> BackupCleanup:
@@ -150,8 +150,8 @@ def _create_clean_copy(
     rows, remaining_data = proof["rows"], "; ".join(proof["left"])
     if not rows:
         return {"rows": rows, "left": remaining_data, "digest": content_digest(backup)}, None
-    (clean_copy / HOME).mkdir(parents=True)
-    copier = BackupCopier(home, clean_copy / HOME, None, {})
+    (clean_copy / HOME_FOLDER).mkdir(parents=True)
+    copier = BackupCopier(home, clean_copy / HOME_FOLDER, None, {})
     copy_home(platform, copier, on_progress)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)
     return {"rows": rows, "left": remaining_data, "digest": content_digest(clean_copy)}, clean_copy

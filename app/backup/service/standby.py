@@ -18,12 +18,12 @@ from tondo.app.backup.service.copying import (
     BackupManifest,
     CopiedFile,
     copy_consistently,
-    file_timestamp,
     files_to_back_up,
+    format_file_timestamp,
     parse_digests,
     write_backup_manifest,
 )
-from tondo.app.backup.service.stored import (
+from tondo.app.backup.service.object_storage import (
     FILES_PREFIX,
     list_remote_backups,
     prune_remote_backups,
@@ -38,7 +38,7 @@ from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
 
-_FOLDERS = (
+_REPLICATED_FOLDERS = (
     *("checks", "control", "erasures", "keys", "llm", "reports", "runs"),
     *("statistics", "training-sets"),
 )
@@ -52,36 +52,40 @@ def is_standby_enabled(settings: Settings) -> bool:
     return bool(settings.storage.url) and not single_node_settings(settings)
 
 
-class Standby:
+class StandbyReplicator:
     """Keeps a home's standby copy up to date. Only one process may use it at a time."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._storage = _standby_storage(platform.settings)
-        self._stamps: dict[str, FileFingerprint] = {}
-        self._copied: dict[str, CopiedFile] = {}
+        self._fingerprints: dict[str, FileFingerprint] = {}
+        self._copied_files: dict[str, CopiedFile] = {}
 
     def update(self) -> None:
         """Uploads the files that changed since the last call."""
         fingerprints = dict(self._scan_files())
-        if fingerprints == self._stamps:
+        if fingerprints == self._fingerprints:
             return
-        files = {p: c for p, c in self._copied.items() if self._stamps[p] == fingerprints.get(p)}
-        remote_sizes = self._storage.at(FILES_PREFIX).sizes()
+        files = {
+            p: c
+            for p, c in self._copied_files.items()
+            if self._fingerprints[p] == fingerprints.get(p)
+        }
+        remote_sizes = self._storage.at(FILES_PREFIX).object_sizes()
         with tempfile.TemporaryDirectory(prefix="tondo-standby-") as scratch:
             for path in fingerprints.keys() - files.keys():
                 with suppress(FileNotFoundError):  # the file was deleted after the scan
                     files[path] = self._copy(path, remote_sizes, Path(scratch) / "file")
             now = self._platform.clock.now()
             write_backup_manifest(Path(scratch), BackupManifest(format_time(now), ()), files)
-            upload_manifest(self._storage, file_timestamp(now), Path(scratch))
+            upload_manifest(self._storage, format_file_timestamp(now), Path(scratch))
         prune_remote_backups(self._storage, keep=1)
-        self._copied = files
-        self._stamps = {path: fingerprints[path] for path in files}
+        self._copied_files = files
+        self._fingerprints = {path: fingerprints[path] for path in files}
 
     def _scan_files(self) -> Iterator[tuple[str, FileFingerprint]]:
         root = self._platform.home.root
-        for folder in _FOLDERS:
+        for folder in _REPLICATED_FOLDERS:
             for path in files_to_back_up(root, folder) if (root / folder).exists() else ():
                 with suppress(FileNotFoundError):
                     yield path, _fingerprint(root / path)
@@ -103,11 +107,11 @@ def open_primary_platform(home: str) -> Platform:
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
     if platform.home.copied.exists() and is_standby_enabled(platform.settings):
-        take_over(platform.home, platform.settings)
+        promote_to_primary(platform.home, platform.settings)
     return platform
 
 
-def take_over(home: Home, settings: Settings) -> str:
+def promote_to_primary(home: Home, settings: Settings) -> str:
     """Makes this machine the primary by downloading the standby copy of the home.
 
     Returns the copy's timestamp, or an empty string if there is no copy or none is needed.

@@ -6,10 +6,10 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.backup.service.copying import file_timestamp
+from tondo.app.backup.service.copying import format_file_timestamp
 from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform, copy_tables
 from tondo.app.installation.home import Home
 from tondo.features.system.clock import Clock
@@ -37,23 +37,23 @@ def transfer(platform: Platform, on_progress: ProgressCallback, *, back: bool) -
     )
     local_platform = replace(platform, settings=local_settings)
     if back:
-        _copy(platform, local_platform, on_progress)
+        _copy_state(platform, local_platform, on_progress)
         return None
-    _copy(local_platform, platform, on_progress)
+    _copy_state(local_platform, platform, on_progress)
     return _archive_local_files(local_platform.home, local_platform.clock)
 
 
 _SERVER_SETTINGS = ("state", "storage")
 
 
-def _copy(source: Platform, target: Platform, on_progress: ProgressCallback) -> None:
+def _copy_state(source: Platform, target: Platform, on_progress: ProgressCallback) -> None:
     path = source.home.catalog
     source_db, target_db = source.database(path), target.database(path)
     if not source_db.exists():
         raise NotFound(f"no resources found in {source_db}", "Check the settings.")
     if target_db.exists():
         raise Conflict(f"{target_db} already contains resources", "Use an empty database.")
-    with audit_attempt(source, PLATFORM, "state", "transfer", f"to {target_db}"):
+    with audit_attempt(source, PLATFORM_KIND, "state", "transfer", f"to {target_db}"):
         _copy_data(source, target, on_progress)
         # This comes last: without resources, the target still looks empty.
         copy_catalog(source_db, target_db, source.clock)
@@ -76,7 +76,7 @@ def _copy_data(source: Platform, target: Platform, on_progress: ProgressCallback
 
 def _archive_local_files(home: Home, clock: Clock) -> Path:
     """Moves obsolete local files to an archive folder, so that they are not read by mistake."""
-    archive = home.root / f"before-{file_timestamp(clock.now())}"
+    archive = home.root / f"before-{format_file_timestamp(clock.now())}"
     for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):
             destination = archive / path.relative_to(home.root)

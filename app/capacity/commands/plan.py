@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, show_one
+from tondo.app.terminal.output import Output, OutputOption, show_result
 
 if TYPE_CHECKING:
     from tondo.app.capacity.results import CapacityPlan
-    from tondo.app.capacity.service.plan import Plan
+    from tondo.app.capacity.service.plan import CapacityEstimate
     from tondo.app.capacity.service.workload import Workload
 
 
@@ -67,19 +67,19 @@ def capacity(
     output: OutputOption = Output.table,
 ) -> None:
     """Estimate the nodes, storage, costs and bottlenecks for a workload."""
-    from tondo.app.capacity.commands.text import lines
-    from tondo.app.capacity.service.measured import load_measurements
-    from tondo.app.capacity.service.plan import make_plan
+    from tondo.app.capacity.commands.text import format_plan_lines
+    from tondo.app.capacity.service.measurements import load_measurements
+    from tondo.app.capacity.service.plan import plan_capacity
     from tondo.app.capacity.service.prices import load_prices
     from tondo.app.capacity.service.serving import BENCHMARK_FEATURES, BENCHMARK_VIEWS
     from tondo.app.capacity.service.workload import Workload
     from tondo.app.installation.settings import load_settings
-    from tondo.app.times import read_duration
+    from tondo.app.times import parse_duration
 
     settings = load_settings()
     with usage():
         measurements, price_table = load_measurements(measured), load_prices(prices)
-        retention_days = read_duration(retention) / 86_400e6
+        retention_days = parse_duration(retention) / 86_400e6
     workload = Workload(
         predictions_per_s=predictions_per_s,
         features=features,
@@ -96,15 +96,15 @@ def capacity(
         availability=availability,
         node_availability=node_availability,
     )
-    plan = make_plan(workload, measurements, price_table, settings)
-    show_one(
+    plan = plan_capacity(workload, measurements, price_table, settings)
+    show_result(
         _plan_to_json(workload, plan, price_table.currency),
         Output.json if json else output,
-        lambda: "\n".join(lines(workload, plan, price_table)),
+        lambda: "\n".join(format_plan_lines(workload, plan, price_table)),
     )
 
 
-def _plan_to_json(workload: Workload, plan: Plan, currency: str) -> CapacityPlan:
+def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> CapacityPlan:
     """Converts a plan to its JSON representation."""
     reads = plan.replicas.reads
     return {

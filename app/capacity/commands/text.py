@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.app.capacity.service.nodes import NodeGroup
-from tondo.app.capacity.service.plan import Plan
+from tondo.app.capacity.service.plan import CapacityEstimate
 from tondo.app.capacity.service.prices import NodeType, Prices
 from tondo.app.capacity.service.workload import Workload
 from tondo.app.terminal.output import align_columns, format_count
 
-_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
-_UNKNOWN = "-"
+_BYTE_UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
+_UNKNOWN_PLACEHOLDER = "-"
 _MAX_LOAD_AS_PERCENT = 10
 
 
-def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
+def format_plan_lines(load: Workload, plan: CapacityEstimate, prices: Prices) -> Iterator[str]:
     """Yields the report's lines: nodes, reads, storage, limits and measurements."""
     replicas = plan.replicas
     yield (
@@ -30,7 +30,7 @@ def lines(load: Workload, plan: Plan, prices: Prices) -> Iterator[str]:
         for row, cost in zip(plan.nodes, plan.monthly, strict=True)
     ])  # fmt: skip
     yield from _format_table(
-        "READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _read_load_rows(load, plan)
+        "READS OF FEATURES", ["ANSWERS", "REQUESTS/S"], _format_read_load_rows(load, plan)
     )
     yield ""
     yield (
@@ -54,11 +54,11 @@ def _format_table(
     yield from align_columns([[name, *columns], *rows])
 
 
-def _read_load_rows(workload: Workload, plan: Plan) -> list[list[str]]:
+def _format_read_load_rows(workload: Workload, plan: CapacityEstimate) -> list[list[str]]:
     cache, store = plan.replicas.reads.cache, plan.replicas.reads.store
     rate = workload.predictions_per_s
     return [
-        ["replica caches", f"{1 - cache.missing:.1%}", _UNKNOWN],
+        ["replica caches", f"{1 - cache.missing:.1%}", _UNKNOWN_PLACEHOLDER],
         ["Redis", f"{cache.missing - store.missing:.1%}", f"{rate * cache.read_by:,.0f}"],
         ["Cassandra", f"{store.missing:.1%}", f"{rate * store.read_by:,.0f}"],
     ]
@@ -75,7 +75,10 @@ def _format_node_size(node: NodeType) -> str:
 def _format_requirements(nodes: NodeGroup) -> str:
     """Formats the total cores and bytes required, or a dash if they were not measured."""
     parts = [f"{nodes.cpus:,.0f} cores"] if nodes.cpus else []
-    return ", ".join([*parts, *([_format_bytes(nodes.bytes)] if nodes.bytes else [])]) or _UNKNOWN
+    return (
+        ", ".join([*parts, *([_format_bytes(nodes.bytes)] if nodes.bytes else [])])
+        or _UNKNOWN_PLACEHOLDER
+    )
 
 
 def _format_utilization(utilization: float) -> str:
@@ -85,11 +88,11 @@ def _format_utilization(utilization: float) -> str:
 
 
 def _format_price(cost: float | None, prices: Prices) -> str:
-    return _UNKNOWN if cost is None else f"{cost:,.0f} {prices.currency}".strip()
+    return _UNKNOWN_PLACEHOLDER if cost is None else f"{cost:,.0f} {prices.currency}".strip()
 
 
 def _format_bytes(count: float) -> str:
-    units = list(_UNITS)
+    units = list(_BYTE_UNITS)
     while count >= 999.5 and len(units) > 1:
         count, units = count / 1000, units[1:]
     return f"{count:.3g} {units[0]}"

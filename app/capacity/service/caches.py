@@ -9,7 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 Array = npt.NDArray[np.float64]
-_UNGROUPED_ENTITIES, _GROUPS = 10_000, 2_000
+_UNGROUPED_ENTITIES, _BUCKET_COUNT = 10_000, 2_000
 
 
 def hit_probability(rates: Array, ttl_s: Any) -> Array:
@@ -23,7 +23,7 @@ def hit_probability(rates: Array, ttl_s: Any) -> Array:
 
 
 @dataclass(frozen=True, slots=True)
-class Popularity:
+class PopularityDistribution:
     """An entity popularity distribution, bucketed so that it scales to billions of entities.
 
     For each bucket, ``shares`` is the fraction of requests per entity and ``counts`` is the number
@@ -38,11 +38,13 @@ class Popularity:
         """Builds a distribution in which the n-th entity has weight n^-exponent."""
         ungrouped_ranks = np.arange(1, min(entities, _UNGROUPED_ENTITIES) + 1, dtype=float)
         bucket_ends = np.geomspace(
-            _UNGROUPED_ENTITIES, max(entities, _UNGROUPED_ENTITIES), _GROUPS
+            _UNGROUPED_ENTITIES, max(entities, _UNGROUPED_ENTITIES), _BUCKET_COUNT
         ).round()
         edges = np.unique(bucket_ends) + 0.5
         counts = np.diff(edges)
-        bucket_weights = _integral(edges[1:], exponent) - _integral(edges[:-1], exponent)
+        bucket_weights = _power_antiderivative(edges[1:], exponent) - _power_antiderivative(
+            edges[:-1], exponent
+        )
         weights = np.concatenate([ungrouped_ranks**-exponent, bucket_weights / counts])
         counts = np.concatenate([np.ones_like(ungrouped_ranks), counts])
         return cls(weights / (weights * counts).sum(), counts)
@@ -56,7 +58,7 @@ class Popularity:
         return float((self.counts * hit_probability(self.shares * rate, ttl_s)).sum())
 
 
-def _integral(end: Array, exponent: float) -> Array:
+def _power_antiderivative(end: Array, exponent: float) -> Array:
     """Evaluates the antiderivative of x^-exponent at ``end``."""
     if exponent == 1:
         return np.log(end)

@@ -6,10 +6,10 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.capacity.service.caches import Popularity
-from tondo.app.capacity.service.measured import Measurements
-from tondo.app.capacity.service.prices import Kind, NodeType, Prices
-from tondo.app.capacity.service.serving import SHARED_CACHE_S, ReplicaEstimate
+from tondo.app.capacity.service.caches import PopularityDistribution
+from tondo.app.capacity.service.measurements import Measurements
+from tondo.app.capacity.service.prices import NodeKind, NodeType, Prices
+from tondo.app.capacity.service.serving import SHARED_CACHE_TTL_S, ReplicaEstimate
 from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
@@ -30,7 +30,7 @@ class NodeGroup:
     nodes.
     """
 
-    kind: Kind
+    kind: NodeKind
     number: int
     spare: int
     cpus: float
@@ -38,7 +38,7 @@ class NodeGroup:
     decided_by: str
 
 
-def serving_nodes(
+def size_serving_nodes(
     workload: Workload,
     replicas: ReplicaEstimate,
     benchmarks: Measurements,
@@ -82,22 +82,22 @@ def _count_stream_workers(workload: Workload, benchmarks: Measurements) -> int:
     )
 
 
-def cache_nodes(
+def size_cache_nodes(
     workload: Workload,
     replicas: ReplicaEstimate,
-    popularity: Popularity,
+    popularity: PopularityDistribution,
     benchmarks: Measurements,
     prices: Prices,
 ) -> NodeGroup:
     """Sizes the shared Redis cache. It has no spares: losing a node only adds latency."""
-    cell_count = workload.views * popularity.held(workload.predictions_per_s, SHARED_CACHE_S)
+    cell_count = workload.views * popularity.held(workload.predictions_per_s, SHARED_CACHE_TTL_S)
     size = cell_count * benchmarks["online-store.redis_cache_5_views_bytes_per_cell"]
     cpus = workload.predictions_per_s * replicas.reads.cache.server_us / 1e6
     nodes_for_memory = size / (prices.nodes["redis"].memory_gb * GB)
     return _size_group("redis", {"CPU": cpus / TARGET_LOAD, "memory": nodes_for_memory}, cpus, size)
 
 
-def store_nodes(
+def size_store_nodes(
     workload: Workload, replicas: ReplicaEstimate, benchmarks: Measurements, prices: Prices
 ) -> NodeGroup:
     """Sizes Cassandra, with enough replicas to meet the availability target.
@@ -127,7 +127,7 @@ def store_nodes(
     )
 
 
-def log_nodes(workload: Workload, prices: Prices) -> NodeGroup:
+def size_log_nodes(workload: Workload, prices: Prices) -> NodeGroup:
     """Sizes Kafka by disk space. Broker CPU usage was not measured."""
     replication = replication_factor(workload.node_availability, workload.availability)
     size = (
@@ -141,7 +141,7 @@ def log_nodes(workload: Workload, prices: Prices) -> NodeGroup:
 
 
 def _size_group(
-    kind: Kind, nodes_by_resource: Mapping[str, float], cpus: float, size: float
+    kind: NodeKind, nodes_by_resource: Mapping[str, float], cpus: float, size: float
 ) -> NodeGroup:
     """Sizes a node group by its most constrained resource."""
     reason = max(nodes_by_resource, key=lambda name: nodes_by_resource[name])

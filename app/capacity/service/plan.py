@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import floor, log10
 
-from tondo.app.capacity.service.caches import Popularity
-from tondo.app.capacity.service.measured import BenchmarkValue, Measurements
+from tondo.app.capacity.service.caches import PopularityDistribution
+from tondo.app.capacity.service.measurements import BenchmarkValue, Measurements
 from tondo.app.capacity.service.nodes import (
     DAY_S,
     GB,
     NodeGroup,
-    cache_nodes,
-    log_nodes,
-    serving_nodes,
-    store_nodes,
+    size_cache_nodes,
+    size_log_nodes,
+    size_serving_nodes,
+    size_store_nodes,
 )
 from tondo.app.capacity.service.prices import Prices
 from tondo.app.capacity.service.serving import ReplicaEstimate, plan_replicas
@@ -41,7 +41,7 @@ class Bottleneck:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class CapacityEstimate:
     """A workload's required resources, monthly costs and bottlenecks.
 
     ``storage_bytes`` is the size of events and logged predictions in the lake at the end of the
@@ -64,21 +64,21 @@ class Plan:
         return sum(known_costs) if len(known_costs) == len(costs) else None
 
 
-def make_plan(
+def plan_capacity(
     workload: Workload, benchmarks: Measurements, prices: Prices, settings: Settings
-) -> Plan:
+) -> CapacityEstimate:
     """Plans capacity for peak load, at no more than 60% utilization."""
-    popularity = Popularity.zipf(workload.entities, workload.exponent)
+    popularity = PopularityDistribution.zipf(workload.entities, workload.exponent)
     replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes)
-    serving_group = serving_nodes(
+    serving_group = size_serving_nodes(
         workload, replicas, benchmarks, prices, settings.ray.object_store_bytes
     )
     nodes = [
         NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
         serving_group,
-        cache_nodes(workload, replicas, popularity, benchmarks, prices),
-        store_nodes(workload, replicas, benchmarks, prices),
-        *([log_nodes(workload, prices)] if workload.events_per_s else []),
+        size_cache_nodes(workload, replicas, popularity, benchmarks, prices),
+        size_store_nodes(workload, replicas, benchmarks, prices),
+        *([size_log_nodes(workload, prices)] if workload.events_per_s else []),
     ]
     cpu_hour_price = settings.training.cpu_hour_price
     log_bytes_per_s = (
@@ -90,10 +90,10 @@ def make_plan(
         * DAY_S
     )
     price = prices.storage_gb_month
-    return Plan(
+    return CapacityEstimate(
         replicas=replicas,
         nodes=nodes,
-        monthly=[prices.monthly(group.kind, group.number, cpu_hour_price) for group in nodes],
+        monthly=[prices.monthly_cost(group.kind, group.number, cpu_hour_price) for group in nodes],
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(
@@ -119,7 +119,8 @@ def _find_bottlenecks(
     bottlenecks = [
         Bottleneck(
             "the prediction writer", writer_load, "one process commits all prediction logs",
-            f"Set serving.log_rate to {_format_floor(workload.log_rate / writer_load)} or less."
+            "Set serving.log_rate to "
+            f"{_format_rounded_down(workload.log_rate / writer_load)} or less."
             if writer_load else "",
         ),
         Bottleneck(
@@ -151,7 +152,7 @@ def _find_bottlenecks(
     return sorted(bottlenecks, key=lambda bottleneck: -bottleneck.load)
 
 
-def _format_floor(number: float) -> str:
+def _format_rounded_down(number: float) -> str:
     """Formats a number, rounded down to two significant digits."""
     unit = 10.0 ** (floor(log10(number)) - 1)
     return f"{floor(number / unit) * unit:.2g}"

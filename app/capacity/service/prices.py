@@ -11,13 +11,13 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from tondo.app.catalog.validation import validate_model
 from tondo.app.errors import BadInput
-from tondo.app.installation.settings import CONFIGS
+from tondo.app.installation.settings import CONFIG_DIR
 from tondo.features.values.yaml_text import read_yaml_text
 
-_DEFAULTS = CONFIGS / "capacity" / "nodes.yaml"
+_DEFAULTS_FILE = CONFIG_DIR / "capacity" / "nodes.yaml"
 _HOURS_PER_MONTH = 730
-_HINT = "Use this format: nodes: {serving: {cpus: 16, memory_gb: 32, hour: 0.8}}"
-Kind = Literal["head", "serving", "redis", "cassandra", "kafka"]
+_FORMAT_HINT = "Use this format: nodes: {serving: {cpus: 16, memory_gb: 32, hour: 0.8}}"
+NodeKind = Literal["head", "serving", "redis", "cassandra", "kafka"]
 _Size = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 _Price = Annotated[float, Field(ge=0, allow_inf_nan=False)]
 
@@ -40,9 +40,9 @@ class Prices(BaseModel):
 
     currency: str
     storage_gb_month: _Price | None
-    nodes: Mapping[Kind, NodeType]
+    nodes: Mapping[NodeKind, NodeType]
 
-    def monthly(self, kind: Kind, number: int, cpu_hour: float) -> float | None:
+    def monthly_cost(self, kind: NodeKind, number: int, cpu_hour: float) -> float | None:
         """Returns the monthly cost of ``number`` nodes, or None if it is unknown.
 
         Falls back to the ``cpu_hour`` price if the node type has no price.
@@ -54,12 +54,12 @@ class Prices(BaseModel):
 
 def load_prices(file: Path | None = None) -> Prices:
     """Loads the default prices, with overrides from ``file``. Raises BadInput if invalid."""
-    table = _read(_DEFAULTS)
+    table = _read_price_file(_DEFAULTS_FILE)
     if file is not None:
-        overrides, defaults = _read(file), table["nodes"]
+        overrides, defaults = _read_price_file(file), table["nodes"]
         nodes = overrides.pop("nodes", None) or {}
         if not isinstance(nodes, dict):
-            raise BadInput(f"{file}: nodes must be a mapping", _HINT)
+            raise BadInput(f"{file}: nodes must be a mapping", _FORMAT_HINT)
         for kind, node in nodes.items():
             can_merge = isinstance(node, dict) and isinstance(defaults.get(kind), dict)
             defaults[kind] = {**defaults[kind], **node} if can_merge else node
@@ -69,14 +69,16 @@ def load_prices(file: Path | None = None) -> Prices:
     except ValidationError as error:
         detail = error.errors()[0]
         field_path = ".".join(str(part) for part in detail["loc"] if part != "[key]")
-        raise BadInput(f"{file or _DEFAULTS}: {field_path}: {detail['msg']}", _HINT) from None
+        raise BadInput(
+            f"{file or _DEFAULTS_FILE}: {field_path}: {detail['msg']}", _FORMAT_HINT
+        ) from None
 
 
-def _read(file: Path) -> dict[str, Any]:
+def _read_price_file(file: Path) -> dict[str, Any]:
     try:
         table = read_yaml_text(file.read_text())
     except (yaml.YAMLError, UnicodeDecodeError) as error:
-        raise BadInput(f"{file} is not valid YAML: {error}", _HINT) from None
+        raise BadInput(f"{file} is not valid YAML: {error}", _FORMAT_HINT) from None
     if not isinstance(table, dict):
-        raise BadInput(f"{file} must contain a YAML mapping", _HINT)
+        raise BadInput(f"{file} must contain a YAML mapping", _FORMAT_HINT)
     return table

@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from tondo.app.capacity.service.caches import Popularity
-from tondo.app.capacity.service.measured import Measurements
+from tondo.app.capacity.service.caches import PopularityDistribution
+from tondo.app.capacity.service.measurements import Measurements
 from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import TARGET_LOAD
 
 BENCHMARK_FEATURES, BENCHMARK_VIEWS = 28, 5
 """The number of features and views per prediction in the serving benchmark."""
-REPLICA_CACHE_S, SHARED_CACHE_S = 60.0, 300.0
+REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S = 60.0, 300.0
 """The defaults of ``online.cache_s`` and ``online.shared_cache_s``."""
 _MIN_VIEWS, _MAX_VIEWS = 1, 5
 """The number of views per request in the online store benchmarks."""
@@ -51,7 +51,10 @@ class ReplicaEstimate:
 
 
 def plan_replicas(
-    workload: Workload, popularity: Popularity, benchmarks: Measurements, model_bytes: int
+    workload: Workload,
+    popularity: PopularityDistribution,
+    benchmarks: Measurements,
+    model_bytes: int,
 ) -> ReplicaEstimate:
     """Finds the fewest replicas that meet the autoscaler's 60% utilization target.
 
@@ -86,13 +89,16 @@ def _prediction_cpu_us(workload: Workload, benchmarks: Measurements) -> float:
 
 
 def plan_reads(
-    workload: Workload, popularity: Popularity, benchmarks: Measurements, replicas: float
+    workload: Workload,
+    popularity: PopularityDistribution,
+    benchmarks: Measurements,
+    replicas: float,
 ) -> ReadLoad:
     """Estimates shared cache and store reads for the given number of replicas."""
     rate, total_hit_rate = workload.predictions_per_s, workload.hit_rate
     if total_hit_rate is None:
-        total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_S)
-    local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_S))
+        total_hit_rate = popularity.hit_rate(rate, SHARED_CACHE_TTL_S)
+    local_hit_rate = min(total_hit_rate, popularity.hit_rate(rate / replicas, REPLICA_CACHE_TTL_S))
     return ReadLoad(
         cache=_estimate_tier(
             "online-store.redis_cache", workload.views, 1 - local_hit_rate, benchmarks

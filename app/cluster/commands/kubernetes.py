@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 
 
 def kubernetes(
@@ -20,20 +20,20 @@ def kubernetes(
 ) -> None:
     """Generate KubeRay manifests and a Dockerfile from the settings."""
     from tondo.app.cluster.service.kubernetes.export import export, head_redis
-    from tondo.app.cluster.service.kubernetes.pod_settings import WEBHOOK
+    from tondo.app.cluster.service.kubernetes.pod_settings import WEBHOOK_ENV_VAR
     from tondo.app.installation.settings import load_settings
 
     settings = load_settings(config)
     result = export(settings, folder, image)
     for path in result.files:
-        say(str(path))
+        echo(str(path))
     secret_files = {"ray-token": "$HOME/.ray/auth_token"}
     secret_files |= {name: shlex.quote(path) for name, path in result.secrets.items()}
     secret_flags = " ".join(f"--from-file={name}={path}" for name, path in secret_files.items())
     if settings.alerts.webhook_url:
-        secret_flags += f' --from-literal={WEBHOOK}="${WEBHOOK}"'
-    note(f"create the secret: kubectl create secret generic tondo {secret_flags}")
+        secret_flags += f' --from-literal={WEBHOOK_ENV_VAR}="${WEBHOOK_ENV_VAR}"'
+    print_note(f"create the secret: kubectl create secret generic tondo {secret_flags}")
     redis = head_redis(settings)
     if redis is not None and redis.is_cache:
         eviction_hint = "set its maxmemory-policy to noeviction"
-        note(f"the Ray head stores its state in {redis.address}: {eviction_hint}")
+        print_note(f"the Ray head stores its state in {redis.address}: {eviction_hint}")

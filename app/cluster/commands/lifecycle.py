@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import platform, use_config
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
 
 
@@ -34,14 +34,14 @@ def up(
     use_config(config)
     with progress("up") as on_progress:
         summary = bring_up(platform(), address, on_progress)
-    say(summary)
+    echo(summary)
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":
-            note("open the console: tondo console")
+            print_note("open the console: tondo console")
         env_vars = cluster.ray_cli_environment.items()
         assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in env_vars)
-        note(f"to use the Ray CLI, run: export {assignments}")
+        print_note(f"to use the Ray CLI, run: export {assignments}")
     if block:
         from tondo.app.cluster.service.down import await_stop
 
@@ -66,7 +66,7 @@ def restart(
     use_config(config)
     with progress("restart") as on_progress:
         summary = renew(platform(), on_progress)
-    say(summary)
+    echo(summary)
 
 
 def down() -> None:
@@ -75,7 +75,7 @@ def down() -> None:
 
     with progress("down") as on_progress:
         summary = take_down(platform(), on_progress)
-    say(summary)
+    echo(summary)
 
 
 def env(

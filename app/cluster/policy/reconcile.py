@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from tondo.app.catalog.deployment_status import (
     STAGING,
     VALIDATING,
-    Candidate,
-    Replica,
+    ReplicaReports,
     RolloutProgress,
+    VersionCandidate,
 )
 from tondo.app.deployments.policy.dedicated_replicas import (
     ReplicaStage,
@@ -20,7 +20,7 @@ from tondo.app.deployments.policy.dedicated_replicas import (
 from tondo.app.deployments.policy.rollout import stage_at, traffic_split
 from tondo.app.deployments.policy.state_machine import Deployment, advance, describe_outage
 from tondo.app.experiments.policy.arms import ServedArms
-from tondo.serving.arms.split import CURRENT, Split, serving_name
+from tondo.serving.arms.split import CURRENT_ARM, Split, serving_name
 from tondo.serving.capacity.dedicated_replicas import (
     NO_RESOURCES,
     DedicatedAppStatus,
@@ -40,7 +40,7 @@ class ServedModelVersion:
     version: int
     digest: str
     tier: int = 3
-    arm: str = CURRENT
+    arm: str = CURRENT_ARM
     split: Split | None = None
 
 
@@ -80,11 +80,11 @@ class ObservedCluster:
     """
 
     progress: Mapping[str, RolloutProgress] = field(default_factory=dict)
-    targets: Mapping[str, Candidate | str] = field(default_factory=dict)
+    targets: Mapping[str, VersionCandidate | str] = field(default_factory=dict)
     pushed: tuple[ServedModelVersion, ...] = ()
     pushed_services: str = ""
     generation: int = 0
-    replicas: Sequence[Replica] | None = None
+    replicas: Sequence[ReplicaReports] | None = None
     actors: frozenset[str] = frozenset()
     crowded: frozenset[str] = frozenset()
     own: Mapping[str, DedicatedAppStatus] | None = field(default_factory=dict)
@@ -96,7 +96,7 @@ class Validate:
 
     deployment: str
     family: str
-    candidate: Candidate
+    candidate: VersionCandidate
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +145,7 @@ class Remember:
     before: RolloutProgress
 
 
-Action = Validate | Push | StartActor | StopActor | MoveOwn | Remember
+ReconcileAction = Validate | Push | StartActor | StopActor | MoveOwn | Remember
 
 
 def reconcile(
@@ -154,7 +154,7 @@ def reconcile(
     now: int,
     *,
     staging_timeout: int = 60_000_000,
-) -> tuple[Action, ...]:
+) -> tuple[ReconcileAction, ...]:
     """Returns the next actions needed to reach the desired state, if any.
 
     Actions are safe to lose or repeat: the next call returns whatever is still outstanding.
@@ -188,7 +188,7 @@ def reconcile(
             states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
         *_progress_actions(states, observed),
-        *_validate_actions(desired, states),
+        *_validation_actions(desired, states),
         *_push_actions(served_models, desired.services, observed),
         *_dedicated_replica_actions(
             dedicated_models,
@@ -202,16 +202,16 @@ def reconcile(
 
 def _progress_actions(
     states: Mapping[str, RolloutProgress], observed: ObservedCluster
-) -> Iterator[Action]:
+) -> Iterator[ReconcileAction]:
     for name, progress in states.items():
         old_progress = observed.progress.get(name, RolloutProgress())
         if old_progress != progress:
             yield Remember(name, progress, old_progress)
 
 
-def _validate_actions(
+def _validation_actions(
     desired: DesiredCluster, states: Mapping[str, RolloutProgress]
-) -> Iterator[Action]:
+) -> Iterator[ReconcileAction]:
     for deployment in desired.deployments:
         progress = states[deployment.name]
         is_waiting = progress.phase == VALIDATING and progress.verdict is None
@@ -221,7 +221,7 @@ def _validate_actions(
 
 def _push_actions(
     models: tuple[ServedModelVersion, ...], services: str, observed: ObservedCluster
-) -> Iterator[Action]:
+) -> Iterator[ReconcileAction]:
     is_pushed = (observed.pushed, observed.pushed_services) == (models, services)
     replicas = observed.replicas or ()
     if not is_pushed or any(
@@ -234,7 +234,7 @@ def _dedicated_replica_actions(
     desired_models: frozenset[str],
     app_statuses: Mapping[str, DedicatedAppStatus] | None,
     requirements: Mapping[str, ReplicaResources],
-) -> Iterator[Action]:
+) -> Iterator[ReconcileAction]:
     if app_statuses is None:
         return
     for model in sorted(desired_models | app_statuses.keys()):
@@ -269,8 +269,8 @@ def _served_versions(
     progress, the experiment arms.
     """
     current_version, new_version, spec, tier = (
-        progress.pushed,
-        progress.beside,
+        progress.primary_version,
+        progress.secondary_version,
         deployment.rollout,
         deployment.tier,
     )
@@ -299,7 +299,7 @@ def _served_versions(
 
 
 def _is_out_of_sync(
-    models: Sequence[ServedModelVersion], replica: Replica, generation: int
+    models: Sequence[ServedModelVersion], replica: ReplicaReports, generation: int
 ) -> bool:
     """Returns whether a replica needs the desired state pushed again.
 

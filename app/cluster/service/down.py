@@ -13,7 +13,7 @@ import psutil
 from tondo.app.cluster.service.head import haproxy_folder, is_starting
 from tondo.app.cluster.service.processes import cluster_processes, terminate_processes
 from tondo.app.errors import Unavailable
-from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt, flush_audit_log
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt, flush_audit_log
 from tondo.app.installation.cluster import (
     Cluster,
     connect,
@@ -26,9 +26,9 @@ from tondo.app.installation.home import Home
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.ray_internals import disconnect
 
-_STEPS = 3
-_GRACE_SECONDS = 15.0
-_POLL_SECONDS = 0.1
+_STEP_COUNT = 3
+_GRACE_PERIOD_S = 15.0
+_POLL_INTERVAL_S = 0.1
 _PREDICTION_LOG, _SLO_COUNTS = "the prediction log", "the SLO request counts"
 
 
@@ -41,27 +41,27 @@ def down(platform: Platform, report: ProgressCallback) -> str:
     if cluster is None:
         return "nothing to do: the platform is not running"
     try:
-        with audit_attempt(platform, PLATFORM, "processes", "stop", required=False):
-            return _stop(platform, cluster, report)
+        with audit_attempt(platform, PLATFORM_KIND, "processes", "stop", required=False):
+            return _stop_platform(platform, cluster, report)
     finally:
         flush_audit_log(platform, is_final=True)
 
 
-def _stop(platform: Platform, cluster: Cluster, on_progress: ProgressCallback) -> str:
-    on_progress("draining in-flight work", 0, _STEPS)
-    is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
+def _stop_platform(platform: Platform, cluster: Cluster, on_progress: ProgressCallback) -> str:
+    on_progress("draining in-flight work", 0, _STEP_COUNT)
+    is_running = cluster.is_alive() and not is_starting(platform.home.ray_log, cluster)
     warnings = _drain(cluster, platform) if is_running else []
     return "\n".join([_stop_or_detach(platform.home, cluster, on_progress), *warnings])
 
 
 def _stop_or_detach(home: Home, cluster: Cluster, on_progress: ProgressCallback) -> str:
     """Stops Ray if the platform started it; returns a one-line summary."""
-    if not cluster.owned:
+    if not cluster.is_managed:
         home.cluster.unlink(missing_ok=True)
         return f"down: disconnected from the cluster at {cluster.address}; it is still running"
-    on_progress("stopping Ray", 1, _STEPS)
+    on_progress("stopping Ray", 1, _STEP_COUNT)
     stopped_count = tear_down_cluster(home, cluster)
-    on_progress("done", _STEPS, _STEPS)
+    on_progress("done", _STEP_COUNT, _STEP_COUNT)
     return (
         f"down: {stopped_count} processes stopped"
         if stopped_count
@@ -82,7 +82,7 @@ def await_stop(home: Home) -> None:
     while running_cluster(home.cluster) and not stop_requested.wait(1.0):
         pass
     # `tondo down` removes the cluster file once Ray has exited.
-    for _ in range(int(_GRACE_SECONDS)):
+    for _ in range(int(_GRACE_PERIOD_S)):
         if not home.cluster.exists() or stop_requested.wait(1.0):
             return
     raise Unavailable("Ray exited unexpectedly", f"See {home.ray_log} for details.")
@@ -101,8 +101,8 @@ def _drain(cluster: Cluster, platform: Platform) -> list[str]:
         daemon=True,
     )
     thread.start()
-    while thread.is_alive() and cluster.alive():
-        thread.join(_POLL_SECONDS)
+    while thread.is_alive() and cluster.is_alive():
+        thread.join(_POLL_INTERVAL_S)
     warnings = [
         f"the latest requests may be missing from {log_name}" for log_name in unflushed_logs
     ]
@@ -121,9 +121,9 @@ def _run_shutdown_steps(
     """
     from tondo.app.cluster.service.loop.on_ray import add_replica_counts, flush_and_stop
     from tondo.app.installation.jobs.ray_jobs import stop_chores, unfinished_user_jobs
-    from tondo.app.slo.service.front_doors import flush_proxy_counts, has_reporting_proxies
     from tondo.app.slo.service.ledger import SloLedger
-    from tondo.serving.on_ray import end_other_services, stop_answering
+    from tondo.app.slo.service.proxy_sync import flush_proxy_counts, has_reporting_proxies
+    from tondo.serving.on_ray import delete_other_apps, stop_answering
 
     with contextlib.suppress(Exception):
         ray, pools = connect(cluster), platform.settings.serving.places
@@ -134,14 +134,14 @@ def _run_shutdown_steps(
             has_replica_counts = add_replica_counts(
                 platform.clock, platform.settings, ledger, has_reporting_proxies()
             )
-        if flush_and_stop(ray, pools, remove=not cluster.owned):
+        if flush_and_stop(ray, pools, remove=not cluster.is_managed):
             on_saved(_PREDICTION_LOG)
         with contextlib.suppress(Exception):
-            end_other_services()
+            delete_other_apps()
         if flush_proxy_counts(platform.clock, ledger) and has_replica_counts:
             on_saved(_SLO_COUNTS)
     with contextlib.suppress(Exception):
-        if cluster.owned:  # stopping Ray kills all its jobs
+        if cluster.is_managed:  # stopping Ray kills all its jobs
             open_jobs += unfinished_user_jobs(cluster)
         else:
             stop_chores(cluster)
@@ -156,7 +156,7 @@ def tear_down_cluster(home: Home, cluster: Cluster) -> int:
     """
     count = len(cluster_processes(cluster))
     if is_same_process(cluster.pid, cluster.started_at):
-        terminate_processes([psutil.Process(cluster.pid)], _GRACE_SECONDS)
+        terminate_processes([psutil.Process(cluster.pid)], _GRACE_PERIOD_S)
     survivors = terminate_processes(cluster_processes(cluster), grace_s=5.0)
     if survivors:
         pids = ", ".join(str(process.pid) for process in survivors)

@@ -12,18 +12,18 @@ from secrets import token_hex
 
 import psutil
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import save_provider_secrets
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
-from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, silence_ray_logs
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.ray_internals import HEAD_PROGRAM
 
 _START_SECONDS = 90.0
-_POLL_SECONDS = 0.1
+_POLL_INTERVAL_S = 0.1
 # Socket paths are limited to 97 characters; our folder, the node id and the socket name use 81.
 _MAX_TEMP_DIR_LENGTH = 15
 _READY_MARKER = "This command will now block"
@@ -70,7 +70,7 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         metrics_port=serving_settings.haproxy_metrics_port,
         stats_port=serving_settings.haproxy_stats_port,
         ports=(serving_settings.first_replica_port, serving_settings.last_replica_port),
-        fallback_ports=(free_port(), free_port()),
+        fallback_ports=(find_free_port(), find_free_port()),
     )
     return {
         **with_tondo_on_path(inherited_variables),
@@ -106,7 +106,7 @@ def client_environment() -> dict[str, str]:
     names = ("RAY_AUTH_TOKEN_PATH", "RAY_AUTH_TOKEN")
     inherited_variables = {name: os.environ[name] for name in names if name in os.environ}
     auth_mode = os.environ.get("RAY_AUTH_MODE", "token")
-    return {**LOOPBACK_ONLY, "RAY_AUTH_MODE": auth_mode, **inherited_variables}
+    return {**LOOPBACK_ONLY_ENV, "RAY_AUTH_MODE": auth_mode, **inherited_variables}
 
 
 def head_command(platform: Platform) -> list[str]:
@@ -118,7 +118,7 @@ def head_command(platform: Platform) -> list[str]:
         "port": settings.ray.port,
         "dashboard-host": "127.0.0.1",
         "dashboard-port": settings.dashboard.port,
-        "dashboard-agent-listen-port": free_port(),
+        "dashboard-agent-listen-port": find_free_port(),
         "metrics-export-port": settings.metrics.port,
         "min-worker-port": 0,
         "max-worker-port": 0,
@@ -133,7 +133,7 @@ def head_command(platform: Platform) -> list[str]:
 def ensure_token() -> None:
     """Creates Ray's auth token file with owner-only permissions, if no token is configured."""
     os.environ.update(client_environment())
-    quiet_ray()
+    silence_ray_logs()
     has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
     default_path = Path.home() / ".ray" / "auth_token"
     if (
@@ -141,7 +141,7 @@ def ensure_token() -> None:
         and not has_custom_token
         and not default_path.exists()
     ):
-        write_private(default_path, token_hex(32))
+        write_private_file(default_path, token_hex(32))
 
 
 def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
@@ -163,10 +163,10 @@ def start_head(platform: Platform, cluster_id: str) -> psutil.Process:
 def is_starting(log_path: Path, cluster: Cluster) -> bool:
     """Returns whether the head is still starting and has not yet timed out."""
     is_within_timeout = time.time() < cluster.started_at + _START_SECONDS
-    return is_within_timeout and log_path.exists() and not _is_up(log_path)
+    return is_within_timeout and log_path.exists() and not _is_head_ready(log_path)
 
 
-def _is_up(log_path: Path) -> bool:
+def _is_head_ready(log_path: Path) -> bool:
     return _READY_MARKER in log_path.read_text(errors="replace")
 
 
@@ -178,8 +178,8 @@ def await_head(log_path: Path, cluster: Cluster) -> None:
     deadline = time.monotonic() + _START_SECONDS
     if not is_starting(log_path, cluster):
         return
-    while not _is_up(log_path):
-        if not cluster.alive():
+    while not _is_head_ready(log_path):
+        if not cluster.is_alive():
             raise Unavailable(
                 f"Ray did not start: {_last_line(log_path)}", f"See {log_path} for details."
             )
@@ -188,7 +188,7 @@ def await_head(log_path: Path, cluster: Cluster) -> None:
                 f"Ray did not start within {_START_SECONDS:.0f} s",
                 f"Try again when this machine is less busy, or see {log_path} for details.",
             )
-        time.sleep(_POLL_SECONDS)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def _last_line(log_path: Path) -> str:

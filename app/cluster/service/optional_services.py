@@ -5,16 +5,16 @@ from __future__ import annotations
 import math
 
 from tondo.app.api.tracking.deployment import deploy_mlflow
-from tondo.app.check_failures import failure_of
+from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import Cluster, require_connection
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.services import (
     GATEWAY,
     Service,
+    enabled_services,
     running_services,
-    set_started,
-    started_services,
+    set_service_enabled,
 )
 
 _RESUME_TIMEOUT_S = 300.0
@@ -24,8 +24,8 @@ _RESUME_TIMEOUT_S = 300.0
 def replace_running_services(platform: Platform, cluster: Cluster) -> None:
     """Redeploys the optional services that are running. Raises Unavailable on failure."""
     for service in running_services():
-        set_started(platform.home, service, True)  # earlier releases kept no record
-        _deploy(platform, cluster, service)
+        set_service_enabled(platform.home, service, True)  # earlier releases kept no record
+        _deploy_service(platform, cluster, service)
 
 
 def resume_services(platform: Platform) -> list[str]:
@@ -34,7 +34,7 @@ def resume_services(platform: Platform) -> list[str]:
     Failures are returned as warnings so that they do not prevent serving predictions.
     """
     try:
-        services = started_services(platform.home)
+        services = enabled_services(platform.home)
     except DamagedData as error:
         return [f"warning: {error.what}. {error.hint}"]
     if not services:
@@ -42,22 +42,22 @@ def resume_services(platform: Platform) -> list[str]:
     cluster = require_connection(platform.cluster())
     active_services = running_services()
     return [
-        _resume(platform, cluster, service)
+        _resume_service(platform, cluster, service)
         for service in services
         if service not in active_services
     ]
 
 
-def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:
+def _resume_service(platform: Platform, cluster: Cluster, service: Service) -> str:
     try:
-        _deploy(platform, cluster, service, _RESUME_TIMEOUT_S)
+        _deploy_service(platform, cluster, service, _RESUME_TIMEOUT_S)
     except Exception as error:  # also a missing extra, and Ray's own errors
         hint = f"Once that is fixed, run: {service.command} start"
-        return f"warning: the {service.title} is down: {failure_of(error).why}. {hint}"
+        return f"warning: the {service.title} is down: {to_inconclusive_check(error).why}. {hint}"
     return f"started the {service.title}"
 
 
-def _deploy(
+def _deploy_service(
     platform: Platform, cluster: Cluster, service: Service, timeout_s: float = math.inf
 ) -> None:
     if service is GATEWAY:

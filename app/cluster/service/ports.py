@@ -68,7 +68,7 @@ def is_port_free(port: int, host: str = "127.0.0.1") -> bool:
         return probe.connect_ex(("127.0.0.1", port)) != 0
 
 
-def free_port() -> int:
+def find_free_port() -> int:
     """Returns a random unused port, without reserving it.
 
     The port is below the ephemeral range (32,768 and up), so the OS cannot assign it to an outgoing

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.audit.service.replica_refusals import send_refusals
-from tondo.app.installation.actor_names import EVENTS
+from tondo.app.installation.actor_names import EVENT_WRITER_NAME
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
@@ -25,37 +25,37 @@ from tondo.features.errors import FeatureError
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
-from tondo.serving.capacity.autoscaling import METRIC
+from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
 from tondo.serving.capacity.busy import UtilizationMeter
-from tondo.serving.capacity.dedicated_replicas import SHARED, ReplicaGroup, ReplicaPlacement
+from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup, ReplicaPlacement
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.inputs.policy import TIERS
 from tondo.serving.models.cache import ModelCache, ModelMemoryMetrics
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import LoadedModel, Version
+from tondo.serving.models.model import LoadedModel, RespondingVersion
 from tondo.serving.models.slots import ModelSlots
-from tondo.serving.monitoring.input_counts import InputCounts, watched_columns
+from tondo.serving.monitoring.input_counts import InputCounts, select_monitored_columns
 from tondo.serving.monitoring.metrics import BatchedMetrics, MetricsExporter, delta_exporter
-from tondo.serving.monitoring.serve_panels import ServePanels
+from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolSink
 from tondo.serving.predictor import OnlineFeatures, Predictor
 from tondo.serving.refusals import RefusalBuffer
 from tondo.serving.replica import Replica
-from tondo.serving.web.access import FileKeys, OpenAccess
+from tondo.serving.web.access import FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
-from tondo.serving.web.tier_path import TierPath
-from tondo.training.package import foresee_runtime, input_names, load_package
-from tondo.training.package.columns import category_codes, text_readers
+from tondo.serving.web.tier_path import TierRouter
+from tondo.training.package import input_names, load_package, preload_runtime
+from tondo.training.package.columns import category_codes, text_encoders
 from tondo.training.package.input_checks import conversions_by_input
-from tondo.training.package.manifest import stored_plan
+from tondo.training.package.manifest import parse_stored_plan
 from tondo.training.package.memory import release_memory
-from tondo.training.package.own_code.values import drift_encoder, kinds_of
+from tondo.training.package.own_code.values import column_kinds, drift_encoder
 
 if TYPE_CHECKING:
     from tondo.serving.rpc import RpcServer
-    from tondo.serving.tracing.replica import ReplicaTraces
+    from tondo.serving.tracing.replica import ReplicaTracing
     from tondo.training.artifacts import ArtifactStore
 
 _log = logging.getLogger("tondo.serving")
@@ -103,7 +103,7 @@ class ReplicaLoader:
         features = self._get_online_features(package.plan)
         manifest = package.manifest
         loaded_model = LoadedModel(
-            Version(manifest.family, desired.version, answers=manifest.answer.dtype),
+            RespondingVersion(manifest.family, desired.version, answers=manifest.answer.dtype),
             desired.digest,
             features.plan,
             features.reader,
@@ -112,18 +112,20 @@ class ReplicaLoader:
             input_names(manifest.columns),
             manifest.answer,
             category_codes(manifest.columns),
-            text_readers(manifest.columns),
+            text_encoders(manifest.columns),
             prepare_many=package.prepare_many,
-            kinds=kinds_of(package.plan, manifest.columns) if package.has_own_code else {},
-            trouble=runtime.trouble,
+            kinds=column_kinds(package.plan, manifest.columns) if package.has_own_code else {},
+            trouble=runtime.health_warning,
             check=partial(runtime.check, sample),
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
         )
         if self.inputs is None:
             return loaded_model
-        monitored_columns = watched_columns(manifest.columns, package.baseline(), manifest.answer)
-        record_inputs = self.inputs.of(desired.digest, monitored_columns)
+        monitored_columns = select_monitored_columns(
+            manifest.columns, package.baseline(), manifest.answer
+        )
+        record_inputs = self.inputs.create_observer(desired.digest, monitored_columns)
         if package.has_own_code:
             encode = drift_encoder(package.plan, manifest.columns)
             return replace(
@@ -133,7 +135,7 @@ class ReplicaLoader:
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
-        return self._get_online_features(stored_plan(data))
+        return self._get_online_features(parse_stored_plan(data))
 
     def _get_online_features(self, plan: ServicePlan) -> OnlineFeatures:
         """Returns the cached request shape and feature reader for a service plan.
@@ -177,12 +179,12 @@ def build_replica(home: str, pool: ReplicaGroup) -> Replica:
 
     ``pool`` is the tier or model to serve. Replicas in the lowest tier run at reduced CPU priority.
     """
-    from tondo.serving.on_ray import RayEvents, RayExporter
+    from tondo.serving.on_ray import RayEventSink, RayExporter
 
     if pool == TIERS[-1]:
         os.nice(_LOW_PRIORITY)
     platform = platform_at(Path(home))
-    events = ValidatingEventSink(platform, RayEvents(EVENTS, NAMESPACE))
+    events = ValidatingEventSink(platform, RayEventSink(EVENT_WRITER_NAME, NAMESPACE))
     return create_replica(platform, RayExporter(), events, pool)
 
 
@@ -190,7 +192,7 @@ def create_replica(
     platform: Platform,
     exporter: MetricsExporter,
     events: EventSink | None = None,
-    pool: ReplicaGroup = SHARED,
+    pool: ReplicaGroup = SHARED_GROUP,
 ) -> Replica:
     """Creates a replica that sends metrics to ``exporter`` and incoming events to ``events``.
 
@@ -215,36 +217,36 @@ def create_replica(
     cache = ModelCache(
         load_model, settings.serving.model_bytes, platform.clock, released=release_memory
     )
-    utilization_meter, panels = UtilizationMeter(), ServePanels(exporter)
+    utilization_meter, panels = UtilizationMeter(), ServeDashboardMetrics(exporter)
     metrics = BatchedMetrics(
         exporter,
         ModelMemoryMetrics(cache.counts, exporter).flush,
-        lambda: exporter.level(METRIC, utilization_meter()),
+        lambda: exporter.level(UTILIZATION_METRIC, utilization_meter()),
         lambda: panels.in_flight(app.admission.in_flight),
         input_counts.flush,
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
-        show=panels.answered,
+        show=panels.export_responses,
     )
     prediction_log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
     predictor = Predictor(
         platform.clock, traces.log(prediction_log) if traces else prediction_log, metrics, cache
     )
     is_auth_disabled = settings.http.auth == "off"
-    file_keys = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
+    file_keys = FileKeyValidator(home.keys, platform.clock, lambda: replica.slots.desired.projects)
     keys = OpenAccess() if is_auth_disabled else file_keys
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
     placement = ReplicaPlacement(frozenset(settings.serving.places[1:]), pool)
     entry_app: FastPathApp = traces.app(app) if traces else app
     if placement.apart and isinstance(pool, int):
-        entry_app = TierPath(entry_app, app.handler, placement)
+        entry_app = TierRouter(entry_app, app.handler, placement)
     replica: Replica = Replica(
         predictor=predictor,
         slots=ModelSlots(
             predictor,
             cache,
-            traces.services(loader.service) if traces else loader.service,
-            lambda model: foresee_runtime(_shared_package_path(model)),
+            traces.wrap_service_loader(loader.service) if traces else loader.service,
+            lambda model: preload_runtime(_shared_package_path(model)),
             placement,
         ),
         app=app,
@@ -264,14 +266,14 @@ def _package_locator(artifacts: ArtifactStore) -> Callable[[DesiredModel], Path]
     return lambda model: artifacts.path(model.digest)
 
 
-def _create_traces(platform: Platform) -> ReplicaTraces | None:
+def _create_traces(platform: Platform) -> ReplicaTracing | None:
     """Returns the replica's tracing wrappers, or None if no collector is configured."""
     traces = platform.traces()
     if traces is None:
         return None
-    from tondo.serving.tracing.replica import ReplicaTraces
+    from tondo.serving.tracing.replica import ReplicaTracing
 
-    return ReplicaTraces(traces)
+    return ReplicaTracing(traces)
 
 
 def _open_outage_snapshots(platform: Platform) -> OnlineReads | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.cluster.service import up as core_processes
 from tondo.app.cluster.service.optional_services import replace_running_services, resume_services
-from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.features.system.progress import ProgressCallback
@@ -12,14 +12,14 @@ from tondo.features.system.progress import ProgressCallback
 
 def up(platform: Platform, address: str | None, report: ProgressCallback) -> str:
     """Starts any platform processes that are not running; returns a summary."""
-    with audit_failures(platform, PLATFORM, "settings", "start"):  # such as a port in use
+    with audit_failures(platform, PLATFORM_KIND, "settings", "start"):  # such as a port in use
         summary = core_processes.up(platform, address, report, _serve_api)
     return _resume_and_summarize(platform, summary, "tondo up")
 
 
 def restart(platform: Platform, report: ProgressCallback) -> str:
     """Restarts a running platform's processes and returns a summary."""
-    with audit_failures(platform, PLATFORM, "settings", "restart"):
+    with audit_failures(platform, PLATFORM_KIND, "settings", "restart"):
         summary = core_processes.restart(platform, report, serve_all)
     return _resume_and_summarize(platform, summary, "tondo restart")
 

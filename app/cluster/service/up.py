@@ -13,8 +13,8 @@ from typing import Any
 from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.audit.service.record_marks import checkpoint_audit_logs
-from tondo.app.backup.service.standby import is_standby_enabled, take_over
+from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
+from tondo.app.backup.service.standby import is_standby_enabled, promote_to_primary
 from tondo.app.cluster.service.down import tear_down_cluster
 from tondo.app.cluster.service.head import (
     await_head,
@@ -25,7 +25,7 @@ from tondo.app.cluster.service.head import (
 )
 from tondo.app.cluster.service.ports import check_ports
 from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.cluster import (
     NAMESPACE,
     Cluster,
@@ -37,7 +37,7 @@ from tondo.app.installation.cluster import (
 )
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
-from tondo.app.installation.libraries import missing_clients
+from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.other_nodes import (
     announce_cluster,
     has_home,
@@ -47,7 +47,7 @@ from tondo.app.installation.other_nodes import (
 )
 from tondo.app.installation.settings import (
     Settings,
-    deprecations,
+    deprecation_warnings,
     format_overrides,
     reload_settings,
     single_node_settings,
@@ -60,7 +60,7 @@ StartHook = Callable[[Platform, Cluster], None]
 MaintenanceTask = Callable[[Callable[[], None]], None]
 NOTHING_TO_DO = "nothing to do"
 _log = logging.getLogger("tondo.up")
-_STEPS = 4
+_STEP_COUNT = 4
 _CONTROL_START_TIMEOUT_S = 60.0
 _VERSION_MISMATCH = "Version mismatch"
 """The text in Ray's error when the cluster runs a different Ray or Python version."""
@@ -83,26 +83,28 @@ def up(
                 _check_home_node(platform.home, _new_cluster(platform, address))
                 sync_home(platform.home)
             # Take over the home from the failed node.
-            take_over(platform.home, platform.settings)
+            promote_to_primary(platform.home, platform.settings)
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
             return f"{NOTHING_TO_DO}: {_describe_endpoints(cluster)}"
-        if missing_client := next(missing_clients(platform.settings), None):
+        if missing_client := next(missing_client_errors(platform.settings), None):
             raise missing_client
-        for message, hint in deprecations(platform.settings):
+        for message, hint in deprecation_warnings(platform.settings):
             _log.warning("%s. %s", message, hint)
         start_time = time.monotonic()
-        if cluster is None or not cluster.owned:  # Ray may have restarted since it was joined
+        if cluster is None or not cluster.is_managed:  # Ray may have restarted since it was joined
             address = address or (cluster.address if cluster else None)
-            cluster = _join(platform, address) if address else _start(platform, report)
+            cluster = (
+                _join_cluster(platform, address) if address else _start_cluster(platform, report)
+            )
         try:
             with _audit(platform, "start"):
                 _bring_up(platform, cluster, report)
                 if also is not None:
                     also(platform, cluster)
         except BaseException:
-            if cluster.owned:
+            if cluster.is_managed:
                 with suppress(Exception):  # Ctrl-C while importing Ray breaks later imports
                     disconnect()
                 tear_down_cluster(platform.home, cluster)
@@ -191,13 +193,13 @@ def _check_home_node(home: Home, cluster: Cluster) -> None:
         )
 
 
-def _start(platform: Platform, report_progress: ProgressCallback) -> Cluster:
+def _start_cluster(platform: Platform, report_progress: ProgressCallback) -> Cluster:
     old_cluster = read_cluster(platform.home.cluster)
-    if old_cluster is not None and old_cluster.owned:
+    if old_cluster is not None and old_cluster.is_managed:
         # Processes left over from a crashed cluster may still hold its ports.
         tear_down_cluster(platform.home, old_cluster)
     check_ports(platform.settings)
-    report_progress("starting Ray", 0, _STEPS)
+    report_progress("starting Ray", 0, _STEP_COUNT)
     ensure_token()
     cluster = _new_cluster(platform, f"127.0.0.1:{platform.settings.ray.port}")
     try:
@@ -211,7 +213,7 @@ def _start(platform: Platform, report_progress: ProgressCallback) -> Cluster:
     return cluster
 
 
-def _join(platform: Platform, address: str) -> Cluster:
+def _join_cluster(platform: Platform, address: str) -> Cluster:
     cluster, has_standby = _new_cluster(platform, address), is_standby_enabled(platform.settings)
     if has_standby:
         _check_home_node(platform.home, cluster)
@@ -260,11 +262,11 @@ def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCal
     from tondo.actors.control.loop import start_control
     from tondo.app.cluster.service.loop.on_ray import build_plane, deploy_serving, start_serve
 
-    if cluster.owned:
+    if cluster.is_managed:
         await_head(platform.home.ray_log, cluster)
-    report_progress("connecting", 1, _STEPS)
+    report_progress("connecting", 1, _STEP_COUNT)
     ray = connect(cluster)
-    report_progress("starting the control actor", 2, _STEPS)
+    report_progress("starting the control actor", 2, _STEP_COUNT)
     _migrate_stores(platform)
     plane_factory = partial(build_plane, cluster.home)
     interval_s, placement = platform.settings.control.interval_s, home_placement(platform.home)
@@ -280,10 +282,10 @@ def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCal
         message = f"the control actor did not start: {lines[-1]}"
         raise Unavailable(message, "Run the command again with --debug.") from error
     checkpoint_audit_logs(platform)
-    report_progress("starting the predictors", 3, _STEPS)
+    report_progress("starting the predictors", 3, _STEP_COUNT)
     deploy_serving(platform, cluster)
     ray.get(actor.wake.remote())
-    report_progress("done", _STEPS, _STEPS)
+    report_progress("done", _STEP_COUNT, _STEP_COUNT)
 
 
 def _audit(
@@ -291,7 +293,7 @@ def _audit(
 ) -> AbstractContextManager[object]:
     settings = format_overrides(platform.settings)
     return audit_attempt(
-        platform, PLATFORM, "settings", action, settings, is_sensitive=is_sensitive
+        platform, PLATFORM_KIND, "settings", action, settings, is_sensitive=is_sensitive
     )
 
 
@@ -312,16 +314,16 @@ def _migrate_stores(platform: Platform) -> None:
 
 def _is_fully_up(home: Home, settings: Settings, cluster: Cluster) -> bool:
     """Returns whether the control actor and Serve are both running."""
-    from tondo.actors.control.loop import NAME
-    from tondo.app.cluster.service.loop.on_ray import serving_is_up
+    from tondo.actors.control.loop import ACTOR_NAME
+    from tondo.app.cluster.service.loop.on_ray import is_serving_up
 
-    if cluster.owned and is_starting(home.ray_log, cluster):
+    if cluster.is_managed and is_starting(home.ray_log, cluster):
         return False  # the `up` that started it was killed
     try:
-        connect(cluster).get_actor(NAME, namespace=NAMESPACE)
+        connect(cluster).get_actor(ACTOR_NAME, namespace=NAMESPACE)
     except ValueError:
         return False
-    return serving_is_up(settings.serving.places)
+    return is_serving_up(settings.serving.places)
 
 
 def _describe_endpoints(cluster: Cluster) -> str:

@@ -8,15 +8,15 @@ from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_condition_warnings
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
 from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
-_COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
-_BOOLEAN_OPS = _COMPARISONS | {
+_COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
+_BOOLEAN_OPS = _COMPARISON_OPS | {
     "and",
     "or",
     "not",
@@ -25,7 +25,7 @@ _BOOLEAN_OPS = _COMPARISONS | {
     "starts_with",
     "ends_with",
 }
-_NULL_PROPAGATING_OPS = _COMPARISONS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
+_NULL_PROPAGATING_OPS = _COMPARISON_OPS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
 _PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
 _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
@@ -175,7 +175,9 @@ def _node_problems(node: Expr) -> Iterator[str]:
             "To match alternatives, combine several conditions with |."
         )
     constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
-    if node.op in _COMPARISONS and any(isinstance(c, float) and math.isnan(c) for c in constants):
+    if node.op in _COMPARISON_OPS and any(
+        isinstance(c, float) and math.isnan(c) for c in constants
+    ):
         yield (
             "compares with NaN, which never equals any value. Use is_null() for missing values, "
             "and x != x for NaN."

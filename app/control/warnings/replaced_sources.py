@@ -57,7 +57,7 @@ def retention_warnings(
         if is_shorter and old_sources[name].table == new_sources[name].table:
             tables.discard(new_sources[name].table)  # already reported as a consequence in the plan
     for table in sorted(tables.intersection(nonempty_tables)):
-        if (retention := _retention(table, new_sources.values())) < _retention(
+        if (retention := _table_retention(table, new_sources.values())) < _table_retention(
             table, old_sources.values()
         ):
             yield (
@@ -86,7 +86,7 @@ def _source_switches(
                 yield old_view.source.name, new_view.source.name
 
 
-def _retention(table: str, sources: Iterable[Source]) -> int:
+def _table_retention(table: str, sources: Iterable[Source]) -> int:
     """Returns a table's retention period, which is the longest ``keep`` of its sources.
 
     Retention is unlimited if the table has no sources or they use different event time columns.

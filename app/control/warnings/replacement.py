@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 from tondo.training.gallery import ModelVersion
 
 
@@ -24,7 +24,7 @@ def replacement_warning(version: ModelVersion, old_version: ModelVersion) -> str
     new_score, old_score = (
         "no score"
         if model_version.primary is None
-        else f"{model_version.primary_metric} {score_text(model_version.primary)}"
+        else f"{model_version.primary_metric} {format_score(model_version.primary)}"
         for model_version in (version, old_version)
     )
     return (

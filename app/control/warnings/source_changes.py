@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tondo.features.definitions.sources import APPENDED, Source
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import FOREVER, duration
 
 
@@ -23,10 +23,10 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
     if old.event_time != new.event_time:
         time_phrase = "no event time" if new.has_facts else f"{new.event_time} as their event time"
         yield f"event_time= applies to stored rows too: they now have {time_phrase}"
-    if _availability_text(old) != _availability_text(new):
+    if _describe_availability(old) != _describe_availability(new):
         yield (
             "available_at= applies to stored rows too: their availability is now based on "
-            f"{_availability_text(new)}"
+            f"{_describe_availability(new)}"
         )
     if old.sequence != new.sequence:
         yield (
@@ -68,10 +68,12 @@ def _describe_deduplication(old: Source, new: Source) -> str:
     return f"{note}, and rows are no longer deduplicated by {old_ids}"
 
 
-def _availability_text(source: Source) -> str:
+def _describe_availability(source: Source) -> str:
     if source.available_at == source.event_time:
         return "their event time"
-    return "their arrival time" if source.available_at == APPENDED else source.available_at
+    return (
+        "their arrival time" if source.available_at == APPENDED_AT_COLUMN else source.available_at
+    )
 
 
 def _describe_lateness(old_lateness: int | None, new_lateness: int | None) -> str:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
-from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import (
     FeatureService,
@@ -19,14 +19,14 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_duration, is_multiple
 from tondo.features.errors import DefinitionError
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import DurationLit, Expr, Lit
 from tondo.features.language.units import (
     Findings,
     Quantity,
     Units,
-    has_lost_its_unit,
-    says_microseconds,
+    has_microsecond_suffix,
+    looks_like_microseconds,
 )
 from tondo.features.values.checks import (
     BareNumber,
@@ -40,7 +40,7 @@ _View = FeatureView | RequestView
 _DURATION_FIELDS = ("ttl", "lag", "lateness", "max_staleness")
 
 
-class UnitCheck:
+class UnitChecker:
     """Detects time unit mistakes in the applied and the planned definitions.
 
     Earlier releases stored ``days(7)`` as plain microseconds, even in expressions measured in
@@ -55,10 +55,10 @@ class UnitCheck:
         changed_resources = [
             r for r in old_resources if r.address in new_definitions and r.spec != specs[r.address]
         ]
-        self._applied = {r.address: r.definition for r in changed_resources}
-        self._new, self._old = (
-            _DefinitionIndex.of(new_definitions),
-            _DefinitionIndex.of({**new_definitions, **self._applied}),
+        self._applied_definitions = {r.address: r.definition for r in changed_resources}
+        self._new_index, self._old_index = (
+            _DefinitionIndex.from_definitions(new_definitions),
+            _DefinitionIndex.from_definitions({**new_definitions, **self._applied_definitions}),
         )
 
     def changes_values(self, address: str) -> bool:
@@ -68,23 +68,25 @@ class UnitCheck:
         a schemaless source.
         """
         old_definition, new_definition = (
-            self._applied.get(address),
-            self._new.by_address.get(address),
+            self._applied_definitions.get(address),
+            self._new_index.by_address.get(address),
         )
         if not isinstance(old_definition, _View) or not isinstance(new_definition, _View):
             return False
         return bool(
-            self._old.convert_units(old_definition).fingerprint
-            != self._new.convert_units(new_definition).fingerprint
+            self._old_index.convert_units(old_definition).fingerprint
+            != self._new_index.convert_units(new_definition).fingerprint
         )
 
     def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
         """Yields unit warnings for every definition whose address is not in ``hidden``."""
-        for address, definition in self._new.by_address.items():
+        for address, definition in self._new_index.by_address.items():
             if address in hidden:
                 continue
-            planned_by_name = self._new.findings(definition)
-            applied_by_name = self._old.findings(self._applied.get(address))
+            planned_by_name = self._new_index.find_unit_errors(definition)
+            applied_by_name = self._old_index.find_unit_errors(
+                self._applied_definitions.get(address)
+            )
             for name in {**applied_by_name, **planned_by_name}:
                 old_findings, new_findings = (
                     applied_by_name.get(name, Findings()),
@@ -92,7 +94,7 @@ class UnitCheck:
                 )
                 yield from _feature_warnings(f"{address}: {name}", old_findings, new_findings)
             if isinstance(definition, FeatureService):
-                yield from self._default_warnings(address, definition)
+                yield from self._default_value_warnings(address, definition)
             for name, duration_us in _durations(definition):
                 if _is_too_short(duration_us):
                     yield (
@@ -105,21 +107,25 @@ class UnitCheck:
     ) -> Iterator[str]:
         """Yields unit warnings for a model's expressions over ``columns`` and features."""
         with suppress(DefinitionError):  # training reports expressions that are invalid
-            feature_refs = {read for expr in expressions.values() for read in read_features(expr)}
+            feature_refs = {
+                read for expr in expressions.values() for read in feature_references(expr)
+            }
             names = {name for expr in expressions.values() for name in expr.names()}
             outputs = {name.replace("__", ":", 1): name for name in names - {*columns}}
-            quantities = {outputs[ref]: q for ref, q in self._new.quantities(outputs).items()}
+            quantities = {
+                outputs[ref]: q for ref, q in self._new_index.resolve_quantities(outputs).items()
+            }
             columns = {**dict.fromkeys(quantities, ""), **columns}
-            units = Units(columns, self._new.quantities(feature_refs), quantities)
+            units = Units(columns, self._new_index.resolve_quantities(feature_refs), quantities)
             units.convert_all(address, expressions, ())
             for name, findings in units.findings.items():
                 yield from _feature_warnings(f"{address}: {name}", Findings(), findings)
 
-    def _default_warnings(self, address: str, service: FeatureService) -> Iterator[str]:
+    def _default_value_warnings(self, address: str, service: FeatureService) -> Iterator[str]:
         for ref, value in service.defaults.items():
-            if not isinstance(value, int | float) or says_microseconds(ref):
+            if not isinstance(value, int | float) or has_microsecond_suffix(ref):
                 continue
-            unit = self._new.unit_of(ref)
+            unit = self._new_index.feature_unit(ref)
             is_suspect = is_multiple(value, MINUTE / 2) or (unit and _looks_like_micros(value))
             if is_suspect and unit != 1:
                 yield (
@@ -207,7 +213,7 @@ def _looks_like_micros(number: float) -> bool:
 
     Excludes large powers of ten, which usually mean "never", and whole days expressed in seconds.
     """
-    if has_lost_its_unit(number):
+    if looks_like_microseconds(number):
         return True
     magnitude = abs(number)
     is_sentinel = magnitude >= 1e8 and f"{magnitude:.15e}".startswith("1.000000000000000")
@@ -241,7 +247,7 @@ class _DefinitionIndex:
     views: Mapping[str, _View]
 
     @classmethod
-    def of(cls, by_address: Mapping[str, Any]) -> _DefinitionIndex:
+    def from_definitions(cls, by_address: Mapping[str, Any]) -> _DefinitionIndex:
         views: dict[str, _View] = {}
         for definition in by_address.values():
             if isinstance(definition, _View):
@@ -251,21 +257,21 @@ class _DefinitionIndex:
                 views |= {m.role: m.view for m in definition.views if isinstance(m, ViewRole)}
         return cls(by_address, views)
 
-    def findings(self, definition: Any) -> dict[str, Findings]:
+    def find_unit_errors(self, definition: Any) -> dict[str, Findings]:
         """Returns the suspected unit errors for each feature or rule in a definition."""
         with suppress(DefinitionError):  # the plan itself reports definitions that are invalid
             if isinstance(definition, _View):
-                return self._units(definition, ()).findings
+                return self._view_units(definition, ()).findings
             if isinstance(definition, Source) and isinstance(definition.expect, Expect):
                 rules, units = definition.expect.rows, Units(definition.schema or {})
                 units.convert_all(definition.name, rules, tuple(rules))
                 return units.findings
         return {}
 
-    def unit_of(self, ref: str) -> float:
+    def feature_unit(self, ref: str) -> float:
         """Returns the unit of ``view:feature`` in µs, or 0 if it is not known to be a duration."""
         with suppress(DefinitionError):
-            if (quantity := self.quantities([ref]).get(ref)) and quantity.has_unit:
+            if (quantity := self.resolve_quantities([ref]).get(ref)) and quantity.has_unit:
                 return quantity.unit
         return 0
 
@@ -280,15 +286,17 @@ class _DefinitionIndex:
     def _input_units(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
             return _source_units(view.source)
-        feature_refs = {ref for expr in view.features.values() for ref in read_features(expr)}
-        return Units(view.request, self.quantities(feature_refs, (*path, view.name)))
+        feature_refs = {ref for expr in view.features.values() for ref in feature_references(expr)}
+        return Units(view.request, self.resolve_quantities(feature_refs, (*path, view.name)))
 
-    def _units(self, view: _View, path: tuple[str, ...]) -> Units:
+    def _view_units(self, view: _View, path: tuple[str, ...]) -> Units:
         units = self._input_units(view, path)
         units.convert_all(view.name, view.features, view.evaluation_order())
         return units
 
-    def quantities(self, refs: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
+    def resolve_quantities(
+        self, refs: Collection[str], path: tuple[str, ...] = ()
+    ) -> dict[str, Quantity]:
         """Maps each feature reference to its dimension and unit.
 
         ``path`` lists the views already being resolved, which are skipped to avoid cycles.
@@ -298,7 +306,7 @@ class _DefinitionIndex:
             address, _, feature = ref.rpartition(":")
             view = self.views.get(address.partition("@")[0])
             if view is not None and view.name not in path:
-                features = self._units(view, path).features
+                features = self._view_units(view, path).features
                 quantities |= {ref: features[feature]} if feature in features else {}
         return quantities
 

@@ -12,15 +12,15 @@ from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
-from tondo.app.data.service.load_remarks import skipped_column_remarks
+from tondo.app.data.service.load_remarks import skipped_column_warnings
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
-    as_yaml,
     format_count,
-    note,
-    show_one,
+    format_yaml,
+    print_note,
+    show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 
@@ -71,11 +71,13 @@ def ingest(
         project=project,
         **written,
     )
-    for text in (*skipped_column_remarks(result["leftOut"]), *result["remarks"]):
-        note(text)
+    for text in (*skipped_column_warnings(result["leftOut"]), *result["remarks"]):
+        print_note(text)
     for view in result.get("toMaterialize", ()):
-        note(f"new rows for view {view} are not online yet. Run: tondo features materialize {view}")
-    show_one(result, output, lambda: _format_ingest_result(result))
+        print_note(
+            f"new rows for view {view} are not online yet. Run: tondo features materialize {view}"
+        )
+    show_result(result, output, lambda: _format_ingest_result(result))
     suggest_next_command()
 
 
@@ -95,20 +97,20 @@ def materialize(
     """
     result = current_client().materialize(view, until)
     for remark in result.get("remarks", ()):
-        note(remark)
+        print_note(remark)
     for version in (result, *result.get("kept", ())):
         if "earlierThan" in version:
-            note(
+            print_note(
                 f"{version['view']} now has an earlier cutoff than online version "
                 f"{version['earlierThan']}: omit --until to include all rows"
             )
         if "leftOut" in version:
-            note(
+            print_note(
                 f"{version['view']} was materialized without {version['leftOut']:,} rows from "
                 "files that became available after the cutoff; the next materialization will "
                 "include them"
             )
-    show_one(result, output, lambda: _format_materialize_result(result))
+    show_result(result, output, lambda: _format_materialize_result(result))
     suggest_next_command()
 
 
@@ -120,7 +122,7 @@ def snapshot(output: OutputOption = Output.table) -> None:
     """
     result = current_client().snapshot()
     rows = [f"{each['view']}: {each['keys']:,} entities" for each in result]
-    show_one(result, output, lambda: "\n".join(rows) or "no tier 1 model is deployed")
+    show_result(result, output, lambda: "\n".join(rows) or "no tier 1 model is deployed")
 
 
 @app.command()
@@ -146,8 +148,8 @@ def get(
     keys, fields = parse_pairs(key or (), "--key"), parse_pairs(request or (), "--request")
     data = current_client().get(service, keys, request=fields, at=at, explain=explain, text=True)
     for remark in data.pop("remarks", ()):
-        note(remark)
-    show_one(data, output, lambda: _format_values(data))
+        print_note(remark)
+    show_result(data, output, lambda: _format_values(data))
 
 
 @app.command()
@@ -157,14 +159,14 @@ def check(
 ) -> None:
     """Compare served feature values with offline recomputation."""
     result = current_client().check(service)
-    show_one(result, output, lambda: as_yaml(result))
+    show_result(result, output, lambda: format_yaml(result))
     if result["mismatches"]:
         raise typer.Exit(1)
 
 
 def _format_values(data: OnlineValues) -> str:
     if "provenance" in data:
-        return as_yaml(data)
+        return format_yaml(data)
     states = data["states"]
     cells = [[n, json.dumps(v, default=str), states[n]] for n, v in data["values"].items()]
     return "\n".join(align_columns([["FEATURE", "VALUE", "STATE"], *cells]))

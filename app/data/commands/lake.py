@@ -13,7 +13,7 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     format_short_time,
-    note,
+    print_note,
     show_list,
 )
 
@@ -76,7 +76,7 @@ def publish(output: OutputOption = Output.table) -> None:
     show_list(tables, columns, output, none="The catalog is up to date.")
     failed_tables = [row for row in tables if row["problem"]]
     if failed_tables:
-        note(f"Hint: {failed_tables[0]['hint']}")
+        print_note(f"Hint: {failed_tables[0]['hint']}")
         raise typer.Exit(1)
 
 

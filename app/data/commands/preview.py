@@ -9,7 +9,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list, show_one
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    echo,
+    print_note,
+    show_list,
+    show_result,
+)
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 
 if TYPE_CHECKING:
@@ -40,9 +48,9 @@ def preview(
     """
     data = current_client().preview(file, source, limit=rows, project=project, **written)
     if output is not Output.table:
-        show_one(data, output, str)
+        show_result(data, output, str)
         return
-    say(f"{data['file']}: {data['form']}\n")
+    echo(f"{data['file']}: {data['form']}\n")
     row_count = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
     columns: Columns[PreviewedColumn] = {
         "COLUMN": lambda column: column["name"],
@@ -52,14 +60,14 @@ def preview(
     show_list(data["columns"], columns, output, none="The file has no columns.")
     for column in data["columns"]:
         if column["why"]:
-            note(
+            print_note(
                 f"{column['name']}: {column['why']}"
                 + (f". {column['hint']}" if column["hint"] else "")
             )
     if data["schema"]:
-        say(f"\n{data['schema']}")
+        echo(f"\n{data['schema']}")
     if data["expect"]:
-        say(f"\n{data['expect']}")
+        echo(f"\n{data['expect']}")
 
 
 def _format_cell(row_index: int, column: PreviewedColumn) -> str:

@@ -14,25 +14,25 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    as_yaml,
     format_count,
-    note,
+    format_yaml,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options, with_options
 
 if TYPE_CHECKING:
     from tondo.app.data.results.joins import JoinSummary, TrainingSetRecord
 
-sets = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)
+sets_app = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)
 
 FeaturesOption = Annotated[
     str, typer.Option(metavar="REFS", help="A feature service, or view:feature,view:*,…")
 ]
 
 
-class Unlabelled(StrEnum):
+class UnlabeledPolicy(StrEnum):
     """The policy for rows whose label did not arrive in time."""
 
     null = "null"
@@ -75,7 +75,7 @@ _with_join_options = with_options(
             "Match labels by this request id column, and use the newest label.", "COLUMN"
         ),
         "unlabelled": Annotated[
-            Unlabelled | None,
+            UnlabeledPolicy | None,
             typer.Option(help="How to handle unlabeled rows: null (default) or drop."),
         ],
         "project": ProjectOption,
@@ -106,11 +106,11 @@ def join(
         rows.pop("spine", None), features, out, as_of=as_of, **rows, **written
     )
     for text in result["remarks"]:
-        note(text)
-    show_one(result, output, lambda: _format_join_summary(result))
+        print_note(text)
+    show_result(result, output, lambda: _format_join_summary(result))
 
 
-@sets.command()
+@sets_app.command()
 @with_file_format_options
 @_with_join_options
 def create(
@@ -146,11 +146,11 @@ def create(
     options = {"splits": periods, "shares": fractions, **rows, **written}
     result = current_client().create_training_set(options.pop("spine", None), features, **options)
     for text in result["remarks"]:
-        note(text)
-    show_one(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
+        print_note(text)
+    show_result(result, output, lambda: f"training set {result['id']}: {result['rows']:,} rows")
 
 
-@sets.command("list")
+@sets_app.command("list")
 def list_sets(output: OutputOption = Output.table) -> None:
     """List training sets, newest first."""
     columns: Columns[TrainingSetRecord] = {
@@ -167,14 +167,14 @@ def list_sets(output: OutputOption = Output.table) -> None:
 IdArgument = Annotated[str, typer.Argument(help="The training set's id, or a unique prefix.")]
 
 
-@sets.command()
+@sets_app.command()
 def show(id: IdArgument, output: OutputOption = Output.table) -> None:
     """Show the inputs and location of a training set."""
     data = current_client().training_set(id)
-    show_one(data, output, lambda: as_yaml(data))
+    show_result(data, output, lambda: format_yaml(data))
 
 
-@sets.command()
+@sets_app.command()
 def rebuild(
     id: IdArgument,
     out: Annotated[
@@ -188,7 +188,7 @@ def rebuild(
     different.
     """
     result = current_client().rebuild_set(id, out or "")
-    show_one(result, output, lambda: f"{result['answer']}: {result['why']}")
+    show_result(result, output, lambda: f"{result['answer']}: {result['why']}")
     if result["answer"] != "bit-equal":
         raise typer.Exit(1)
 

@@ -14,7 +14,7 @@ from tondo.app.terminal.output import (
     align_columns,
     format_count,
     format_short_time,
-    show_one,
+    show_result,
 )
 from tondo.app.times import format_time
 
@@ -25,9 +25,19 @@ if TYPE_CHECKING:
         LatestStatistics,
     )
 
-_BARS = "▁▂▃▄▅▆▇█"
+_SPARKLINE_CHARS = "▁▂▃▄▅▆▇█"
 _MAX_VALUE_CHARS = 24
-_HEADER = ["FEATURE", "TYPE", "MISSING", "DISTINCT", "MIN", "MEDIAN", "MEAN", "MAX", "DISTRIBUTION"]
+_TABLE_HEADER = [
+    "FEATURE",
+    "TYPE",
+    "MISSING",
+    "DISTINCT",
+    "MIN",
+    "MEDIAN",
+    "MEAN",
+    "MAX",
+    "DISTRIBUTION",
+]
 
 
 def stats(
@@ -44,7 +54,7 @@ def stats(
 ) -> None:
     """Compute and store statistics of a view's features."""
     result = current_client().stats(view, since=since, until=until, rows=rows)
-    show_one(result, output, lambda: format_statistics(result))
+    show_result(result, output, lambda: format_statistics(result))
 
 
 def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
@@ -60,7 +70,9 @@ def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:
         "" if statistics.get("current", True) else "; the view's definition has changed since then"
     )
     title = f"{title}; computed {format_short_time(statistics['at'])}{stale_note}"
-    return "\n".join([title, *align_columns([_HEADER, *map(_format_row, statistics["features"])])])
+    return "\n".join(
+        [title, *align_columns([_TABLE_HEADER, *map(_format_row, statistics["features"])])]
+    )
 
 
 def _format_row(feature: FeatureValueStatistics) -> list[str]:
@@ -120,4 +132,6 @@ def _format_value(value: str | bool) -> str:
 def render_sparkline(counts: Sequence[int]) -> str:
     """Renders counts as a sparkline. Zero counts are rendered as spaces."""
     max_count = max(counts)
-    return "".join(_BARS[-(-8 * count // max_count) - 1] if count else " " for count in counts)
+    return "".join(
+        _SPARKLINE_CHARS[-(-8 * count // max_count) - 1] if count else " " for count in counts
+    )

@@ -52,7 +52,7 @@ def materialize(
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = parse_cutoff(platform.clock, request.until) if request.until else None
-    return online.bring_online(platform, view, until, advance)
+    return online.materialize_with_older_versions(platform, view, until, advance)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
@@ -82,7 +82,7 @@ def read_values(platform: Platform, who: Identity, request: Values) -> OnlineVal
         plan = resolve_caller_plan(platform, who, library, request.features)
         parse_row = parse_request_row if request.text else validate_request_row
         row = parse_row(plan, request.keys, request.request)
-    values = online.get_online(platform, plan, row, timestamp, request.explain)
+    values = online.read_online_features(platform, plan, row, timestamp, request.explain)
     remarks = [
         f"key {name} is missing: features that depend on it are absent"
         for name in plan.key_columns.keys() - request.keys.keys()

@@ -22,13 +22,17 @@ from tondo.app.data.service.caller_features import (
     check_readable,
     resolve_caller_plan,
 )
-from tondo.app.data.service.visibility import record_set_creator, visible_set, visible_sets
+from tondo.app.data.service.visibility import (
+    get_visible_training_set,
+    record_training_set_creator,
+    visible_training_sets,
+)
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
-from tondo.app.operations.requests import Definitions, OutputType, Written, parse_optional_time
-from tondo.app.times import parse_time, read_as_of, read_duration
+from tondo.app.operations.requests import DefinitionsField, OutputType, Written, parse_optional_time
+from tondo.app.times import parse_as_of, parse_duration, parse_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.dated_spine import DateRange
@@ -61,7 +65,7 @@ class Rows(BaseModel):
     label_id: Annotated[str | None, Field(alias="labelId")] = None
     unlabelled: Literal["null", "drop"] = "null"
     as_of: Annotated[str | None, Field(alias="asOf")] = None
-    definitions: Definitions = []
+    definitions: DefinitionsField = []
 
 
 class Join(Rows):
@@ -102,7 +106,7 @@ def create_set(
         plan, options = _plan_join(platform, who, request)
         splits = _parse_splits(tuple(plan.key_columns), request)
     training_set = retrieval.create_set(platform, plan, options, splits, advance)
-    record_set_creator(platform, who, training_set["id"])
+    record_training_set_creator(platform, who, training_set["id"])
     return training_set
 
 
@@ -111,7 +115,7 @@ def rebuild_set(
     platform: Platform, who: Identity, id: str, advance: ProgressCallback, out: NewFile
 ) -> RebuiltTrainingSet:
     """Rebuilds a training set and compares it with the original."""
-    id = visible_set(platform, who, id).id
+    id = get_visible_training_set(platform, who, id).id
     return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
 
 
@@ -128,7 +132,7 @@ def _plan_join(
         inclusive=request.inclusive,
         label=_resolve_label(platform, identity, library, plan, request),
         drop=request.unlabelled == "drop",
-        as_of=None if request.as_of is None else read_as_of(request.as_of),
+        as_of=None if request.as_of is None else parse_as_of(request.as_of),
         format=request.written.format,
     )
     return plan, options
@@ -159,7 +163,7 @@ def _resolve_label(
         if not request.definitions:
             with platform.catalog() as catalog:
                 check_readable(catalog, identity, {f"Source/{source}"})
-    horizon = read_duration(request.within or _DEFAULT_LABEL_HORIZON)
+    horizon = parse_duration(request.within or _DEFAULT_LABEL_HORIZON)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())
     return retrieval.resolve_label(library, plan, ref, horizon, names, bool(request.label_id))
@@ -176,7 +180,7 @@ def _resolve_spine(request: Rows) -> Path | DateRange:
         return Path(request.rows)
     if request.since is None or request.until is None:
         raise Usage("no rows to join", "Pass a file of rows, or a time range (from and until).")
-    step = None if request.every is None else read_duration(request.every)
+    step = None if request.every is None else parse_duration(request.every)
     zone = request.written.format.zone
     dates = DateRange(parse_time(request.since, zone), parse_time(request.until, zone), step)
     dates.times()
@@ -213,10 +217,10 @@ def _parse_splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
 def list_sets(platform: Platform, who: Identity) -> list[TrainingSetRecord]:
     """Lists the training sets in the caller's projects, newest first."""
-    return [retrieval.training_set_record(each) for each in visible_sets(platform, who)]
+    return [retrieval.training_set_record(each) for each in visible_training_sets(platform, who)]
 
 
 @operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
 def show_set(platform: Platform, who: Identity, id: str) -> TrainingSetRecord:
     """Returns a training set's inputs and location. Accepts an id or a unique prefix."""
-    return retrieval.training_set_record(visible_set(platform, who, id))
+    return retrieval.training_set_record(get_visible_training_set(platform, who, id))

@@ -7,20 +7,20 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.names import TABLE
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, PublishedTable, TableSnapshot
 from tondo.app.data.service import lake
 from tondo.app.data.service.caller_features import build_caller_library
-from tondo.app.data.service.published_tables import PublishedTables
+from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.data.service.visibility import table_filter
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import batch_table
+from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.project_lookup import ESCAPED_SLASH
-from tondo.app.operations.requests import Definitions
+from tondo.app.operations.requests import DefinitionsField
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -33,27 +33,27 @@ class Maintenance(BaseModel):
     dry_run: Annotated[
         bool, Field(alias="dryRun", description="Report the changes without applying them.")
     ] = False
-    definitions: Definitions = []
+    definitions: DefinitionsField = []
 
 
 @operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
 def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
     """Lists the tables in the caller's projects, with their sizes and snapshot counts."""
     is_visible = table_filter(platform, who)
-    return [row for row in lake.tables(platform) if is_visible(row["table"])]
+    return [row for row in lake.list_tables(platform) if is_visible(row["table"])]
 
 
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first."""
     caller_platform, table = scope_to_caller(platform, who), table.replace(ESCAPED_SLASH, "/")
-    table = batch_table(platform, caller_platform.project, table) or table
-    if who.may(Role.VIEWER, EVERYWHERE):
-        return lake.history(platform, caller_platform.called(TABLE, table))
+    table = resolve_batch_table(platform, caller_platform.project, table) or table
+    if who.may(Role.VIEWER, ALL_PROJECTS):
+        return lake.table_history(platform, caller_platform.resolve_name(TABLE, table))
     with suppress(BadInput, NotFound):  # their messages can name other projects' tables
-        name = caller_platform.called(TABLE, table)
+        name = caller_platform.resolve_name(TABLE, table)
         if table_filter(platform, who)(name):
-            return lake.history(platform, name)
+            return lake.table_history(platform, name)
     raise NotFound(f"table {table!r} not found", "List the tables: tondo lake list")
 
 
@@ -70,4 +70,4 @@ def maintain(
 def publish(platform: Platform, advance: ProgressCallback) -> list[PublishedTable]:
     """Publishes the lake's tables to the external catalog."""
     advance("publish", 0, 0)
-    return PublishedTables(platform).update()
+    return ExternalCatalogSync(platform).update()

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.data.results.loading import FilePreview, IngestResult
 from tondo.app.data.service.caller_features import build_caller_library
 from tondo.app.data.service.ingest import ingest_source
@@ -16,8 +16,8 @@ from tondo.app.errors import BadInput, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, file_field, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
-from tondo.app.operations.requests import Definitions, Written
-from tondo.app.times import read_span
+from tondo.app.operations.requests import DefinitionsField, Written
+from tondo.app.times import parse_time_range
 from tondo.features.offline.ingest import ALL_TIME
 from tondo.features.system.progress import ProgressCallback
 
@@ -31,7 +31,7 @@ class Preview(BaseModel):
     written: Written = Written()
     source: str | None = None
     limit: Annotated[int, Field(ge=1, le=100, description="The number of rows to show.")] = 3
-    definitions: Definitions = []
+    definitions: DefinitionsField = []
 
 
 class Ingest(BaseModel):
@@ -49,7 +49,7 @@ class Ingest(BaseModel):
     again: bool = False
     replace: str | None = None
     sync: list[str] = []
-    definitions: Definitions = []
+    definitions: DefinitionsField = []
 
 
 @operation("POST", "/previews", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -60,7 +60,7 @@ def preview(
     advance("read", 0, 0)
     source = None
     if request.source is not None:
-        name = scope_to_caller(platform, who).called("Source", request.source)
+        name = scope_to_caller(platform, who).resolve_name("Source", request.source)
         if not request.definitions:
             require_visible(who, platform, {"source": name})
         source = build_caller_library(platform, who, request.definitions).source(name)
@@ -73,11 +73,11 @@ def ingest(
 ) -> IngestResult:
     """Loads rows into a source's lake table."""
     if request.definitions:  # custom definitions could point the source at any table
-        require_role(who, Role.OPERATOR, EVERYWHERE)
+        require_role(who, Role.OPERATOR, ALL_PROJECTS)
     with usage():
         replace_range = ALL_TIME if request.replace == "all" else None
         if request.replace not in (None, "all"):
-            replace_range = read_span(str(request.replace))
+            replace_range = parse_time_range(str(request.replace))
         if request.sync and (replace_range or request.stream or request.again):
             raise BadInput(
                 "sync cannot be combined with replace, stream or again", "Pass only sync."

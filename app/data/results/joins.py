@@ -62,12 +62,12 @@ class CreatedTrainingSet(TrainingSetRecord):
     remarks: list[str]
 
 
-RebuildAnswer = Literal["bit-equal", "erased", "gone", "different"]
+RebuildOutcome = Literal["bit-equal", "erased", "gone", "different"]
 
 
 class RebuiltTrainingSet(TypedDict):
     """The result of rebuilding a training set. ``gone`` means an input no longer exists."""
 
     id: str
-    answer: RebuildAnswer
+    answer: RebuildOutcome
     why: str

@@ -7,17 +7,17 @@ from typing import Any
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.definitions import build_library
-from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
-from tondo.app.operations.reach import ChangePermissions
 from tondo.app.projects.service.permissions import resolve_resources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.definitions.resolution import service_of
+from tondo.features.definitions.resolution import to_feature_service
 
 
 def build_caller_library(platform: Platform, identity: Identity, definitions: list[Any]) -> Library:
@@ -38,14 +38,14 @@ def resolve_caller_plan(
     """Resolves features to a plan. Features the caller cannot read are reported as not found."""
     with mask_not_found(identity, "Features", features):
         refs = scope_to_caller(platform, identity).resolve_features(features)
-        service = service_of(library, refs)
+        service = to_feature_service(library, refs)
         if is_applied:
             services = () if ":" in refs else (f"FeatureService/{refs}",)
             with platform.catalog() as catalog:
                 check_readable(
                     catalog,
                     identity,
-                    {*services, *dependencies_of(resource_from_definition(service))},
+                    {*services, *direct_dependencies(resource_from_definition(service))},
                 )
         return resolve(library, service)
 

@@ -8,26 +8,26 @@ from typing import TYPE_CHECKING
 
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
-from tondo.features.offline.empty_features import names_with_verb
-from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.empty_features import format_names_with_verb
+from tondo.features.offline.load_review import format_row_count
+from tondo.features.offline.maintenance import EXPIRED
 from tondo.features.offline.spine import spine_parts
-from tondo.features.offline.upkeep import EXPIRED
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import MaintainedLake
+    from tondo.features.offline.maintenance import MaintainedLake
 
 
 _NEVER = 1 << 62
 
 
-def expired_join_remarks(
+def expired_join_warnings(
     platform: Platform,
     plan: ServicePlan,
     spine: Path,
@@ -42,13 +42,13 @@ def expired_join_remarks(
     ) -> Iterator[str]:
         counts = dict.fromkeys(earliest_times, 0)
         for part in spine_parts(spine, plan, time_column):
-            times = micros(spine_column(part, time_column, "time").drop_null())
+            times = to_micros_array(spine_column(part, time_column, "time").drop_null())
             for name, start in earliest_times.items():
                 counts[name] += int((times < start).sum())
         if names := [name for name, count in counts.items() if count]:
             yield (
                 f"{_incomplete_message(source, cutoff, names)} in "
-                f"{rows_text(max(counts.values()))}. "
+                f"{format_row_count(max(counts.values()))}. "
                 f"{_remedy_hint(source, earliest_times.values())}"
             )
 
@@ -68,7 +68,7 @@ def expired_join_remarks(
         yield from source_warnings(label_source, cutoff, {"the label": cutoff})
 
 
-def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
+def expired_view_warnings(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
     """Yields a warning if a view's values at time ``at`` (UTC µs) depend on expired rows."""
     if (cutoff := _retention_cutoff(platform.lake(), view.source, None)) is not None:
         earliest_times = _earliest_complete_times(view, cutoff)
@@ -101,7 +101,7 @@ def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> di
     for name, aggregation in view.aggregations.items():
         start = _NEVER  # possible once keep= has been removed from the source
         if (window := aggregation.window) is not None:
-            hop = hop_of(window, view.hop)
+            hop = resolve_hop(window, view.hop)
             start = -(-cutoff // hop) * hop + window + lag
         earliest_times[f"{view.name}:{name}"] = start
     return earliest_times
@@ -110,7 +110,7 @@ def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> di
 def _incomplete_message(source: Source, cutoff: int, names: list[str]) -> str:
     return (
         f"retention (keep=) deleted the rows in {source.table} before {format_time(cutoff)}, "
-        f"so {names_with_verb(names)} incomplete"
+        f"so {format_names_with_verb(names)} incomplete"
     )
 
 

@@ -13,9 +13,9 @@ import pyarrow.compute as pc
 
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.large_work import ingest_files
-from tondo.app.data.service.load_lock import id_lock, load_lock
+from tondo.app.data.service.load_lock import project_ingest_lock, table_ingest_lock
 from tondo.app.data.service.online import outdated_views, views_to_materialize
-from tondo.app.data.service.shared_tables import other_readers
+from tondo.app.data.service.shared_tables import other_column_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
 from tondo.app.errors import BadInput
@@ -29,7 +29,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.language.expressions import fits_int64
 from tondo.features.language.values import validate_value
-from tondo.features.offline.column_history import missing_ids, missing_values
+from tondo.features.offline.column_history import missing_id_remarks, missing_value_remarks
 from tondo.features.offline.comparison import overlap_remarks, reload_remarks
 from tondo.features.offline.empty_facts import stale_value_remarks
 from tondo.features.offline.ingest import (
@@ -41,20 +41,20 @@ from tondo.features.offline.ingest import (
     range_conditions,
     replace_range,
 )
-from tondo.features.offline.lake import Condition, source_table, with_table_schema
-from tondo.features.offline.load_review import LoadReader, added_rows, review
+from tondo.features.offline.lake import Condition, source_table_spec, with_table_schema
+from tondo.features.offline.load_review import LoadReader, added_rows_reader, review_loaded_rows
 from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.offline.text_constants import rule_constant_remarks
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.inputs.fields import field, read_fields
+from tondo.serving.inputs.fields import compile_field, read_fields
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import MaintainedLake
+    from tondo.features.offline.maintenance import MaintainedLake
 
 
 class _LoadOptions(TypedDict):
@@ -90,9 +90,9 @@ def ingest_source(
     ``toMaterialize`` lists the online views that lack the new rows. Raises Conflict if the sync is
     ambiguous or the project's quota would be exceeded.
     """
-    source = library.source(platform.called("Source", name))
+    source = library.source(platform.resolve_name("Source", name))
     required_columns = _required_columns(library, source)
-    quota = StorageQuota.of_resource(platform, "Source", source.name)
+    quota = StorageQuota.for_resource(platform, "Source", source.name)
     options: _LoadOptions = {
         "clock": platform.clock,
         "progress": advance,
@@ -100,7 +100,7 @@ def ingest_source(
         "format": format,
         "needed": required_columns,
     }
-    with load_lock(quota):
+    with project_ingest_lock(quota):
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, required_columns)
         sync_warnings: Sequence[str] = ()
@@ -112,20 +112,20 @@ def ingest_source(
             span, again = ALL_TIME if action == "replace" else None, action == "update"
         if files:
             quota.check_ingest(source, files, span, again, format=format, needed=required_columns)
-        with id_lock(platform, source):
+        with table_ingest_lock(platform, source):
             if not files:
                 snapshot = platform.lake().describe(source.table).snapshot
                 report = IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
             elif span is None:
                 report = ingest_files(platform, source, files, again=again, **options)
             else:
-                readers = other_readers(platform, source)
+                readers = other_column_readers(platform, source)
                 report = replace_range(
                     platform.lake(), source, files, span, readers=readers, **options
                 )
     result = _ingest_result(report, source)
-    has_multiple_files = len(data_files(files)) > 1 if files else False
-    load_warnings = _load_warnings(
+    has_multiple_files = len(list_data_files(files)) > 1 if files else False
+    load_warnings = _ingest_warnings(
         platform, library, source, report, span, again, has_multiple_files
     )
     result["remarks"] += [*sync_warnings, *load_warnings]
@@ -158,7 +158,7 @@ def _prepare_sync(
     typed_source, typed_files, _ = open_rows(
         lake, source, files, options["format"], options["needed"]
     )
-    lake.create(source_table(typed_source))
+    lake.create(source_table_spec(typed_source))
     validator = RowValidator(typed_source, clock.now() + tolerance, tolerance)
     plan = plan_sync(
         lake, validator, typed_files, command, has_keys=bool(_source_views(library, source))
@@ -170,7 +170,7 @@ def _source_views(library: Library, source: Source) -> list[FeatureView]:
     return [view for view in library.views() if view.source.name == source.name]
 
 
-def _load_warnings(
+def _ingest_warnings(
     platform: Platform,
     library: Library,
     source: Source,
@@ -187,10 +187,12 @@ def _load_warnings(
     previous_snapshot = dict(zip(snapshot_ids[1:], snapshot_ids, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
         where = range_conditions(source, replace_range) if replace_range else ()
-        read_new_rows = added_rows(lake, source.table, previous_snapshot, report.snapshot, where)
+        read_new_rows = added_rows_reader(
+            lake, source.table, previous_snapshot, report.snapshot, where
+        )
         typed_source = with_table_schema(source, lake)
-        warnings = list(review(read_new_rows, typed_source, views))
-        warnings += missing_ids(typed_source, lake, report.snapshot)
+        warnings = list(review_loaded_rows(read_new_rows, typed_source, views))
+        warnings += missing_id_remarks(typed_source, lake, report.snapshot)
         warnings += rule_constant_remarks(typed_source, read_new_rows, report.broken_rules, lake)
         warnings += _shared_table_warnings(library, source)
         if not source.has_facts:
@@ -198,7 +200,9 @@ def _load_warnings(
                 n for v in views for each in v.aggregations.values() for n in each.columns()
             }
             columns = [name for name in typed_source.given_columns if name in aggregated_columns]
-            warnings += missing_values(read_new_rows, typed_source, columns, lake, report.snapshot)
+            warnings += missing_value_remarks(
+                read_new_rows, typed_source, columns, lake, report.snapshot
+            )
         # Views only read the latest fact per key, so duplicate facts are harmless.
         if has_multiple_files and not (
             source.id_columns or is_reload or (source.has_facts and views)
@@ -209,13 +213,13 @@ def _load_warnings(
             pc.any(rows[before_image_column]).as_py()
             for rows in read_new_rows([before_image_column])
         ):
-            read_all_rows = added_rows(lake, source.table, None, report.snapshot)
+            read_all_rows = added_rows_reader(lake, source.table, None, report.snapshot)
             warnings += before_image_remarks(read_all_rows, typed_source, views)
         if not previous_snapshot or replace_range:
             return warnings
 
         def previous_rows_reader(where: Sequence[Condition] = ()) -> LoadReader:
-            return added_rows(lake, source.table, None, previous_snapshot, where)
+            return added_rows_reader(lake, source.table, None, previous_snapshot, where)
 
         with lake.reading(source.table, previous_snapshot):
             if source.has_facts:
@@ -260,7 +264,7 @@ def parse_request_row(
     )
     row: dict[str, Any] = {}
     for kind, raw_values, dtypes in field_groups:
-        _reject_unknown(kind, raw_values, dtypes, plan.name)
+        _reject_unknown_fields(kind, raw_values, dtypes, plan.name)
         row |= {n: parse_typed_value(n, t, dtypes[n]) for n, t in raw_values.items()}
     return row
 
@@ -278,12 +282,12 @@ def validate_request_row(
 def _validate_fields(
     kind: str, values: Mapping[str, Any], dtypes: Mapping[str, DType], service: str
 ) -> dict[str, Any]:
-    _reject_unknown(kind, values, dtypes, service)
-    expected_fields = [field(name, dtypes[name]) for name in values]
+    _reject_unknown_fields(kind, values, dtypes, service)
+    expected_fields = [compile_field(name, dtypes[name]) for name in values]
     return read_fields(expected_fields, to_json_values(values), kind)
 
 
-def _reject_unknown(
+def _reject_unknown_fields(
     kind: str, names: Iterable[str], dtypes: Mapping[str, DType], service: str
 ) -> None:
     for name in names:
@@ -340,7 +344,7 @@ def parse_typed_value(name: str, text: str, dtype: str) -> Any:
     try:
         if dtype.startswith("list<"):
             return validate_value(name, orjson.loads(text), dtype)
-        return _PARSERS[dtype](text)
+        return _PARSER_BY_DTYPE[dtype](text)
     except KeyError:
         raise BadInput(
             f"cannot pass {name} on the command line: type {dtype} is not supported"
@@ -362,7 +366,7 @@ def _parse_int(text: str) -> int:
     raise ValueError(text)
 
 
-_PARSERS: Mapping[str, Callable[[str], Any]] = {
+_PARSER_BY_DTYPE: Mapping[str, Callable[[str], Any]] = {
     "str": str,
     "int": _parse_int,
     "float": float,

@@ -11,22 +11,22 @@ from tondo.app.quotas.service.data_usage import quota_pinned_snapshots
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
-from tondo.features.offline.lake import Snapshot, unknown_table
-from tondo.features.offline.training_set import RECORD_FILE, load_training_set
-from tondo.features.offline.upkeep import (
+from tondo.features.offline.lake import Snapshot, table_not_found_error
+from tondo.features.offline.maintenance import (
     MaintenanceResult,
     Retention,
     RetentionRules,
     maintain_table,
     plan_retention,
 )
+from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 _EXCHANGE_RETENTION = 7 * DAY
 
 
-def tables(platform: Platform) -> list[ListedTable]:
+def list_tables(platform: Platform) -> list[ListedTable]:
     """Lists the lake's tables with their sizes and snapshot counts."""
     if not platform.has_lake:
         return []
@@ -34,10 +34,10 @@ def tables(platform: Platform) -> list[ListedTable]:
     return [_summarize_table(name, lake.history(name).snapshots) for name in lake.tables()]
 
 
-def history(platform: Platform, name: str) -> list[TableSnapshot]:
+def table_history(platform: Platform, name: str) -> list[TableSnapshot]:
     """Lists a table's snapshots, newest first. Raises NotFound, suggesting similar names."""
     if not platform.has_lake:
-        raise unknown_table(name, ())
+        raise table_not_found_error(name, ())
     return [
         {
             "snapshot": snapshot.id,
@@ -74,14 +74,16 @@ def maintain(
         SpoolCommitter(platform.home.spool, LakePredictions(lake)).commit()
     names = lake.tables()
     if only is not None and only not in names:
-        raise unknown_table(only, names)
+        raise table_not_found_error(only, names)
     results, row_retention = list[MaintainedTable](), RowRetention(platform, library)
     settings = platform.settings.lake
     retention = Retention(settings.snapshots_h * HOUR, settings.days * DAY)
     targets = [name for name in names if only in (None, name)]
     for index, name in enumerate(targets):
         advance(name, index, len(targets))
-        rules = RetentionRules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
+        rules = RetentionRules(
+            retention, settings.unfinished_h * HOUR, *row_retention.for_table(name)
+        )
         if is_trial:
             retention_plan = plan_retention(
                 lake.history(name), rules.retention, pinned_snapshots, now

@@ -15,18 +15,18 @@ from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,
     JoinReport,
-    local_join,
-    rows_to_join,
+    count_join_rows,
+    create_local_join,
     snapshots_as_of,
     thread_runner,
 )
-from tondo.features.offline.staged_join import Runner
-from tondo.features.reading.files import data_files
+from tondo.features.offline.staged_join import StageRunner
+from tondo.features.reading.files import list_data_files
 from tondo.features.system.progress import ProgressCallback
 
 LARGE_ROWS = 1_000_000
 """The minimum row count for running a job on the cluster."""
-_ROW_BYTES = 100
+_ESTIMATED_ROW_BYTES = 100
 """The assumed row size, for estimating a row count from a file size."""
 
 
@@ -35,8 +35,8 @@ def ingest_files(
 ) -> IngestReport:
     """Loads files into a source's table. ``options`` are passed to ``ingest``."""
     cluster = platform.cluster()
-    size = sum(file.path.stat().st_size for file in data_files(files))
-    if cluster is None or size < LARGE_ROWS * _ROW_BYTES:
+    size = sum(file.path.stat().st_size for file in list_data_files(files))
+    if cluster is None or size < LARGE_ROWS * _ESTIMATED_ROW_BYTES:
         return ingest(platform.lake(), source, files, **options)
     connect(cluster)
     from tondo.features.on_ray import ingest_on_ray
@@ -52,13 +52,13 @@ def create_join(
 ) -> Join:
     """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
     cluster, lake = platform.cluster(), platform.lake()
-    join_locally = local_join(lake, on_progress, as_of)
+    join_locally = create_local_join(lake, on_progress, as_of)
     if cluster is None:
         return join_locally
     join_on_cluster = _cluster_join(cluster, platform, on_progress)
 
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
-        if rows_to_join(plan, lake, spine) < LARGE_ROWS:
+        if count_join_rows(plan, lake, spine) < LARGE_ROWS:
             return join_locally(plan, spine, out, **options)
         if as_of is not None:
             options["snapshots"] = snapshots_as_of(plan, lake, as_of)
@@ -82,7 +82,7 @@ def _cluster_join(
 
 def select_runner(
     platform: Platform, job: str, row_count: int, on_progress: ProgressCallback
-) -> tuple[Runner, str]:
+) -> tuple[StageRunner, str]:
     """Returns the task runner for a job of this size, and the URL for intermediate files.
 
     The URL is empty if all tasks can use the local disk.

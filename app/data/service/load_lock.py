@@ -12,14 +12,14 @@ from tondo.features.definitions.sources import Source
 
 
 @contextmanager
-def load_lock(quota: StorageQuota) -> Iterator[None]:
+def project_ingest_lock(quota: StorageQuota) -> Iterator[None]:
     """Serializes a project's loads. Hold this lock from the quota check until the commit."""
     with _file_lock(quota.platform, quota.project) if quota.quotas else nullcontext():
         yield
 
 
 @contextmanager
-def id_lock(platform: Platform, source: Source) -> Iterator[None]:
+def table_ingest_lock(platform: Platform, source: Source) -> Iterator[None]:
     """Serializes loads into a source's table if the source has event ids or unique columns."""
     with (
         _file_lock(platform, f"@{source.table}")

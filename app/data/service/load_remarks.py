@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from tondo.app.data.results.loading import IngestResult
 
 
-def skipped_column_remarks(columns: Mapping[str, str]) -> list[str]:
+def skipped_column_warnings(columns: Mapping[str, str]) -> list[str]:
     """Describes the skipped columns, with one line per reason."""
     columns_by_reason: dict[str, list[str]] = {}
     for name, reason in columns.items():
@@ -17,7 +17,7 @@ def skipped_column_remarks(columns: Mapping[str, str]) -> list[str]:
     return [f"skipped {', '.join(names)}: {reason}" for reason, names in columns_by_reason.items()]
 
 
-def rejection_remarks(result: IngestResult) -> Iterator[str]:
+def rejection_warnings(result: IngestResult) -> Iterator[str]:
     """Yields a warning if a load sent rows to the dead-letter table."""
     broken_rules = result.get("brokenRules", {})
     counts = {

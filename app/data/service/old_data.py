@@ -7,7 +7,7 @@ from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
-from tondo.features.offline.empty_features import names_with_verb, outdated_features
+from tondo.features.offline.empty_features import format_names_with_verb, outdated_features
 from tondo.features.offline.lake import Lake
 
 
@@ -29,7 +29,7 @@ def stale_data_warnings(
     age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _format_age(age)
     return [
         f"The newest event of {view.source.name} is {age_text} old ({format_time(newest_at)}), so "
-        f"{names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
+        f"{format_names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
         f"{view.entity.name}. "
         "Load newer rows and materialize again. To serve historical data instead, set "
         'clock="replay" in the feature service.'

@@ -16,10 +16,15 @@ import pyarrow as pa
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
-from tondo.app.data.service.expired_rows import expired_view_remarks
+from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
-from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor, stream_actors
+from tondo.app.installation.actor_names import (
+    EVENT_WRITER_NAME,
+    PREDICTION_WRITER_NAME,
+    stream_actor_name,
+    stream_actor_names,
+)
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import get_running_actor, open_local_processors
@@ -27,10 +32,10 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.join import read_snapshots
+from tondo.features.offline.join import resolve_snapshots
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.staged_join import Runner
-from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.staged_join import StageRunner
+from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
 from tondo.features.online.cell_errors import CellErrors
@@ -47,14 +52,14 @@ from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import MaintainedLake
+    from tondo.features.offline.maintenance import MaintainedLake
     from tondo.features.online.store import OnlineStore
     from tondo.features.stream.processor import StreamProcessor
 
 _WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
 
 
-def bring_online(
+def materialize_with_older_versions(
     platform: Platform, ref: str, until: int | None, on_progress: ProgressCallback
 ) -> MaterializeResult:
     """Materializes a view and any of its older definitions that are still in use.
@@ -64,7 +69,7 @@ def bring_online(
     unknown view or fingerprint, and BadInput for an unused definition.
     """
     main_view, *older_views = _resolve_views(
-        platform.active_definitions(), platform.called(VIEW, ref)
+        platform.active_definitions(), platform.resolve_name(VIEW, ref)
     )
     for source in _input_sources(main_view.source):
         wait_for_history(
@@ -78,9 +83,9 @@ def bring_online(
     warnings = [
         *warnings,
         *result.get("remarks", ()),
-        *stored_remarks([main_view], platform.lake()),
+        *stored_data_remarks([main_view], platform.lake()),
     ]
-    warnings += expired_view_remarks(platform, main_view, cutoff)
+    warnings += expired_view_warnings(platform, main_view, cutoff)
     warnings += view_constant_remarks(main_view, platform.lake())
     if older_results:
         result["kept"] = list(older_results)
@@ -198,7 +203,7 @@ def _materialize(
     return result
 
 
-def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> Runner:
+def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> StageRunner:
     """Returns a runner that executes materialization tasks on the cluster."""
     connect(cluster)
     from tondo.features.on_ray.runner import RayRunner
@@ -245,7 +250,7 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
     return []
 
 
-def get_online(
+def read_online_features(
     platform: Platform,
     plan: ServicePlan,
     row: Mapping[str, Any],
@@ -283,7 +288,7 @@ def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[s
     return []
 
 
-def stale_service_remarks(platform: Platform, service: str) -> list[str]:
+def stale_service_warnings(platform: Platform, service: str) -> list[str]:
     """Returns warnings for a service's online views whose data is older than their windows."""
     library, store, warnings = platform.library(), platform.online(), list[str]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
@@ -300,15 +305,15 @@ def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
 
     Returns the row count per stream or table. Does nothing if the platform is not running.
     """
-    from tondo.serving.on_ray import flush_predictions, quiet
+    from tondo.serving.on_ray import flush_predictions, quiet_serve_logs
 
     cluster = platform.cluster()
     if cluster is None:
         return {}
     ray = connect(cluster)
-    quiet()
+    quiet_serve_logs()
     flush_predictions(platform.settings.serving.places)
-    workers = dict.fromkeys(name for each in library.sources() for name in stream_actors(each))
+    workers = dict.fromkeys(name for each in library.sources() for name in stream_actor_names(each))
     writers = prediction_writers(ray)
     result_refs = [get_running_actor(ray, name).commit.remote() for name in writers]
     result_refs += [get_running_actor(ray, name).land.remote() for name in workers]
@@ -320,7 +325,12 @@ def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:
 
 def prediction_writers(ray: Any) -> list[str]:
     """Returns the names of the actors that commit predictions, one per spool disk."""
-    return sorted({PREDICTIONS, *(n for n in actor_names(ray) if n.startswith(PREDICTIONS))})
+    return sorted(
+        {
+            PREDICTION_WRITER_NAME,
+            *(n for n in actor_names(ray) if n.startswith(PREDICTION_WRITER_NAME)),
+        }
+    )
 
 
 def wait_for_actors(ray: Any, result_refs: list[Any]) -> list[Any]:
@@ -345,9 +355,9 @@ def _flush_stream(cluster: Cluster, source: Source) -> int | None:
     if source.stream is None:
         return None
     ray = connect(cluster)
-    workers = [get_running_actor(ray, name) for name in stream_actors(source)]
+    workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
     if source.topic is None:
-        result_refs = [get_running_actor(ray, EVENTS).settled.remote(source.name)]
+        result_refs = [get_running_actor(ray, EVENT_WRITER_NAME).settled.remote(source.name)]
     else:
         result_refs = [worker.settled.remote() for worker in workers]
     watermark = min(wait_for_actors(ray, result_refs))
@@ -357,7 +367,7 @@ def _flush_stream(cluster: Cluster, source: Source) -> int | None:
 
 def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Version) -> None:
     ray = connect(cluster)
-    names = [stream_actor(str(view.source.stream), p) for p in range(version.partitions)]
+    names = [stream_actor_name(str(view.source.stream), p) for p in range(version.partitions)]
     wait_for_actors(
         ray, [get_running_actor(ray, n).start_head.remote(asdict(version)) for n in names]
     )
@@ -408,7 +418,7 @@ def _read_offline(
 ) -> OnlineValues:
     """Recomputes the feature values for ``query_time`` from the lake."""
     store = MemoryStore()
-    snapshots = read_snapshots(plan, lake)
+    snapshots = resolve_snapshots(plan, lake)
     for version, cells in _compute_tails(plan, lake, snapshots, row, query_time):
         store.write_tail(version, cells)
         store.publish(version)

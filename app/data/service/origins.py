@@ -14,7 +14,7 @@ import orjson
 
 from tondo.app.errors import DamagedData
 from tondo.features.offline.lake import MARK_PREFIX
-from tondo.features.system.files import atomic_write, unique_temporary
+from tondo.features.system.files import atomic_write, unique_temp_path
 
 CREATOR_PREFIX = "project."
 """The prefix of the marker files that record which projects created a training set."""
@@ -22,7 +22,7 @@ _ORIGIN_PREFIX = "origin."
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class RowLineage:
     """The lineage of copied rows: their source table and the model family that uses them.
 
     ``table`` is empty if the rows came from a file. ``columns`` maps the copy's column names to the
@@ -44,15 +44,15 @@ class Origin:
         return f"{_ORIGIN_PREFIX}{hashlib.sha256(text).hexdigest()[:12]}"
 
 
-def record_origin(folder: Path, origin: Origin) -> None:
+def record_origin(folder: Path, origin: RowLineage) -> None:
     """Adds an origin to the folder of a training set or run."""
     path = folder / f"{origin.name}.json"
     # Other processes may record the same origin concurrently.
-    with atomic_write(path, unique_temporary(path)) as temporary_path:
+    with atomic_write(path, unique_temp_path(path)) as temporary_path:
         temporary_path.write_bytes(orjson.dumps(origin.data()))
 
 
-def read_origins(folder: Path) -> list[Origin]:
+def read_origins(folder: Path) -> list[RowLineage]:
     """Reads the origins of a training set or run.
 
     Returns an empty list for data from older releases. Raises DamagedData if a file is corrupt.
@@ -60,13 +60,13 @@ def read_origins(folder: Path) -> list[Origin]:
     origins = []
     for path in sorted(folder.glob(f"{_ORIGIN_PREFIX}*.json")):
         try:
-            origins.append(Origin(**orjson.loads(path.read_bytes())))
+            origins.append(RowLineage(**orjson.loads(path.read_bytes())))
         except (orjson.JSONDecodeError, TypeError) as error:
             raise DamagedData(f"{path} is damaged: {error}", f"Remove {path}.") from None
     return origins
 
 
-def origin_summary_entry(origin: Origin) -> dict[str, str]:
+def origin_summary_entry(origin: RowLineage) -> dict[str, str]:
     """Encodes an origin as an entry for a table's snapshot summary.
 
     Later snapshots inherit the entry.
@@ -74,7 +74,7 @@ def origin_summary_entry(origin: Origin) -> dict[str, str]:
     return {f"{MARK_PREFIX}{origin.name}": orjson.dumps(origin.data()).decode()}
 
 
-def origins_from_summary(summary: Mapping[str, str]) -> list[Origin]:
+def origins_from_summary(summary: Mapping[str, str]) -> list[RowLineage]:
     """Decodes the origins stored in a table's snapshot summary."""
     origin_entries = (
         text
@@ -82,7 +82,7 @@ def origins_from_summary(summary: Mapping[str, str]) -> list[Origin]:
         if key.startswith(f"{MARK_PREFIX}{_ORIGIN_PREFIX}")
     )
     # The offsets of a stream named "origin" have the same prefix.
-    return [Origin(**orjson.loads(text)) for text in origin_entries if not text.isdigit()]
+    return [RowLineage(**orjson.loads(text)) for text in origin_entries if not text.isdigit()]
 
 
 def creator_projects(folder: Path) -> set[str]:

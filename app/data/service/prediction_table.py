@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from tondo.app.errors import NotFound
 from tondo.features.offline.lake import Lake, TableSpec
-from tondo.serving.prediction_logs.buffer import family_table
+from tondo.serving.prediction_logs.buffer import base_table_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class LakePredictions:
 
     lake: Lake
 
-    def has(self, table: str, digest: str) -> bool:
+    def has_batch(self, table: str, digest: str) -> bool:
         """Checks whether the batch with this digest is already in one of the family's tables."""
         for name in prediction_tables(self.lake, table):
             with suppress(NotFound):
@@ -61,4 +61,4 @@ def _column_types(schema: pa.Schema) -> dict[str, str]:
 def prediction_tables(lake: Lake, table: str) -> list[str]:
     """Lists a model family's prediction tables: ``table`` and its schema variants."""
     names = lake.tables()
-    return [name for name in names if table in (name, family_table(name))]
+    return [name for name in names if table in (name, base_table_name(name))]

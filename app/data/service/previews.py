@@ -10,9 +10,9 @@ from tondo.app.data.results.loading import FilePreview
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline.lake import with_table_schema
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview, suggested_rules, suggested_schema
 
@@ -21,7 +21,7 @@ def preview_file(
     platform: Platform, path: Path, format: Format, source: Source | None = None, row_limit: int = 3
 ) -> FilePreview:
     """Previews a file, or a folder's first file. Suggests a schema if no source provides one."""
-    files = data_files([path])
+    files = list_data_files([path])
     schema = None
     if source is not None:
         format = format.over(source.format)
@@ -50,5 +50,5 @@ def preview_file(
 def _to_json_value(value: Any) -> Any:
     """Makes a value JSON-serializable. Timestamps are formatted in UTC."""
     if isinstance(value, datetime) and value.tzinfo is not None:
-        return format_time(micros(value))
+        return format_time(to_epoch_micros(value))
     return value if isinstance(value, bool | float | int | list | str | None) else str(value)

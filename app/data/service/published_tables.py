@@ -7,14 +7,14 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 
 
-class PublishedTables:
+class ExternalCatalogSync:
     """Updates the external catalog configured in ``lake.catalog``."""
 
     def __init__(self, platform: Platform) -> None:
         if not platform.settings.lake.catalog:
             hint = "Set lake.catalog to the name of a catalog in .pyiceberg.yaml."
             raise BadInput("no catalog is configured for publishing tables", hint)
-        self._publisher = platform.publisher()
+        self._publisher = platform.table_publisher()
         self.has_run = False
         """Whether the last update completed, so that ``problem`` is current."""
 

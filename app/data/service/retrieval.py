@@ -9,15 +9,15 @@ from pathlib import Path
 from tondo.app.data.results.joins import (
     CreatedTrainingSet,
     JoinSummary,
-    RebuildAnswer,
+    RebuildOutcome,
     RebuiltTrainingSet,
     SplitByEntity,
     SplitByTime,
     TrainingSetRecord,
 )
-from tondo.app.data.service.expired_rows import expired_join_remarks
+from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join
-from tondo.app.data.service.origins import Origin, record_origin
+from tondo.app.data.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -27,27 +27,27 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
-from tondo.features.offline.empty_features import empty_feature_remarks, result_batches
+from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.label_remarks import horizon_remarks, label_remarks
 from tondo.features.offline.labels import Label, with_label, write_labeled_spine
-from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
+from tondo.features.offline.outputs import check_output, sibling_scratch_dir, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.split_remarks import split_remarks
 from tondo.features.offline.splits import EntitySplit, Split
-from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
+    list_training_sets,
     read_bad_values,
-    rebuild,
+    rebuild_training_set,
     staging_folder,
-    training_sets,
 )
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.files import data_file, omission_remarks
+from tondo.features.reading.column import ConversionWarnings
+from tondo.features.reading.files import data_file, skipped_file_warnings
 from tondo.features.reading.format import Format
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean, is_lake_table
@@ -80,14 +80,14 @@ def join(
     """Runs a point-in-time join, locally or on the cluster, and writes the result to ``out``."""
     check_output(out)
     run_join = create_join(platform, advance, options.as_of)
-    remarks = Remarks()
-    with scratch_beside(out) as folder:
+    remarks = ConversionWarnings()
+    with sibling_scratch_dir(out) as folder:
         spine, label_snapshots = _build_spine(platform, plan, options, folder, advance, remarks)
         report = run_join(
             plan, spine, out, time_column=options.time_column, inclusive=options.inclusive
         )
         snapshots = {**label_snapshots, **report.snapshots}
-        result_warnings = list(_join_remarks(platform, plan, options, spine, out, snapshots))
+        result_warnings = list(_join_warnings(platform, plan, options, spine, out, snapshots))
     return {
         "out": report.out,
         "rows": report.rows,
@@ -96,7 +96,7 @@ def join(
         "snapshots": snapshots,
         "asOf": None if options.as_of is None else format_time(options.as_of),
         "remarks": [
-            *remarks.texts(),
+            *remarks.messages(),
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *result_warnings,
         ],
@@ -109,14 +109,14 @@ def cast_spine_file(
     time_column: str,
     format: Format | None,
     output_path: Path,
-    remarks: Remarks,
+    remarks: ConversionWarnings,
 ) -> Path:
     """Converts a file to the plan's column types, and adds parsing warnings to ``remarks``.
 
     Returns ``output_path``, or ``file`` itself if it is a single Parquet or Arrow file without a
     ``format``.
     """
-    remarks.sentences += omission_remarks([file])
+    remarks.sentences += skipped_file_warnings([file])
     is_typed = file.is_file() and data_file(file).kind in ("parquet", "arrow")
     if is_typed and not (format and format.given()):
         return file
@@ -130,7 +130,7 @@ def _build_spine(
     options: JoinOptions,
     folder: Path,
     on_progress: ProgressCallback,
-    remarks: Remarks,
+    remarks: ConversionWarnings,
 ) -> tuple[Path, Mapping[str, int]]:
     """Builds the labeled spine. Returns its path and the snapshots used for the label."""
     spine, lake = options.spine, platform.lake()
@@ -205,7 +205,7 @@ def create_set(
     """Runs a point-in-time join and stores the result as a training set."""
     lake, folder = platform.lake(), platform.home.training_sets
     with staging_folder(folder) as scratch:
-        remarks = Remarks()
+        remarks = ConversionWarnings()
         spine, label_snapshots = _build_spine(platform, plan, options, scratch, advance, remarks)
         training_set = build_training_set(
             plan,
@@ -221,7 +221,7 @@ def create_set(
     record_origin(Path(training_set.folder), _label_origin(options.label))
     snapshots = {**label_snapshots, **training_set.snapshots}
     result_warnings = [
-        *_join_remarks(platform, plan, options, training_set.spine, training_set.path, snapshots),
+        *_join_warnings(platform, plan, options, training_set.spine, training_set.path, snapshots),
         *split_remarks(training_set, plan),
     ]
     value_warnings = bad_value_remarks(
@@ -229,11 +229,11 @@ def create_set(
     )
     return {
         **training_set_record(training_set),
-        "remarks": [*remarks.texts(), *value_warnings, *result_warnings],
+        "remarks": [*remarks.messages(), *value_warnings, *result_warnings],
     }
 
 
-def _join_remarks(
+def _join_warnings(
     platform: Platform,
     plan: ServicePlan,
     options: JoinOptions,
@@ -253,7 +253,9 @@ def _join_remarks(
         )
     string_keys = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
     if string_keys and not isinstance(options.spine, DateRange):
-        keys = (batch.select(string_keys) for batch in result_batches(result_path, string_keys))
+        keys = (
+            batch.select(string_keys) for batch in read_result_batches(result_path, string_keys)
+        )
         yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, DateRange) and all(v.view.source.has_facts for v in plan.views):
         yield (
@@ -271,31 +273,33 @@ def _join_remarks(
         elif not options.label.is_id:
             yield "With --inclusive, events at a row's timestamp count as features, not labels."
     label_source = None if options.label is None else options.label.source
-    yield from expired_join_remarks(
+    yield from expired_join_warnings(
         platform, plan, spine, options.time_column, snapshots, label_source
     )
     labeled_plan = plan if options.label is None else with_label(plan, options.label)
-    yield from stored_remarks(
+    yield from stored_data_remarks(
         (each.view for each in labeled_plan.views), platform.lake(), snapshots
     )
 
 
-def _label_origin(label: Label | None) -> Origin:
+def _label_origin(label: Label | None) -> RowLineage:
     """Returns the source table and columns that a training set's label was copied from."""
     if label is None:
-        return Origin()
+        return RowLineage()
     value = {label.name: label.column} if isinstance(label.column, str) else {}
-    return Origin(label.source.table, {name: name for name in label.on} | value)
+    return RowLineage(label.source.table, {name: name for name in label.on} | value)
 
 
 def list_sets(home: Home) -> list[TrainingSetRecord]:
     """Lists all training sets, newest first."""
-    return [training_set_record(training_set) for training_set in training_sets(home.training_sets)]
+    return [
+        training_set_record(training_set) for training_set in list_training_sets(home.training_sets)
+    ]
 
 
 def find_set(home: Home, set_id: str) -> TrainingSet:
     """Finds a training set by id or id prefix. Raises NotFound, or BadInput if ambiguous."""
-    all_sets = training_sets(home.training_sets)
+    all_sets = list_training_sets(home.training_sets)
     matches = [each for each in all_sets if set_id and each.id.startswith(set_id)]
     if len(matches) > 1:
         raise BadInput(
@@ -315,12 +319,14 @@ def rebuild_set(
     The ``answer`` field is ``bit-equal``, ``erased``, ``gone`` (missing input) or ``different``.
     """
     training_set = find_set(platform.home, id)
-    scratch = staging_folder(platform.home.training_sets) if out is None else scratch_beside(out)
-    outcome: RebuildAnswer
+    scratch = (
+        staging_folder(platform.home.training_sets) if out is None else sibling_scratch_dir(out)
+    )
+    outcome: RebuildOutcome
     with scratch as folder:
         rebuilt_file = folder / "data.parquet"
         try:
-            rebuild(training_set, rebuilt_file, create_join(platform, advance))
+            rebuild_training_set(training_set, rebuilt_file, create_join(platform, advance))
             outcome, reason = "bit-equal", f"{training_set.rows:,} rows, {training_set.digest}"
             if out is not None:
                 rebuilt_file.replace(out)

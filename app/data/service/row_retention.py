@@ -9,8 +9,8 @@ from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.served_models import project_specs
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
-from tondo.features.definitions.sources import DEAD_LETTERS, Source
-from tondo.serving.prediction_logs.buffer import family_table, table_name
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
+from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 
 class RetentionLimit(NamedTuple):
@@ -37,46 +37,49 @@ class RowRetention:
                 catalog.resources("Chain", "ModelFamily"),
                 catalog.resources("Source"),
             )
-        self._logs = defaultdict[str, dict[str, RetentionLimit]](dict)
+        self._log_limits = defaultdict[str, dict[str, RetentionLimit]](dict)
         for name, project in prediction_log_projects(models).items():
             limit = RetentionLimit("logged_at", projects[project].keep_predictions)
-            self._logs[table_name(name)][project] = limit
-        self._projects = {resource.name: resource.project for resource in applied_sources}
-        self._sources = defaultdict[str, list[Source]](list)
+            self._log_limits[table_name(name)][project] = limit
+        self._project_by_source = {resource.name: resource.project for resource in applied_sources}
+        self._sources_by_table = defaultdict[str, list[Source]](list)
         for source in library.sources():
-            self._sources[source.table].append(source)
-        self._applied = defaultdict[str, list[Source]](list)
+            self._sources_by_table[source.table].append(source)
+        self._applied_sources = defaultdict[str, list[Source]](list)
         for definition in (resource.definition for resource in applied_sources):
             if isinstance(definition, Source):
-                self._applied[definition.table].append(definition)
+                self._applied_sources[definition.table].append(definition)
 
-    def of(self, table: str) -> RetentionLimit:
+    def for_table(self, table: str) -> RetentionLimit:
         """Returns the longest retention period that applies to a table.
 
         Retention is unlimited if the applicable limits use different timestamp columns.
         """
-        log_limits = self._logs.get(table) or self._logs.get(family_table(table), {})
-        sources = self._sources.get(table, [])
+        log_limits = self._log_limits.get(table) or self._log_limits.get(base_table_name(table), {})
+        sources = self._sources_by_table.get(table, [])
         if not sources:
             return _longest_retention(
                 [
                     *log_limits.values(),
-                    *map(_source_retention, self._applied[table] if log_limits else ()),
+                    *map(_source_retention, self._applied_sources[table] if log_limits else ()),
                 ]
             )
         names = {source.name for source in sources}
-        sources = [*sources, *(each for each in self._applied[table] if each.name not in names)]
-        reader_projects = {self._projects.get(source.name) for source in sources}
+        sources = [
+            *sources,
+            *(each for each in self._applied_sources[table] if each.name not in names),
+        ]
+        reader_projects = {self._project_by_source.get(source.name) for source in sources}
         # A source can also read what another project writes: its predictions or its dead letters.
         writer_limits = [
             limit for project, limit in log_limits.items() if project not in reader_projects
         ]
-        if table.endswith(DEAD_LETTERS):
-            writer_sources = self._applied[table.removesuffix(DEAD_LETTERS)]
+        if table.endswith(DEAD_LETTERS_SUFFIX):
+            writer_sources = self._applied_sources[table.removesuffix(DEAD_LETTERS_SUFFIX)]
             writer_limits += [
                 RetentionLimit()
                 for each in writer_sources
-                if self._projects[each.name] not in reader_projects
+                if self._project_by_source[each.name] not in reader_projects
             ]
         return _longest_retention([*map(_source_retention, sources), *writer_limits])
 

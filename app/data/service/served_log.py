@@ -15,9 +15,9 @@ from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.upkeep import ColumnSpan, MaintainedLake
+from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
 from tondo.features.online import NOWHERE, Position
-from tondo.features.online.consistency import AT, LoggedRows
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
@@ -25,23 +25,23 @@ from tondo.serving.prediction_logs.records import fixed_columns
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.gallery import Gallery
 from tondo.training.package import Package, load_package
-from tondo.training.package.towers import SIDES
+from tondo.training.package.towers import TOWER_NAMES
 
-Version = tuple[str, int]
+FamilyVersion = tuple[str, int]
 """A model version: its family name and version number."""
-NOT_SHADOW = Condition("arm", "!=", SHADOW)
+NON_SHADOW_FILTER = Condition("arm", "!=", SHADOW)
 """Selects the predictions that were returned to a client, excluding shadow traffic."""
-_RECOMPUTABLE = pa.array(["none", "stale"])
+_RECOMPUTABLE_SUBSTITUTES = pa.array(["none", "stale"])
 """The fallback kinds that can be verified. A stale value is still correct for its position."""
-MOST_ROWS = 200_000
+MAX_ROWS = 200_000
 """Logs with more rows than this are sampled evenly over time."""
 _SAMPLE_SLICES = 50
 
 
-def served_versions(lake: Lake, service: str) -> list[Version]:
+def served_versions(lake: Lake, service: str) -> list[FamilyVersion]:
     """Returns a sorted list of the model versions that used a service's features."""
-    versions: set[Version] = set()
-    names = [service, *(f"{service}.{side}" for side in SIDES)]
+    versions: set[FamilyVersion] = set()
+    names = [service, *(f"{service}.{side}" for side in TOWER_NAMES)]
     for table in _log_tables(lake):
         log, service_filter = LakeEvents(lake, table), [Condition("service", "in", names)]
         for rows in log.pieces(log.latest(), ["family", "version"], service_filter):
@@ -61,7 +61,7 @@ def logged_version_filter(lake: MaintainedLake, family: str) -> Callable[[int], 
 
 
 def load_version_plan(
-    store: ArtifactStore, gallery: Gallery, version: Version
+    store: ArtifactStore, gallery: Gallery, version: FamilyVersion
 ) -> ServicePlan | None:
     """Loads a model version's feature plan. Returns None if its package is missing."""
     package = load_version_package(store, gallery, version)
@@ -69,7 +69,7 @@ def load_version_plan(
 
 
 def load_version_plans(
-    store: ArtifactStore, gallery: Gallery, version: Version
+    store: ArtifactStore, gallery: Gallery, version: FamilyVersion
 ) -> list[ServicePlan]:
     """Loads the feature plans of a version and its submodels, or [] if the package is missing."""
     package = load_version_package(store, gallery, version)
@@ -82,7 +82,7 @@ def load_version_plans(
 
 
 def load_version_package(
-    store: ArtifactStore, gallery: Gallery, version: Version
+    store: ArtifactStore, gallery: Gallery, version: FamilyVersion
 ) -> Package | None:
     """Loads a model version's package. Returns None if it is missing."""
     try:
@@ -93,7 +93,7 @@ def load_version_package(
 
 
 def read_logged_rows(
-    lake: MaintainedLake, plan: ServicePlan, versions: Collection[Version]
+    lake: MaintainedLake, plan: ServicePlan, versions: Collection[FamilyVersion]
 ) -> LoggedRows | None:
     """Reads the prediction log rows for a service and model versions, or None if none match.
 
@@ -118,16 +118,16 @@ def sample_windows(
     """Yields time ranges to read: all of ``window``, or evenly spaced samples if it is large."""
     start, end = window
     row_count = sum(span.rows for span in spans if span.least < end and span.most >= start)
-    if row_count <= MOST_ROWS:
+    if row_count <= MAX_ROWS:
         yield window
         return
     step = (end - start) / _SAMPLE_SLICES
     for index in range(_SAMPLE_SLICES):
         slice_start = start + int(index * step)
-        yield slice_start, slice_start + max(int(step * MOST_ROWS / row_count), 1)
+        yield slice_start, slice_start + max(int(step * MAX_ROWS / row_count), 1)
 
 
-def filter_by_versions(rows: pa.Table, versions: Collection[Version]) -> pa.Table:
+def filter_by_versions(rows: pa.Table, versions: Collection[FamilyVersion]) -> pa.Table:
     """Filters log rows to the predictions served by these versions."""
     mask = pa.chunked_array([np.zeros(rows.num_rows, dtype=bool)])
     for family, version in versions:
@@ -163,7 +163,7 @@ def _log_tables(lake: Lake) -> list[str]:
 
 
 def _read_log(
-    lake: MaintainedLake, table: str, plan: ServicePlan, versions: Collection[Version]
+    lake: MaintainedLake, table: str, plan: ServicePlan, versions: Collection[FamilyVersion]
 ) -> LoggedRows | None:
     names = lake.describe(table).schema.names
     outputs = [output.column for output in plan.outputs]
@@ -210,7 +210,7 @@ def spine_from_log(rows: pa.Table, plan: ServicePlan) -> pa.Table:
         )
         for name, dtype in plan.request_columns.items()
     }
-    return pa.table({**columns, AT: rows.column("at")})
+    return pa.table({**columns, REQUEST_TIME_COLUMN: rows.column("at")})
 
 
 def _extract_column(rows: Sequence[Mapping[str, Any]], name: str, dtype: str) -> pa.Array:
@@ -226,7 +226,9 @@ def _parse_position(data: Mapping[str, Any] | None) -> Position:
 
 def _checkable_mask(rows: pa.Table, index: int) -> Any:
     is_valid = pc.not_equal(pc.list_element(rows.column("states"), index), "error")
-    is_recomputable = pc.is_in(pc.list_element(rows.column("substitutes"), index), _RECOMPUTABLE)
+    is_recomputable = pc.is_in(
+        pc.list_element(rows.column("substitutes"), index), _RECOMPUTABLE_SUBSTITUTES
+    )
     return np.asarray(pc.and_(is_valid, is_recomputable).to_numpy())
 
 
@@ -241,7 +243,7 @@ def find_logged_row(
 
     Clients choose request ids, so an id may occur in several projects.
     """
-    for rows in find_request_rows(lake, request_id, NOT_SHADOW):
+    for rows in find_request_rows(lake, request_id, NON_SHADOW_FILTER):
         matches = rows.filter(pc.equal(request_ids(rows), request_id))
         if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)

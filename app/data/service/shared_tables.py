@@ -10,7 +10,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
 
-def other_readers(platform: Platform, source: Source) -> dict[str, str]:
+def other_column_readers(platform: Platform, source: Source) -> dict[str, str]:
     """Maps each column in a source's table to the other sources and views that read the column.
 
     A source without a schema reads only the columns that it or its views reference.
@@ -34,5 +34,5 @@ def other_readers(platform: Platform, source: Source) -> dict[str, str]:
                 (*other_source.named_columns, *(other_source.schema or ())),
             )
         for column in columns:
-            readers[column].add(reader if visibility.includes(resource) else "another project")
+            readers[column].add(reader if visibility.is_visible(resource) else "another project")
     return {column: ", ".join(sorted(names)) for column, names in readers.items()}

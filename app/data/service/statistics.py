@@ -32,7 +32,7 @@ def compute_view_statistics(
 
     Raises NotFound if the view does not exist.
     """
-    view = library.view(platform.called(VIEW, view)).name
+    view = library.view(platform.resolve_name(VIEW, view)).name
     on_progress("joining sampled events", 0, 1)
     plan = resolve(library, f"{view}:*")
     stats = view_statistics(

@@ -14,7 +14,7 @@ import pyarrow as pa
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.online import wait_for_actors
 from tondo.app.errors import BadInput
-from tondo.app.installation.actor_names import EVENTS, stream_actors
+from tondo.app.installation.actor_names import EVENT_WRITER_NAME, stream_actor_names
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
@@ -27,20 +27,20 @@ from tondo.features.offline.ingest import (
     dead_letter_name,
     open_rows,
 )
-from tondo.features.offline.known_rows import known_rows
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.known_rows import open_duplicate_checker
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.load_review import (
-    added_rows,
+    added_rows_reader,
     conflict_remark,
     find_conflicts,
-    rows_text,
+    format_row_count,
 )
 from tondo.features.offline.open_schema import RequiredColumns
-from tondo.features.reading.column import Remarks
+from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
+from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.screen import OUTCOMES
 from tondo.features.system.progress import ProgressCallback
 
 
@@ -67,7 +67,7 @@ def ingest_stream(
     lake, cluster = platform.lake(), platform.cluster()
     source, typed_files, skipped_columns = open_rows(lake, source, files, format, required_columns)
     folder = platform.home.log / str(source.stream) / "files"
-    check_quota = StorageQuota.of_resource(platform, "Source", source.name).check_files
+    check_quota = StorageQuota.for_resource(platform, "Source", source.name).check_files
     counts_before = _flush_and_count(platform, source)
     dead_letter_snapshot = _dead_letter_snapshot(lake, source)
     conflict_warnings = [*_conflict_warnings(lake, source, typed_files)]
@@ -112,20 +112,22 @@ def _conflict_warnings(lake: Lake, source: Source, files: Sequence[TypedRows]) -
         return
 
     def read_rows(columns: Sequence[str] = ()) -> Iterator[pa.Table]:
-        copies = (replace(file, remarks=Remarks()) for file in files)  # avoids duplicate warnings
+        copies = (
+            replace(file, remarks=ConversionWarnings()) for file in files
+        )  # avoids duplicate warnings
         tables = (table for file in copies for table in file.tables())
         return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
 
     conflicts = find_conflicts(read_rows, source, source.id_columns)
     yield from conflict_remark(conflicts, source.id_columns, "the first row in the log is used")
-    if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
-        source_table(source)
+    if source.table in lake.tables() and not lake.describe(source.table).spec.missing_columns(
+        source_table_spec(source)
     ):
-        with known_rows(lake, source) as stored_rows:
+        with open_duplicate_checker(lake, source) as stored_rows:
             count = sum(stored_rows.split(table)[1].num_rows for table in read_rows())
         if count:
             yield (
-                f"the values of {rows_text(count)} differ from the stored row with the same "
+                f"the values of {format_row_count(count)} differ from the stored row with the same "
                 f"{', '.join(source.id_columns)}. The stored rows take precedence"
             )
 
@@ -143,7 +145,7 @@ def _count_rule_violations(lake: Lake, source: Source, since: int | None) -> dic
     latest_snapshot = _dead_letter_snapshot(lake, source)
     if latest_snapshot is None or source.expect is None or source.keeps_unexpected:
         return {}
-    read_dead_letters = added_rows(lake, dead_letter_name(source), since, latest_snapshot)
+    read_dead_letters = added_rows_reader(lake, dead_letter_name(source), since, latest_snapshot)
     reasons = (
         reason
         for rows in read_dead_letters([REASON_COLUMN])
@@ -167,7 +169,7 @@ class ForwardedLog:
 
     def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
         """Durably appends rows in order, and returns the partition's new end offset."""
-        writer = get_running_actor(self._ray, EVENTS)
+        writer = get_running_actor(self._ray, EVENT_WRITER_NAME)
         (end,) = wait_for_actors(self._ray, [writer.append.remote(self._source, partition, rows)])
         return int(end)
 
@@ -187,7 +189,7 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
         with closing(_open_log(platform, source)) as log:
             end_offsets = [log.end(partition) for partition in range(source.partitions)]
         ray = connect(cluster)
-        workers = [get_running_actor(ray, name) for name in stream_actors(source)]
+        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
         result_refs = [
             w.catch_up.remote(end, 0) for w, end in zip(workers, end_offsets, strict=True)
         ]

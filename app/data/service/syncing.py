@@ -14,10 +14,10 @@ import pyarrow as pa
 
 from tondo.app.errors import Conflict
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.comparison import Comparison, compare
-from tondo.features.offline.ingest import RowValidator, digest_of
+from tondo.features.offline.comparison import TableDifferences, compare_with_table
+from tondo.features.offline.ingest import RowValidator, compute_load_digest
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.load_review import format_row_count
 from tondo.features.offline.loaded_files import current_digests, file_digests
 from tondo.features.reading.table import TypedRows
 
@@ -43,7 +43,10 @@ def plan_sync(
     source by key. Raises Conflict if the sync would duplicate rows or lose corrections.
     """
     source, table = validator.source, lake.describe(validator.source.table)
-    digests, loaded_digests = [digest_of(file, source) for file in files], current_digests(table)
+    digests, loaded_digests = (
+        [compute_load_digest(file, source) for file in files],
+        current_digests(table),
+    )
     if source.has_facts and has_keys and table.rows:
         digests_per_load = (
             file_digests(snapshot.digest.split())
@@ -66,7 +69,7 @@ def plan_sync(
             if (digest in loaded_digests) == are_loaded:
                 yield from (validator.accept(batch, file.file.name) for batch in file.tables())
 
-    difference = compare(lake, source, read_batches(True), read_batches(False))
+    difference = compare_with_table(lake, source, read_batches(True), read_batches(False))
     warnings = (_retained_rows_warning(source, difference, command),) if difference.missing else ()
     if {
         *digests
@@ -93,29 +96,31 @@ def _changed_files_warning(source: Source, command: str) -> str:
     )
 
 
-def _retained_rows_warning(source: Source, difference: Comparison, command: str) -> str:
+def _retained_rows_warning(source: Source, difference: TableDifferences, command: str) -> str:
     return (
-        f"{source.table} keeps {rows_text(difference.missing)} from earlier loads not found in "
+        f"{source.table} keeps {format_row_count(difference.missing)} from earlier loads "
+        "not found in "
         f"the current files. To keep only the rows in the files{_stream_loss_clause(difference)}: "
         f"{command} --replace all"
     )
 
 
-def _stream_loss_clause(difference: Comparison) -> str:
-    return f", and remove {rows_text(difference.streamed)} ingested from the stream" * bool(
+def _stream_loss_clause(difference: TableDifferences) -> str:
+    return f", and remove {format_row_count(difference.streamed)} ingested from the stream" * bool(
         difference.streamed
     )
 
 
 def _ambiguous_sync_error(
-    source: Source, difference: Comparison, command: str, needs_reload: bool
+    source: Source, difference: TableDifferences, command: str, needs_reload: bool
 ) -> Conflict:
     caveat = "rows with an existing ID are skipped"
     if not source.event_id:
-        caveat = f"{rows_text(difference.repeated)} will be counted twice"
+        caveat = f"{format_row_count(difference.repeated)} will be counted twice"
     return Conflict(
         f"the files of {source.name} have changed since they were loaded: they add "
-        f"{rows_text(difference.added)} and are missing {rows_text(difference.missing)} stored in "
+        f"{format_row_count(difference.added)} and are missing "
+        f"{format_row_count(difference.missing)} stored in "
         f"{source.table}",
         f"To keep only the rows in the files{_stream_loss_clause(difference)}: {command} "
         "--replace all\n"

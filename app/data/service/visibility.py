@@ -6,25 +6,25 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.data.service.origins import CREATOR_PREFIX, creator_projects
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.operations.permissions import scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family
-from tondo.app.operations.reach import ChangePermissions
-from tondo.features.definitions.sources import DEAD_LETTERS
-from tondo.features.offline.training_set import TrainingSet, training_sets
-from tondo.serving.prediction_logs.buffer import family_table, table_name
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX
+from tondo.features.offline.training_set import TrainingSet, list_training_sets
+from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 
 def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
     """Returns a predicate for whether a table belongs to one of the caller's projects."""
-    if caller.may(Role.VIEWER, EVERYWHERE):
+    if caller.may(Role.VIEWER, ALL_PROJECTS):
         return lambda table: True
     with platform.catalog() as catalog:
         resources = catalog.resources("Chain", "ModelFamily", "Source")
@@ -47,16 +47,19 @@ def table_filter(platform: Platform, caller: Identity) -> Callable[[str], bool]:
     undeclared_tables = set(() if lake is None else lake.tables()) - _declared_tables(resources)
 
     def is_visible(table: str) -> bool:
-        if table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in visible_logs:
+        if (
+            table.removesuffix(DEAD_LETTERS_SUFFIX) in tables
+            or base_table_name(table) in visible_logs
+        ):
             return True
         if (
             lake is None
             or table not in undeclared_tables
-            or family_table(table) in visibility_by_log
+            or base_table_name(table) in visibility_by_log
         ):
             return False
         writer_project = lake.describe(table).summary.get(
-            TABLE_PROJECT, ""
+            TABLE_PROJECT_KEY, ""
         )  # set by batch prediction
         return bool(writer_project) and caller.may(Role.VIEWER, writer_project)
 
@@ -68,10 +71,10 @@ def _declared_tables(resources: Iterable[Resource]) -> set[str]:
     tables = (
         resource.spec["definition"]["table"] for resource in resources if resource.kind == "Source"
     )
-    return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS)}
+    return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS_SUFFIX)}
 
 
-def record_set_creator(platform: Platform, caller: Identity, set_id: str) -> None:
+def record_training_set_creator(platform: Platform, caller: Identity, set_id: str) -> None:
     """Records the caller's current project as a creator of a training set."""
     project = scope_to_caller(platform, caller).project
     with platform.catalog() as catalog:
@@ -80,14 +83,14 @@ def record_set_creator(platform: Platform, caller: Identity, set_id: str) -> Non
         (platform.home.training_sets / set_id / f"{CREATOR_PREFIX}{project}").touch()
 
 
-def visible_sets(platform: Platform, caller: Identity) -> list[TrainingSet]:
+def visible_training_sets(platform: Platform, caller: Identity) -> list[TrainingSet]:
     """Lists the training sets that the caller can access, newest first.
 
     A training set contains its creator's rows and labels. The caller therefore needs access to a
     project that created it or trained on it, as well as read access to its features.
     """
-    all_sets = training_sets(platform.home.training_sets)
-    if caller.may(Role.VIEWER, EVERYWHERE):
+    all_sets = list_training_sets(platform.home.training_sets)
+    if caller.may(Role.VIEWER, ALL_PROJECTS):
         return all_sets
     with platform.catalog() as catalog:
         resources = catalog.resources(*DEFINITIONS, "Project")
@@ -106,13 +109,13 @@ def visible_sets(platform: Platform, caller: Identity) -> list[TrainingSet]:
     return list(filter(is_visible, all_sets))
 
 
-def visible_set(platform: Platform, caller: Identity, set_id: str) -> TrainingSet:
+def get_visible_training_set(platform: Platform, caller: Identity, set_id: str) -> TrainingSet:
     """Finds a training set visible to the caller by id prefix. Raises NotFound or BadInput."""
-    if caller.may(Role.VIEWER, EVERYWHERE):
+    if caller.may(Role.VIEWER, ALL_PROJECTS):
         return find_set(platform.home, set_id)
     matches = [
         training_set
-        for training_set in visible_sets(platform, caller)
+        for training_set in visible_training_sets(platform, caller)
         if set_id and training_set.id.startswith(set_id)
     ]
     if len(matches) > 1:

@@ -13,10 +13,10 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
-    as_json,
+    format_json,
     format_short_time,
-    note,
-    show_one,
+    print_note,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -45,12 +45,12 @@ def predict(
     if example:
         sample = client.example(model)
         for line in (sample["predict"], *sample.get("remarks", ())):
-            note(line)
+            print_note(line)
         request = sample["request"]
     else:
         request = _parse_json(body)
     response = client.predict_raw(model, request, explain=explain)
-    show_one(response, output, lambda: as_json(response))
+    show_result(response, output, lambda: format_json(response))
 
 
 def explain(
@@ -69,7 +69,7 @@ def explain(
     """
 
     explanation = current_client().explain(request_id, of=part)
-    show_one(explanation, output, lambda: _format_explanation(explanation))
+    show_result(explanation, output, lambda: _format_explanation(explanation))
 
 
 def _format_explanation(explanation: PredictionExplanation) -> str:

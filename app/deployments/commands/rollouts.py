@@ -13,9 +13,9 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
+    echo,
     format_short_time,
-    say,
-    show_one,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -23,28 +23,30 @@ if TYPE_CHECKING:
 
 app = typer.Typer(help="Watch and control the rollout of new versions.", no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")]
-Reason = Annotated[str, typer.Option(help="The reason, for the audit log.")]
-_Action = Literal["pause", "resume", "promote", "abort"]
+DeploymentArgument = Annotated[
+    str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")
+]
+ReasonOption = Annotated[str, typer.Option(help="The reason, for the audit log.")]
+_RolloutAction = Literal["pause", "resume", "promote", "abort"]
 
 
 @app.command()
-def status(name: Name, output: OutputOption = Output.table) -> None:
+def status(name: DeploymentArgument, output: OutputOption = Output.table) -> None:
     """Show a rollout's stages and the latest stage's results."""
     data = current_client().rollout(name)
-    show_one(data, output, lambda: _format_status(data))
+    show_result(data, output, lambda: _format_status(data))
 
 
-def _action_command(action: _Action) -> Callable[..., None]:
-    def command(name: Name, reason: Reason = "") -> None:
+def _action_command(action: _RolloutAction) -> Callable[..., None]:
+    def command(name: DeploymentArgument, reason: ReasonOption = "") -> None:
         with usage():
             result = current_client().rollout(name, action, reason=reason)
-        say(f"{result['phase']}: {result['message']}")
+        echo(f"{result['phase']}: {result['message']}")
 
     return command
 
 
-_ACTION_HELP: dict[_Action, str] = {
+_ACTION_HELP: dict[_RolloutAction, str] = {
     "pause": "Pause the rollout at its current traffic split.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
     "promote": "Send all traffic to the new version now, or override an error budget freeze.",
@@ -55,15 +57,15 @@ for order, meaning in _ACTION_HELP.items():
 
 
 @app.command()
-def undo(name: Name, reason: Reason = "") -> None:
+def undo(name: DeploymentArgument, reason: ReasonOption = "") -> None:
     """Revert to the previous version, restoring the alias or pinned version number."""
     with usage():
         result = current_client().rollout(name, "undo", reason=reason)
-    say(f"{name} is reverting from version {result['from']} to version {result['to']}")
+    echo(f"{name} is reverting from version {result['from']} to version {result['to']}")
 
 
 @app.command()
-def check(name: Name, output: OutputOption = Output.table) -> None:
+def check(name: DeploymentArgument, output: OutputOption = Output.table) -> None:
     """Compare the new and current versions on ground truth.
 
     The new version is rolled back if it is significantly worse. A running platform also performs
@@ -72,7 +74,7 @@ def check(name: Name, output: OutputOption = Output.table) -> None:
     result = current_client().check_rollout(name)
     counts = f"{result['new']:,} (new version), {result['current']:,} (current version)"
     text = result["worse"] or result["lacks"] or f"predictions with a known outcome: {counts}"
-    show_one(result, output, lambda: text)
+    show_result(result, output, lambda: text)
 
 
 def _format_status(data: RolloutStatus) -> str:

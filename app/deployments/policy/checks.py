@@ -12,7 +12,7 @@ from tondo.app.catalog.served_models import (
     services_by_family,
 )
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
-from tondo.app.deployments.policy.rollout import stages
+from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.errors import DefinitionError
 from tondo.features.definitions.library import Library
 from tondo.features.values.naming import did_you_mean
@@ -85,7 +85,7 @@ def check_rollouts(resources: Sequence[Resource], library: Library) -> None:
         if spec.rollout.by:
             fields = request_fields(services, library, spec)
             _check_split_fields(resource, "rollout.by", spec.rollout.by, fields)
-        arms = {stage.arm for stage in stages(spec.rollout)}
+        arms = {stage.arm for stage in build_stages(spec.rollout)}
         if resource.project in strict_projects and arms != {SHADOW, CANARY}:
             raise DefinitionError(
                 f"{resource.address} is in tier {STRICT_TIER}, but its rollout has no "

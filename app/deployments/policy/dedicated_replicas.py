@@ -115,10 +115,10 @@ class LoadTracker:
     """
 
     def __init__(self) -> None:
-        self._last: LoadSample | None = None
+        self._last_sample: LoadSample | None = None
         self._load_states: dict[str, LoadState] = {}
 
-    def own(
+    def dedicated_models(
         self, replica_modes: Mapping[str, str], existing_models: Collection[str] | None
     ) -> frozenset[str]:
         """Returns the models that need dedicated replicas, based on replica mode and load.
@@ -137,7 +137,7 @@ class LoadTracker:
 
     def sample_load(self, measure: Callable[[], LoadSample | None], now: int) -> None:
         """Samples the load of ``auto`` models if the poll interval has elapsed."""
-        previous_sample = self._last
+        previous_sample = self._last_sample
         if not self._load_states or (
             previous_sample is not None and now - previous_sample.at < _POLL_INTERVAL
         ):
@@ -150,4 +150,4 @@ class LoadTracker:
                 )
                 for model, state in self._load_states.items()
             }
-        self._last = sample or previous_sample
+        self._last_sample = sample or previous_sample

@@ -17,13 +17,13 @@ import numpy as np
 
 from tondo.app.catalog.specs import AbortSpec, RolloutSpec
 from tondo.serving.arms.evidence import Tally
-from tondo.serving.arms.split import CANARY, CURRENT, SHADOW, Split
+from tondo.serving.arms.split import CANARY, CURRENT_ARM, SHADOW, Split
 from tondo.training.package.arrays import Floats
 
 ALPHA = 0.001
 """The false positive rate per guardrail and stage."""
 _Z_SCORE = NormalDist().inv_cdf(1 - ALPHA)
-_HALVINGS = 10
+_NUM_ALTERNATIVE_RATES = 10
 _EPSILON = 1e-6
 _QUANTILES = np.linspace(0.005, 0.995, 100)
 _MIN_OUTCOMES, _TYPICAL_OUTCOMES = 100, 1_000
@@ -51,7 +51,7 @@ class Stage:
         return f"version {version} serves {self.percent:g}% of requests"
 
 
-def stages(spec: RolloutSpec) -> tuple[Stage, ...]:
+def build_stages(spec: RolloutSpec) -> tuple[Stage, ...]:
     """Returns a rollout's shadow and canary stages, in order."""
     shadow_stages = [(SHADOW, 0.0, spec.shadow)] if spec.shadow else []
     canary_stages = [(CANARY, percent, spec.every) for percent in spec.steps if percent < 100]
@@ -63,7 +63,7 @@ def stages(spec: RolloutSpec) -> tuple[Stage, ...]:
 
 def stage_at(spec: RolloutSpec | None, number: int) -> Stage | None:
     """Returns a stage by number, clamped to the last stage, or None if there are no stages."""
-    all_stages = () if spec is None else stages(spec)
+    all_stages = () if spec is None else build_stages(spec)
     return all_stages[min(number, len(all_stages) - 1)] if all_stages else None
 
 
@@ -74,7 +74,7 @@ def traffic_split(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_u
 
 
 @dataclass(frozen=True, slots=True)
-class Wait:
+class HoldStage:
     """A decision to remain in the current rollout stage.
 
     ``unsure`` is true if the stage's duration has elapsed with too few requests to decide.
@@ -97,26 +97,26 @@ class AbortRollout:
     hint: str = ""
 
 
-Decision = Wait | AdvanceStage | AbortRollout
+StageDecision = HoldStage | AdvanceStage | AbortRollout
 
 
-def decide(
+def decide_stage(
     spec: RolloutSpec, stage: Stage, evidence: Mapping[str, Tally], since: int, now: int
-) -> Decision:
+) -> StageDecision:
     """Decides whether a stage that started at ``since`` (UTC µs) continues, passes or fails."""
-    new_tally, current_tally = evidence.get(stage.arm, Tally()), evidence.get(CURRENT, Tally())
+    new_tally, current_tally = evidence.get(stage.arm, Tally()), evidence.get(CURRENT_ARM, Tally())
     violation = find_violation(new_tally, current_tally, spec.abort_if)
     if violation:
         return AbortRollout(violation)
     time_left = since + stage.length - now
     if time_left > 0:
-        return Wait(f"{_format_count(new_tally.requests)} requests so far")
+        return HoldStage(f"{_format_count(new_tally.requests)} requests so far")
     if new_tally.requests < spec.min_requests:
         message = (
             f"only {_format_count(new_tally.requests)} requests ({spec.min_requests:,} required)"
         )
-        return Wait(message, unsure=True)
-    shift = stage.arm == SHADOW and score_shift(
+        return HoldStage(message, unsure=True)
+    shift = stage.arm == SHADOW and describe_score_shift(
         new_tally.scores, current_tally.scores, spec.abort_if.scores
     )
     if shift:
@@ -171,7 +171,9 @@ def exceeds_rate(count: int, total: int, rate: float) -> bool:
     if rate >= 1 or count <= rate * total:
         return False
     # Alternatives between the allowed rate and 1, closer to the allowed one with each halving.
-    alternatives = [rate + (1 - rate) / 2**halving for halving in range(1, _HALVINGS + 1)]
+    alternatives = [
+        rate + (1 - rate) / 2**halving for halving in range(1, _NUM_ALTERNATIVE_RATES + 1)
+    ]
     log_ratios = [
         count * math.log(alternative_rate / rate)
         + (total - count) * math.log((1 - alternative_rate) / (1 - rate))
@@ -182,7 +184,7 @@ def exceeds_rate(count: int, total: int, rate: float) -> bool:
     return max_log_ratio + math.log(mean) > -math.log(ALPHA)
 
 
-def errors_are_larger(
+def has_error_regression(
     new_errors: Floats, current_errors: Floats, tolerance: float, *, is_paired: bool
 ) -> bool:
     """Returns whether the mean error grew by significantly more than the fraction ``tolerance``.
@@ -215,7 +217,7 @@ def mean_lower_bound(values: Floats) -> float:
     return float(np.mean(values) - np.std(values) * math.sqrt(width))
 
 
-def score_shift(
+def describe_score_shift(
     new_scores: Sequence[float], current_scores: Sequence[float], max_shift: float
 ) -> str:
     """Describes the score shift between two versions if it exceeds ``max_shift``, or returns "".

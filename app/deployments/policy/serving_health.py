@@ -14,7 +14,7 @@ from tondo.app.slo.policy.service_levels import SloCounts
 from tondo.app.slo.results import HealthState, ServiceLevels
 from tondo.features.durations import MINUTE
 
-UNSERVED = "nothing is served"
+NOT_SERVING_MESSAGE = "nothing is served"
 
 
 class Health(NamedTuple):
@@ -70,10 +70,16 @@ def not_serving_reason(status: Status) -> str:
         return ""
     progress = progress_from_status(status)
     if progress.serving is not None:
-        return progress.outage and f"{UNSERVED}: {progress.outage}"
-    message, detail = progress.message.replace(f"; {UNSERVED}", ""), progress.operator_message
+        return progress.outage and f"{NOT_SERVING_MESSAGE}: {progress.outage}"
+    message, detail = (
+        progress.message.replace(f"; {NOT_SERVING_MESSAGE}", ""),
+        progress.operator_message,
+    )
     reason = message if detail in message else f"{message} ({detail})"
-    return f"{UNSERVED}: {reason or 'the control loop has not processed the deployment yet'}"
+    return (
+        f"{NOT_SERVING_MESSAGE}: "
+        f"{reason or 'the control loop has not processed the deployment yet'}"
+    )
 
 
 def add_unhealthy_deployments(
@@ -93,7 +99,7 @@ def add_unhealthy_deployments(
             continue
         if state == "failing":
             hint = "Run: tondo slo"
-        elif row["problem"].startswith(UNSERVED):
+        elif row["problem"].startswith(NOT_SERVING_MESSAGE):
             hint = f"Run: tondo why {kind}/{name}" if kind == "Deployment" else "Run: tondo status"
         elif items and state != "unknown":
             continue

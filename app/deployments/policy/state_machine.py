@@ -26,11 +26,11 @@ from tondo.app.catalog.deployment_status import (
     STEADY,
     SUPERSEDED,
     VALIDATING,
-    Candidate,
-    Counts,
-    Replica,
+    ReplicaReports,
+    RequestCounts,
     RolloutProgress,
     ValidationVerdict,
+    VersionCandidate,
     enter_phase,
 )
 from tondo.app.catalog.specs import RolloutSpec
@@ -38,13 +38,13 @@ from tondo.app.deployments.policy import rollout_hints as hints
 from tondo.app.deployments.policy.rollout import (
     AbortRollout,
     AdvanceStage,
-    Decision,
     Stage,
-    decide,
+    StageDecision,
+    decide_stage,
     stage_at,
 )
 from tondo.app.errors import Conflict
-from tondo.app.retries import backoff
+from tondo.app.retries import backoff_delay
 from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.serving.arms.split import serving_name
 from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, ReplicaResources
@@ -78,15 +78,15 @@ class Deployment:
     frozen: bool = False
 
 
-Replicas = Sequence[Replica] | None
+ReplicaStates = Sequence[ReplicaReports] | None
 """The models on each replica, or None while Ray Serve is not responding."""
 
 
 def advance(
     deployment: Deployment,
     progress: RolloutProgress,
-    target: Candidate | str,
-    replicas: Replicas,
+    target: VersionCandidate | str,
+    replicas: ReplicaStates,
     now: int,
     staging_timeout: int,
 ) -> RolloutProgress:
@@ -128,7 +128,7 @@ def advance(
     return _verify_serving(deployment, progress, target, replicas, now)
 
 
-def _retarget(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
+def _retarget(progress: RolloutProgress, target: VersionCandidate, now: int) -> RolloutProgress:
     state = replace(progress, target=target, verdict=None, stage=-1, retries=0)
     is_in_flight = progress.stage >= 0 or progress.phase in (VALIDATING, STAGING, PROMOTING)
     if is_in_flight and progress.target is not None:
@@ -137,7 +137,7 @@ def _retarget(progress: RolloutProgress, target: Candidate, now: int) -> Rollout
     return _start_target(state, target, now)
 
 
-def _start_target(progress: RolloutProgress, target: Candidate, now: int) -> RolloutProgress:
+def _start_target(progress: RolloutProgress, target: VersionCandidate, now: int) -> RolloutProgress:
     """Starts validating the target, or loads it directly if it has served before."""
     if target in (progress.serving, progress.previous):
         return enter_phase(progress, STAGING, now, f"returning to version {target.version}")
@@ -145,7 +145,7 @@ def _start_target(progress: RolloutProgress, target: Candidate, now: int) -> Rol
 
 
 def _apply_verdict(
-    deployment: Deployment, progress: RolloutProgress, target: Candidate, now: int
+    deployment: Deployment, progress: RolloutProgress, target: VersionCandidate, now: int
 ) -> RolloutProgress:
     verdict = progress.verdict
     if verdict is None:
@@ -157,7 +157,7 @@ def _apply_verdict(
     if verdict.refused:
         message = f"{name} was refused: {verdict.refused}{suffix}"
         return enter_phase(
-            progress, DEGRADED, now, message, _refusal_hint(deployment.name, progress)
+            progress, DEGRADED, now, message, _rejection_hint(deployment.name, progress)
         )
     if progress.serving is None:
         return enter_phase(progress, STAGING, now, f"loading {name}")
@@ -203,7 +203,11 @@ def _retry_delay(progress: RolloutProgress) -> int:
     """Returns the retry delay (µs). Backoff applies to load failures, but not to gate checks."""
     assert progress.verdict is not None
     needs_backoff = progress.verdict.transient
-    return backoff(progress.retries, _RETRY_DELAY, _MAX_BACKOFF) if needs_backoff else _RETRY_DELAY
+    return (
+        backoff_delay(progress.retries, _RETRY_DELAY, _MAX_BACKOFF)
+        if needs_backoff
+        else _RETRY_DELAY
+    )
 
 
 def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
@@ -213,7 +217,7 @@ def _retry(progress: RolloutProgress, now: int) -> RolloutProgress:
     return enter_phase(state, VALIDATING, now, message)
 
 
-def _refusal_hint(name: str, progress: RolloutProgress) -> str:
+def _rejection_hint(name: str, progress: RolloutProgress) -> str:
     advice = progress.verdict.hint if progress.verdict else ""
     has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
     return hints.rejected_version_hint(name, advice, has_fallback=has_fallback)
@@ -230,8 +234,8 @@ def start_rollout(progress: RolloutProgress, now: int) -> RolloutProgress:
 def _advance_stage(
     deployment: Deployment,
     progress: RolloutProgress,
-    target: Candidate,
-    replicas: Replicas,
+    target: VersionCandidate,
+    replicas: ReplicaStates,
     now: int,
     timeout: int,
 ) -> RolloutProgress:
@@ -253,10 +257,10 @@ def _advance_stage(
     if replicas is None:
         return progress
     evidence, evidence_start = _collect_evidence(deployment, replicas, stage)
-    decision = decide(spec, stage, evidence, max(progress.began, evidence_start), now)
+    decision = decide_stage(spec, stage, evidence, max(progress.began, evidence_start), now)
     new_progress = _apply_decision(deployment.name, progress, target, decision, spec, stage, now)
     counts = {arm: tally.counts() for arm, tally in evidence.items()}
-    if new_progress == progress and not _has_grown(progress.counts, counts):
+    if new_progress == progress and not _have_counts_grown(progress.counts, counts):
         return progress
     return replace(new_progress, counts=counts)
 
@@ -264,8 +268,8 @@ def _advance_stage(
 def _apply_decision(
     name: str,
     progress: RolloutProgress,
-    target: Candidate,
-    decision: Decision,
+    target: VersionCandidate,
+    decision: StageDecision,
     spec: RolloutSpec,
     stage: Stage,
     now: int,
@@ -285,14 +289,14 @@ def _apply_decision(
 
 
 def _enter_stage(
-    progress: RolloutProgress, target: Candidate, stage: Stage, now: int
+    progress: RolloutProgress, target: VersionCandidate, stage: Stage, now: int
 ) -> RolloutProgress:
     state = replace(progress, stage=stage.number, began=now, retries=0)
     return enter_phase(state, stage.phase, now, stage.text(target.version))
 
 
 def _collect_evidence(
-    deployment: Deployment, replicas: Sequence[Replica], stage: Stage
+    deployment: Deployment, replicas: Sequence[ReplicaReports], stage: Stage
 ) -> tuple[Mapping[str, Tally], int]:
     """Returns the replicas' request metrics for a stage, and their start timestamp (UTC µs)."""
     slots = [slot for replica in replicas if (slot := replica.get(deployment.model))]
@@ -301,7 +305,7 @@ def _collect_evidence(
     return merge_tallies(report["arms"] for report in reports), evidence_start
 
 
-def _has_grown(old_counts: Counts, new_counts: Counts) -> bool:
+def _have_counts_grown(old_counts: RequestCounts, new_counts: RequestCounts) -> bool:
     """Returns whether any request count grew by over 10%. Used to throttle status updates."""
     return any(
         count > old_counts.get(arm, {}).get(name, 0) * 1.1
@@ -320,8 +324,8 @@ def promote_target(progress: RolloutProgress, now: int) -> RolloutProgress:
 def _advance_staging(
     deployment: Deployment,
     progress: RolloutProgress,
-    target: Candidate,
-    replicas: Replicas,
+    target: VersionCandidate,
+    replicas: ReplicaStates,
     now: int,
     timeout: int,
 ) -> RolloutProgress:
@@ -345,9 +349,9 @@ def _wait_for_load(
 
     The timeout resets after an outage, because replicas cannot load models while they are down.
     """
-    if problem in OUTAGES:
+    if problem in OUTAGE_MESSAGES:
         return replace(progress, operator_message=problem)
-    if progress.operator_message in OUTAGES:
+    if progress.operator_message in OUTAGE_MESSAGES:
         return replace(progress, operator_message=problem, since=now)
     if not failure and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
@@ -355,12 +359,12 @@ def _wait_for_load(
     return roll_back(name, progress, failure or timeout_verdict, now)
 
 
-OUTAGES = ("Serve does not answer", "no replica is up")
+OUTAGE_MESSAGES = ("Serve does not answer", "no replica is up")
 
 
-def describe_outage(model: str, progress: RolloutProgress, replicas: Replicas) -> str:
+def describe_outage(model: str, progress: RolloutProgress, replicas: ReplicaStates) -> str:
     """Returns the reason for a model's outage, or "" if it is serving or has no version yet."""
-    pushed_candidate = progress.pushed
+    pushed_candidate = progress.primary_version
     if pushed_candidate is None:
         return ""
     slots = [slot for replica in replicas or () if (slot := replica.get(model))]
@@ -375,7 +379,7 @@ def describe_outage(model: str, progress: RolloutProgress, replicas: Replicas) -
         return f"version {pushed_candidate.version} failed to load: {failure.refused}"
     return (
         problem
-        if problem in OUTAGES
+        if problem in OUTAGE_MESSAGES
         else f"no replica has loaded version {pushed_candidate.version}"
     )
 
@@ -390,14 +394,14 @@ def roll_back(
     retry_note = " and will be retried" if verdict.again else ""
     message = f"version {target.version} was rolled back{retry_note}: {verdict.refused}"
     phase = DEGRADED if progress.serving in (None, target) else ROLLING_BACK
-    return enter_phase(state, phase, now, message, _refusal_hint(name, state))
+    return enter_phase(state, phase, now, message, _rejection_hint(name, state))
 
 
 def _verify_serving(
     deployment: Deployment,
     progress: RolloutProgress,
-    target: Candidate,
-    replicas: Replicas,
+    target: VersionCandidate,
+    replicas: ReplicaStates,
     now: int,
 ) -> RolloutProgress:
     """Checks that the replicas still serve the expected version once a rollout has settled."""
@@ -409,7 +413,7 @@ def _verify_serving(
         if verdict.again and now - progress.since >= _retry_delay(progress):
             return _retry(progress, now)
         # Earlier releases stored hints without the name of the deployment.
-        return replace(progress, hint=_refusal_hint(deployment.name, progress))
+        return replace(progress, hint=_rejection_hint(deployment.name, progress))
     if target != progress.serving:
         return enter_phase(progress, VALIDATING, now, f"checking version {target.version}")
     problem, failure = _load_status(deployment.model, target, replicas)
@@ -428,15 +432,15 @@ _POLL_INTERVAL = 5_000_000
 
 
 def _load_status(
-    name: str, candidate: Candidate, replicas: Replicas
+    name: str, candidate: VersionCandidate, replicas: ReplicaStates
 ) -> tuple[str, ValidationVerdict | None]:
     """Returns why the candidate is not on every replica yet, and any load failure."""
     if replicas is None:
-        return OUTAGES[0], None
+        return OUTAGE_MESSAGES[0], None
     if not replicas:
-        return OUTAGES[1], None
+        return OUTAGE_MESSAGES[1], None
     slots = [replica.get(name) for replica in replicas]
-    unready_slots = [slot for slot in slots if slot is None or not slot.serves(candidate)]
+    unready_slots = [slot for slot in slots if slot is None or not slot.is_serving(candidate)]
     failed_slots = [slot for slot in unready_slots if slot is not None and slot.reason]
     ready_count = len(slots) - len(unready_slots)
     problem = f"{ready_count} of {len(slots)} replicas serve this version" if unready_slots else ""
@@ -448,7 +452,7 @@ def _load_status(
     )
 
 
-def _serving_suffix(serving: Candidate | None) -> str:
+def _serving_suffix(serving: VersionCandidate | None) -> str:
     if serving is None:
         return "; nothing is served"
     return f"; version {serving.version} is still served"

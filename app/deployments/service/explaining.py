@@ -15,9 +15,9 @@ from tondo.app.times import format_time
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION, Answer
-from tondo.training.package.contributions import contributions, feature_names
+from tondo.training.package.contributions import compute_contributions, feature_names
 
-_TOLERANCE = 1e-4
+_SCORE_TOLERANCE = 1e-4
 
 
 def explain(
@@ -42,7 +42,7 @@ def explain(
     scores = runtime.predict(matrix)
     _check_reproducible(request, row, output_spec, scores)
     index = _output_index(output_spec, scores.reshape(-1), part)
-    attribution = contributions(package, runtime, matrix)
+    attribution = compute_contributions(package, runtime, matrix)
     source = output_spec.source(attribution.total[0], index)
     values = attribution.values[0, source]
     order = np.argsort(-np.abs(values), kind="stable").tolist()
@@ -72,10 +72,10 @@ def explain(
 def _check_reproducible(request_id: str, row: pa.Table, output_spec: Answer, scores: Any) -> None:
     """Raises DamagedData if the logged features do not reproduce the logged prediction."""
     logged_scores = output_spec.sort_quantiles(output_spec.scores(row.column(PREDICTION)))
-    if not np.allclose(logged_scores, scores, rtol=_TOLERANCE, atol=_TOLERANCE):
+    if not np.allclose(logged_scores, scores, rtol=_SCORE_TOLERANCE, atol=_SCORE_TOLERANCE):
         raise DamagedData(
             f"cannot reproduce prediction {request_id!r} from its logged features: got "
-            f"{output_spec.plain(scores)[0]}, not {output_spec.plain(logged_scores)[0]}",
+            f"{output_spec.to_json(scores)[0]}, not {output_spec.to_json(logged_scores)[0]}",
             "Check whether the prediction log was modified, for example by an erasure.",
         )
 

@@ -11,7 +11,7 @@ import orjson
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.data.service.served_log import request_ids
-from tondo.app.deployments.policy.rollout import errors_are_larger
+from tondo.app.deployments.policy.rollout import has_error_regression
 from tondo.app.deployments.results import RolloutOutcomes
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
@@ -53,7 +53,7 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
         DeploymentSpec.model_validate(deployment.resource.spec),
         progress_from_status(deployment.status),
     )
-    if progress.beside is None or progress.pushed is None or not progress.began:
+    if progress.secondary_version is None or progress.primary_version is None or not progress.began:
         raise Conflict(f"{name} has no active rollout stage", f"Run: tondo rollout status {name}")
     errors, problem = dict[int, PredictionErrors](), ""
     try:
@@ -62,7 +62,8 @@ def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
         problem = error.what
     no_errors = PredictionErrors(np.empty(0, str), np.empty(0))
     new_errors, current_errors = (
-        errors.get(candidate.version, no_errors) for candidate in (progress.beside, progress.pushed)
+        errors.get(candidate.version, no_errors)
+        for candidate in (progress.secondary_version, progress.primary_version)
     )
     tolerance = (spec.rollout or RolloutSpec()).abort_if.outcomes
     result: RolloutOutcomes = {
@@ -123,7 +124,7 @@ def _describe_regression(
     new_errors, current_errors = candidate.errors, baseline.errors
     if is_paired := 2 * len(new_rows) >= len(new_errors) > 0:
         new_errors, current_errors = new_errors[new_rows], current_errors[current_rows]
-    if not errors_are_larger(new_errors, current_errors, tolerance, is_paired=is_paired):
+    if not has_error_regression(new_errors, current_errors, tolerance, is_paired=is_paired):
         return ""
     return (
         f"mean squared error was {new_errors.mean():.4g} over {len(new_errors):,} predictions, "

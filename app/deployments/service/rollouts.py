@@ -5,7 +5,7 @@ from __future__ import annotations
 from tondo.app.catalog.deployment_status import RolloutProgress, progress_from_status
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
-from tondo.app.deployments.policy.rollout import stages
+from tondo.app.deployments.policy.rollout import build_stages
 from tondo.app.deployments.results import (
     RolloutOutcomes,
     RolloutStage,
@@ -25,7 +25,7 @@ UNDO = "undo"
 
 def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
     """Returns a rollout's status, with its stages and the results of the latest stage."""
-    name = platform.called("Deployment", name)
+    name = platform.resolve_name("Deployment", name)
     with platform.catalog() as catalog:
         deployment = catalog.get("Deployment", name)
     spec = DeploymentSpec.model_validate(deployment.resource.spec).rollout
@@ -38,8 +38,8 @@ def get_rollout_status(platform: Platform, name: str) -> RolloutStatus:
         "phase": deployment.status.phase,
         "message": ready_condition.message if ready_condition else "",
         "hint": ready_condition.hint if ready_condition else "",
-        "current": progress.pushed.version if progress.pushed else None,
-        "candidate": progress.beside.version if progress.beside else None,
+        "current": progress.primary_version.version if progress.primary_version else None,
+        "candidate": progress.secondary_version.version if progress.secondary_version else None,
         "stages": [] if spec is None else _describe_stages(spec, progress),
         "counts": deployment.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform.home, name, progress.began),
@@ -55,7 +55,7 @@ def order(platform: Platform, name: str, action: str, reason: str) -> RolloutSta
         raise BadInput(
             f"tondo rollout {action} needs a reason for the audit log", "Add --reason TEXT."
         )
-    name = platform.called("Deployment", name)
+    name = platform.resolve_name("Deployment", name)
     arguments = {"name": name, "reason": reason, "actor": whoami()}
     with control(platform, "tondo rollout") as control_service:
         if action == UNDO:
@@ -70,7 +70,7 @@ def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
 
     Raises Conflict if no rollout stage is in progress.
     """
-    name = platform.called("Deployment", name)
+    name = platform.resolve_name("Deployment", name)
     result = compare_outcomes(platform, name)
     # Re-read the status: a new stage or rollout may have started during the comparison.
     if result["worse"] and get_rollout_status(platform, name)["outcomes"]:
@@ -89,5 +89,5 @@ def _describe_stages(spec: RolloutSpec, progress: RolloutProgress) -> list[Rollo
             "since": format_time(progress.began) if number == active_stage else None,
             "until": format_time(progress.began + stage.length) if number == active_stage else None,
         }
-        for number, stage in enumerate(stages(spec))
+        for number, stage in enumerate(build_stages(spec))
     ]

@@ -29,20 +29,20 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
 from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
-from tondo.training.package.baseline import binned_values
-from tondo.training.package.columns import text_outputs
+from tondo.training.package.baseline import values_for_binning
+from tondo.training.package.columns import string_output_categories
 
 if TYPE_CHECKING:
-    from tondo.features.offline.upkeep import MaintainedLake
+    from tondo.features.offline.maintenance import MaintainedLake
     from tondo.features.online.store import OnlineStore
 
 
-_WINDOW = 7 * DAY
+_REQUEST_WINDOW = 7 * DAY
 _MAX_ROWS = 2_000
-_MAX_NAMES = 3
-_POLICY = DriftPolicy(outside_floor=0.05)
+_MAX_LISTED_INPUTS = 3
+_DRIFT_POLICY = DriftPolicy(outside_floor=0.05)
 """A more lenient policy than for alerts, because counters naturally outgrow their range."""
-_COLUMNS = ["at", "entities", "request", "version"]
+_LOG_COLUMNS = ["at", "entities", "request", "version"]
 
 
 def describe_input_drift(platform: Platform, package: Package) -> str:
@@ -74,10 +74,10 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
             drifted_inputs = [
                 column for column in drifted_inputs if column.has_shifted or column.has_texts
             ]
-    text = ", ".join(_describe_drift(column) for column in drifted_inputs[:_MAX_NAMES])
+    text = ", ".join(_describe_drift(column) for column in drifted_inputs[:_MAX_LISTED_INPUTS])
     return (
-        f"{text} and {len(drifted_inputs) - _MAX_NAMES} others"
-        if len(drifted_inputs) > _MAX_NAMES
+        f"{text} and {len(drifted_inputs) - _MAX_LISTED_INPUTS} others"
+        if len(drifted_inputs) > _MAX_LISTED_INPUTS
         else text
     )
 
@@ -85,7 +85,7 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
 def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Table | None:
     """Returns a sample of the last week's requests, newest first."""
     now = clock.now()
-    tables = read_predictions(lake, family, _COLUMNS, (now - _WINDOW, now + 1))
+    tables = read_predictions(lake, family, _LOG_COLUMNS, (now - _REQUEST_WINDOW, now + 1))
     if not any(table.num_rows for table in tables):
         return None
     rows = pa.concat_tables(tables).sort_by([("at", "descending")])
@@ -97,15 +97,15 @@ def _find_drift(
 ) -> list[FeatureDrift]:
     """Returns the package's inputs that differ significantly from its training data."""
     plan, spine = package.plan, spine_from_log(requests, package.plan)
-    rows = _read_online(online_store, clock, plan, spine)
+    rows = _read_online_features(online_store, clock, plan, spine)
     if rows is None:
         return []
     text_columns, time_dependent_columns = (
-        text_outputs(package.manifest.columns),
+        string_output_categories(package.manifest.columns),
         _time_dependent_outputs(plan),
     )
     sample_sizes, reference_histograms, live_histograms = (
-        _effective_sizes(plan, spine),
+        _effective_sample_sizes(plan, spine),
         dict[str, Histogram](),
         {},
     )
@@ -115,7 +115,7 @@ def _find_drift(
             continue
         reference_histograms[name] = reference_histogram(bins)
         values = reference_histograms[name].count(
-            binned_values(rows, name, text_columns.get(name), bins.has_texts)
+            values_for_binning(rows, name, text_columns.get(name), bins.has_texts)
         )
         scale = sample_sizes[column] / rows.num_rows
         counts = tuple(round(count * scale) for count in values.counts)
@@ -126,10 +126,10 @@ def _find_drift(
         live_histograms[name] = replace(
             scaled_histogram, commonest=int((values.commonest or 0) * scale)
         )
-    return list(check(reference_histograms, live_histograms, _POLICY).drifted)
+    return list(check(reference_histograms, live_histograms, _DRIFT_POLICY).drifted)
 
 
-def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
+def _effective_sample_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     """Returns the effective sample size of the requests for each output."""
     keys = {view.role: [*view.key_columns] for view in plan.views}
     all_keys = [*plan.key_columns, *plan.request_columns]
@@ -141,7 +141,7 @@ def _effective_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     return sizes
 
 
-def _read_online(
+def _read_online_features(
     online_store: OnlineStore, clock: Clock, plan: ServicePlan, spine: pa.Table
 ) -> pa.Table | None:
     """Reads the online features for the requests, or returns None if any read fails."""

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
+from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.errors import (
     Conflict,
     DamagedData,
@@ -35,10 +35,10 @@ class PackageValidator:
     unfamiliar: Callable[[Package], str] = lambda package: ""
     _last_package: Package | None = None
 
-    def __call__(self, family: str, candidate: Candidate) -> ValidationVerdict:
+    def __call__(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
         """Validates a candidate version. Only transient errors, such as timeouts, are retryable."""
         try:
-            return self._check(family, candidate)
+            return self._validate_candidate(family, candidate)
         except Unavailable as error:
             return ValidationVerdict(error.what, error.hint, again=True, transient=True)
         except (DamagedData, DefinitionError, NotFound) as error:
@@ -46,7 +46,7 @@ class PackageValidator:
         except TondoError as error:
             return ValidationVerdict(error.what, error.hint, again=True)
 
-    def _check(self, family: str, candidate: Candidate) -> ValidationVerdict:
+    def _validate_candidate(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
         package = self._load_package(candidate.digest)
         if package.manifest.family != family:
             raise DefinitionError(
@@ -60,14 +60,14 @@ class PackageValidator:
             if missing_views := [view.name for view in views if not self.is_online(view)]:
                 hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing_views)
             else:
-                input_drift = self._compare_inputs(package)
+                input_drift = self._describe_input_drift(package)
         except Unavailable as error:  # an outage must not let the version pass unchecked
             _log.info("could not check features for %s: %s", family, error.what)
             hint = "The feature lookup failed and will be retried. Run: tondo status"
         output_kind = "" if output_spec.is_single else output_spec.kind
         return ValidationVerdict(hint=hint, answers=output_kind, unfamiliar=input_drift)
 
-    def _compare_inputs(self, package: Package) -> str:
+    def _describe_input_drift(self, package: Package) -> str:
         try:
             return self.unfamiliar(package)
         except Unavailable:

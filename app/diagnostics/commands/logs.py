@@ -12,9 +12,9 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
+    echo,
     format_short_time,
-    note,
-    say,
+    print_note,
     show_list,
 )
 
@@ -41,7 +41,7 @@ def logs(
     client = current_client()
     rows = client.logs(request, since)
     if isinstance(client, Store) and platform().cluster() is None:
-        note("The platform is down, so process logs are unavailable.")
+        print_note("The platform is down, so process logs are unavailable.")
     columns: Columns[LogEntry] = {
         "TIME": lambda row: format_short_time(row["at"]),
         "LEVEL": lambda row: row["level"],
@@ -56,7 +56,7 @@ def logs(
     if request and output is Output.table:
         for row in rows:
             if "error" in row["about"]:
-                say(f"\n{_format_error(row['about'])}")
+                echo(f"\n{_format_error(row['about'])}")
 
 
 def _format_error(fields: Mapping[str, Any]) -> str:

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.terminal.output import say
+from tondo.app.terminal.output import echo
 
 app = typer.Typer(help="Monitor the platform with Prometheus and Grafana.", no_args_is_help=True)
 
@@ -26,4 +26,4 @@ def export(
     from tondo.app.diagnostics.service.dashboards import export as write
 
     for path in write(platform(), folder):
-        say(str(path))
+        echo(str(path))

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, note, show_list
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_list
 
 if TYPE_CHECKING:
     from tondo.app.diagnostics.results.overview import DeploymentSlo
@@ -40,7 +40,7 @@ def slo(
     show_list(rows, columns, output, none="no deployments yet")
     if output is Output.table:
         for line in _footnotes(rows):
-            note(line)
+            print_note(line)
 
 
 def _footnotes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
@@ -78,6 +78,6 @@ def _format_budget(row: DeploymentSlo) -> str:
 
 
 def _format_percent(fraction: float | None) -> str | None:
-    from tondo.app.slo.policy.service_levels import percent
+    from tondo.app.slo.policy.service_levels import format_percent
 
-    return None if fraction is None else percent(fraction)
+    return None if fraction is None else format_percent(fraction)

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, escape_nested, show_one
+from tondo.app.terminal.output import Output, OutputOption, escape_nested, show_result
 
 _REFRESH_INTERVAL_S = 2.0
 
@@ -31,7 +31,7 @@ def top(
     time.sleep(_REFRESH_INTERVAL_S)  # rates and latencies are computed from two samples
     current_overview = escape_nested(current_client().overview())
     if once or output is not Output.table or not sys.stdout.isatty():
-        show_one(
+        show_result(
             current_overview, output, lambda: render_plain(previous_overview, current_overview)
         )
         return

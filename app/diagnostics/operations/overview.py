@@ -8,11 +8,11 @@ from tondo.app.alerts.operations import alerts
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.deployments.results import AttentionItem
 from tondo.app.diagnostics.results.overview import DeploymentSlo, PlatformOverview
-from tondo.app.diagnostics.service.service_levels import service_levels, traffic
+from tondo.app.diagnostics.service.service_levels import collect_traffic, service_levels
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import filter_visible, require_role
-from tondo.app.streams.service.overview import partitions
+from tondo.app.streams.service.overview import list_partition_statuses
 from tondo.app.times import format_time
 
 _BLOCKED_PHASES = ("Degraded", "Inconclusive", "Paused", "RolledBack")
@@ -22,7 +22,10 @@ _BLOCKED_PHASES = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 @operation("GET", "/home", Role.VIEWER, Scope.CHOSEN)
 def home(platform: Platform, who: Identity) -> PlatformOverview:
     """Returns the on-call overview: open issues, service levels, traffic and streams."""
-    slo_rows, traffic_by_model = service_levels(platform, has_freshness=False), traffic(platform)
+    slo_rows, traffic_by_model = (
+        service_levels(platform, has_freshness=False),
+        collect_traffic(platform),
+    )
     deployments = filter_visible(slo_rows, who, lambda row: row["project"])
     return {
         "at": format_time(platform.clock.now()),
@@ -30,7 +33,9 @@ def home(platform: Platform, who: Identity) -> PlatformOverview:
         "deployments": [
             {**row, "traffic": traffic_by_model.get(row["model"])} for row in deployments
         ],
-        "streams": filter_visible(partitions(platform), who, lambda row: row["project"]),
+        "streams": filter_visible(
+            list_partition_statuses(platform), who, lambda row: row["project"]
+        ),
     }
 
 

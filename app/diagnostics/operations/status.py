@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.diagnostics.results.status import DoctorFinding, LogEntry, NextStep, ProcessStatus
 from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.diagnostics.service.logs import logs
 from tondo.app.diagnostics.service.next_step import next_command
-from tondo.app.diagnostics.service.project_status import findings, visible_rows
+from tondo.app.diagnostics.service.project_status import to_doctor_findings, visible_rows
 from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.times import read_duration
+from tondo.app.times import parse_duration
 
 
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
@@ -24,14 +24,14 @@ def status(platform: Platform, who: Identity) -> list[ProcessStatus]:
 @operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
 def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     """Checks the installation and suggests fixes. Members see only their projects' checks."""
-    if who.may(Role.OPERATOR, EVERYWHERE):
+    if who.may(Role.OPERATOR, ALL_PROJECTS):
         return [finding.data() for finding in run_doctor_checks(platform)]
     from tondo.app.diagnostics.operations.overview import (
         attention_items,  # a slow import that `status` does not need
     )
 
     rows = visible_rows(platform, who, processes(platform))
-    return [finding.data() for finding in findings(rows, attention_items(platform, who))]
+    return [finding.data() for finding in to_doctor_findings(rows, attention_items(platform, who))]
 
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
@@ -49,5 +49,5 @@ def read_logs(
     Members see only the entries for their projects' models, feature services and streams.
     """
     with usage():
-        start = platform.clock.now() - read_duration(since)
+        start = platform.clock.now() - parse_duration(since)
     return logs(platform, who, request, start)

@@ -13,11 +13,11 @@ import orjson
 import yaml
 
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import CONFIGS, Settings
+from tondo.app.installation.settings import CONFIG_DIR, Settings
 
-_TEMPLATE_DIR = CONFIGS / "monitoring"
-_PREFIX = "ray_"
-_RULES = "tondo.rules.yaml"
+_TEMPLATE_DIR = CONFIG_DIR / "monitoring"
+_METRIC_PREFIX = "ray_"
+_RULES_FILENAME = "tondo.rules.yaml"
 _DATASOURCE = {"type": "prometheus", "uid": "${prometheus}"}
 _PANEL_WIDTH, _PANEL_HEIGHT = 8, 7
 """Panel size in Grafana grid units. The grid is 24 units wide."""
@@ -35,12 +35,12 @@ class MetricDescription(TypedDict):
 def export(platform: Platform, folder: Path) -> list[Path]:
     """Writes the Prometheus and Grafana files to ``folder`` and returns their paths."""
     folder.mkdir(parents=True, exist_ok=True)
-    prometheus_path, rules_path = folder / "prometheus.yaml", folder / _RULES
+    prometheus_path, rules_path = folder / "prometheus.yaml", folder / _RULES_FILENAME
     dashboard_path = folder / "tondo-dashboard.json"
     prometheus_path.write_text(yaml.safe_dump(_prometheus_config(platform), sort_keys=False))
     shutil.copyfile(_TEMPLATE_DIR / "rules.yaml", rules_path)
     dashboard_path.write_bytes(
-        orjson.dumps(_build_dashboard(known_metrics()), option=orjson.OPT_INDENT_2)
+        orjson.dumps(_build_dashboard(load_metric_descriptions()), option=orjson.OPT_INDENT_2)
     )
     return [
         prometheus_path,
@@ -50,7 +50,7 @@ def export(platform: Platform, folder: Path) -> list[Path]:
     ]
 
 
-def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
+def load_metric_descriptions() -> Mapping[str, Mapping[str, MetricDescription]]:
     """Returns the metric descriptions from ``metrics.yaml``, keyed by group and metric name."""
     groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
         (_TEMPLATE_DIR / "metrics.yaml").read_text()
@@ -65,7 +65,7 @@ def _prometheus_config(platform: Platform) -> dict[str, Any]:
     haproxy_address = f"127.0.0.1:{settings.serving.haproxy_metrics_port}"
     return {
         "global": {"scrape_interval": "15s"},
-        "rule_files": [_RULES],
+        "rule_files": [_RULES_FILENAME],
         "scrape_configs": [
             {"job_name": "tondo", "file_sd_configs": [{"files": [str(discovery_file)]}]},
             {"job_name": "tondo-haproxy", "static_configs": [{"targets": [haproxy_address]}]},
@@ -84,11 +84,13 @@ def _build_dashboard(groups: Mapping[str, Mapping[str, MetricDescription]]) -> d
         "time": {"from": "now-3h", "to": "now"},
         "schemaVersion": 39,
         "templating": {"list": [source]},
-        "panels": list(_panels(groups)),
+        "panels": list(_build_panels(groups)),
     }
 
 
-def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[dict[str, Any]]:
+def _build_panels(
+    groups: Mapping[str, Mapping[str, MetricDescription]],
+) -> Iterator[dict[str, Any]]:
     panel_ids, y_offset = count(1), 0
     for group, metrics in groups.items():
         row = {"x": 0, "y": y_offset, "w": 24, "h": 1}
@@ -106,22 +108,22 @@ def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[d
                 "id": next(panel_ids),
                 "type": "timeseries",
                 "title": metric["says"],
-                "description": f"{_PREFIX}{name}",
+                "description": f"{_METRIC_PREFIX}{name}",
                 "datasource": _DATASOURCE,
                 "gridPos": position,
                 "fieldConfig": {"defaults": {"unit": metric["unit"], "min": 0}, "overrides": []},
                 "targets": [
                     {"refId": ref_id, "expr": query, "legendFormat": legend}
-                    for ref_id, query, legend in _queries(name, metric["by"])
+                    for ref_id, query, legend in _panel_queries(name, metric["by"])
                 ],
             }
         y_offset += -(-len(metrics) // (24 // _PANEL_WIDTH)) * _PANEL_HEIGHT
 
 
-def _queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
+def _panel_queries(name: str, labels: list[str]) -> Iterator[tuple[str, str, str]]:
     """Yields the id, PromQL expression and legend for each query in a panel."""
     group_by, legend = ", ".join(labels), " ".join(f"{{{{{label}}}}}" for label in labels)
-    metric = f"{_PREFIX}{name}"
+    metric = f"{_METRIC_PREFIX}{name}"
     if name.endswith("_total"):
         yield "A", f"sum by ({group_by}) (rate({metric}[$__rate_interval]))", legend or "all"
     elif name.endswith("_ms"):

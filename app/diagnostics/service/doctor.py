@@ -16,11 +16,11 @@ from shlex import quote
 from urllib.parse import urlsplit
 
 from tondo.app.access.identity_provider import fetch_signing_keys
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.alerts.service.unchecked import coverage_gaps
 from tondo.app.cluster.service.ports import (
     describe_port_owner,
-    free_port,
+    find_free_port,
     is_port_free,
     required_ports,
 )
@@ -29,8 +29,8 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
-from tondo.app.installation.libraries import missing_clients
-from tondo.app.installation.settings import deprecations
+from tondo.app.installation.libraries import missing_client_errors
+from tondo.app.installation.settings import deprecation_warnings
 from tondo.features.durations import SECOND
 from tondo.features.online.store import Version
 from tondo.features.system.extras import install_hint
@@ -38,11 +38,20 @@ from tondo.features.system.extras import install_hint
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_START_HINT = "Before the next tondo up, run: "
 """Hint prefix for changes that only take effect the next time the platform starts."""
-_PACKAGES = ("ray", "pyarrow", "pyiceberg", "lmdb", "onnxruntime", "xgboost", "orjson", "pydantic")
+_REQUIRED_PACKAGES = (
+    "ray",
+    "pyarrow",
+    "pyiceberg",
+    "lmdb",
+    "onnxruntime",
+    "xgboost",
+    "orjson",
+    "pydantic",
+)
 
 
 @dataclass(frozen=True, slots=True)
-class Finding:
+class CheckOutcome:
     """The result of one check; ``state`` is ok, notice or broken."""
 
     check: str
@@ -55,137 +64,143 @@ class Finding:
         return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
-def run_doctor_checks(platform: Platform) -> list[Finding]:
+def run_doctor_checks(platform: Platform) -> list[CheckOutcome]:
     """Runs every check in order. An exception in a check is reported as a finding."""
     return [finding for check in _CHECKS for finding in _run_check(check, platform)]
 
 
-def _run_check(check: Callable[[Platform], Iterator[Finding]], platform: Platform) -> list[Finding]:
+def _run_check(
+    check: Callable[[Platform], Iterator[CheckOutcome]], platform: Platform
+) -> list[CheckOutcome]:
     name = check.__name__.strip("_").replace("_", " ")
     try:
         return list(check(platform))
     except TondoError as error:
-        return [Finding(name, BROKEN, error.what, error.hint)]
+        return [CheckOutcome(name, BROKEN, error.what, error.hint)]
     except OSError as error:
         prefix = f"{error.filename}: " if error.filename else ""
         hint = "Check the path, its permissions and free disk space, or change TONDO_HOME."
-        return [Finding(name, BROKEN, f"{prefix}{error.strerror or error}", hint)]
+        return [CheckOutcome(name, BROKEN, f"{prefix}{error.strerror or error}", hint)]
     except Exception as error:
-        return [Finding(name, BROKEN, f"{type(error).__name__}: {error}", install_hint(error))]
+        return [CheckOutcome(name, BROKEN, f"{type(error).__name__}: {error}", install_hint(error))]
 
 
-def _python(platform: Platform) -> Iterator[Finding]:
+def _python(platform: Platform) -> Iterator[CheckOutcome]:
     version = machine.python_version()
     is_supported = (3, 11) <= sys.version_info < (3, 14)
     hint = "" if is_supported else "Use Python 3.11 to 3.13."
-    yield Finding("python", OK if is_supported else BROKEN, f"{version} at {sys.executable}", hint)
+    yield CheckOutcome(
+        "python", OK if is_supported else BROKEN, f"{version} at {sys.executable}", hint
+    )
 
 
-def _packages(platform: Platform) -> Iterator[Finding]:
-    versions = {name: _version(name) for name in _PACKAGES}
+def _packages(platform: Platform) -> Iterator[CheckOutcome]:
+    versions = {name: _installed_version(name) for name in _REQUIRED_PACKAGES}
     missing_packages = [name for name, version in versions.items() if version is None]
     if missing_packages:
         message = f"missing: {', '.join(missing_packages)}"
-        yield Finding("packages", BROKEN, message, "Run: pip install tondo")
+        yield CheckOutcome("packages", BROKEN, message, "Run: pip install tondo")
     else:
         message = ", ".join(f"{name} {version}" for name, version in versions.items())
-        yield Finding("packages", OK, message)
+        yield CheckOutcome("packages", OK, message)
 
 
-def _version(name: str) -> str | None:
+def _installed_version(name: str) -> str | None:
     try:
         return metadata.version(name)
     except metadata.PackageNotFoundError:
         return None
 
 
-def _extras(platform: Platform) -> Iterator[Finding]:
-    missing_extras = list(missing_clients(platform.settings))
+def _extras(platform: Platform) -> Iterator[CheckOutcome]:
+    missing_extras = list(missing_client_errors(platform.settings))
     for error in missing_extras:
-        yield Finding("extras", BROKEN, error.what, error.hint)
+        yield CheckOutcome("extras", BROKEN, error.what, error.hint)
     if not missing_extras:
-        yield Finding("extras", OK, "all required client libraries are installed")
+        yield CheckOutcome("extras", OK, "all required client libraries are installed")
 
 
-def _home(platform: Platform) -> Iterator[Finding]:
+def _home(platform: Platform) -> Iterator[CheckOutcome]:
     root = platform.home.make()
     with tempfile.TemporaryFile(dir=root):
         if root.stat().st_mode & 0o077:
             message = f"other users of this machine can access {root}"
-            yield Finding("home", NOTICE, message, f"Run: chmod 700 {quote(str(root))}")
+            yield CheckOutcome("home", NOTICE, message, f"Run: chmod 700 {quote(str(root))}")
         else:
-            yield Finding("home", OK, f"{root} is writable")
+            yield CheckOutcome("home", OK, f"{root} is writable")
 
 
-def _disk(platform: Platform) -> Iterator[Finding]:
+def _disk(platform: Platform) -> Iterator[CheckOutcome]:
     hint = "Set TONDO_HOME to a folder on a larger disk, or run: tondo lake maintain"
     yield _check_free_space("disk", platform.home.root, MIN_FREE_BYTES, hint)
 
 
-def _shared_memory(platform: Platform) -> Iterator[Finding]:
+def _shared_memory(platform: Platform) -> Iterator[CheckOutcome]:
     path, required_bytes = Path("/dev/shm"), platform.settings.ray.object_store_bytes
     if path.exists() and platform.cluster() is None:  # a running cluster has allocated it already
         hint = f"Run: sudo mount -o remount,size={2 * required_bytes} {path}"
         yield _check_free_space("shared memory", path, required_bytes, hint)
 
 
-def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> Finding:
+def _check_free_space(name: str, path: Path, required_bytes: int, hint: str) -> CheckOutcome:
     free_bytes = shutil.disk_usage(path).free
     message = f"{free_bytes / 2**30:.1f} GiB free"
     if free_bytes >= required_bytes:
-        return Finding(name, OK, message)
-    return Finding(name, NOTICE, f"{message}, needs {required_bytes / 2**30:.1f} GiB", hint)
+        return CheckOutcome(name, OK, message)
+    return CheckOutcome(name, NOTICE, f"{message}, needs {required_bytes / 2**30:.1f} GiB", hint)
 
 
-def _settings(platform: Platform) -> Iterator[Finding]:
-    yield Finding("settings", OK, "the settings file and TONDO_* variables are valid")
-    for message, hint in deprecations(platform.settings):
-        yield Finding("settings", NOTICE, message, hint)
+def _settings(platform: Platform) -> Iterator[CheckOutcome]:
+    yield CheckOutcome("settings", OK, "the settings file and TONDO_* variables are valid")
+    for message, hint in deprecation_warnings(platform.settings):
+        yield CheckOutcome("settings", NOTICE, message, hint)
 
 
-def _ports(platform: Platform) -> Iterator[Finding]:
+def _ports(platform: Platform) -> Iterator[CheckOutcome]:
     if platform.cluster() is not None:
-        yield Finding("ports", OK, "in use by this running installation")
+        yield CheckOutcome("ports", OK, "in use by this running installation")
         return
     for listener in required_ports(platform.settings):
         name = f"port {listener.port}"
         if is_port_free(listener.port, listener.host):
-            yield Finding(name, OK, f"available for {listener.purpose}")
+            yield CheckOutcome(name, OK, f"available for {listener.purpose}")
         else:
             message = (
                 f"needed for {listener.purpose}, in use by {describe_port_owner(listener.port)}"
             )
-            yield Finding(name, BROKEN, message, f"Run: export {listener.variable}={free_port()}")
+            yield CheckOutcome(
+                name, BROKEN, message, f"Run: export {listener.variable}={find_free_port()}"
+            )
 
 
-def _bindings(platform: Platform) -> Iterator[Finding]:
+def _bindings(platform: Platform) -> Iterator[CheckOutcome]:
     settings, serving = platform.settings, platform.settings.serving
     pages = f"metrics ({serving.haproxy_metrics_port}) and stats ({serving.haproxy_stats_port})"
     message = f"HAProxy's {pages} pages listen on every interface; this is not configurable"
     hint = "Close these ports in the firewall if other machines can reach this one."
-    yield Finding("bindings", NOTICE, message, hint)
+    yield CheckOutcome("bindings", NOTICE, message, hint)
     if settings.http.host not in ("127.0.0.1", "localhost"):
         message = f"the prediction service listens on {settings.http.host}"
         hint = f"{_BEFORE_START_HINT}export TONDO_HTTP_HOST=127.0.0.1"
-        yield Finding("predictions", NOTICE, message, hint)
+        yield CheckOutcome("predictions", NOTICE, message, hint)
 
 
-def _single_sign_on(platform: Platform) -> Iterator[Finding]:
+def _single_sign_on(platform: Platform) -> Iterator[CheckOutcome]:
     if issuer := platform.settings.sign_on.issuer:
         fetch_signing_keys(issuer)
-        yield Finding("single sign on", OK, f"{issuer} is reachable")
+        yield CheckOutcome("single sign on", OK, f"{issuer} is reachable")
 
 
-def _haproxy(platform: Platform) -> Iterator[Finding]:
+def _haproxy(platform: Platform) -> Iterator[CheckOutcome]:
     if binary := haproxy_binary():
-        yield Finding("haproxy", OK, str(binary))
+        yield CheckOutcome("haproxy", OK, str(binary))
         return
     effect = "Ray's own proxy is slower and does not retry a request when its replica dies"
     hint = "Run: pip install 'ray[serve]'" if sys.platform == "linux" else "Requires Linux."
-    yield Finding("haproxy", NOTICE, f"not installed; {effect}", hint)
+    yield CheckOutcome("haproxy", NOTICE, f"not installed; {effect}", hint)
 
 
-def _online_store(platform: Platform) -> Iterator[Finding]:
+def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
     probe_version = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
         temp_settings = platform.settings.model_copy(update={"home": Path(folder)})
@@ -194,13 +209,13 @@ def _online_store(platform: Platform) -> Iterator[Finding]:
         store.drop(probe_version)
     kind = platform.settings.online.store
     backend = "the local disk" if kind == "embedded" else kind
-    yield Finding("online store", OK, f"writes to {backend}")
+    yield CheckOutcome("online store", OK, f"writes to {backend}")
 
 
-def _shared_cache(platform: Platform) -> Iterator[Finding]:
+def _shared_cache(platform: Platform) -> Iterator[CheckOutcome]:
     cache = platform.shared_cache()
     if cache is None:
-        yield Finding("shared cache", OK, "not configured; each replica has its own cache")
+        yield CheckOutcome("shared cache", OK, "not configured; each replica has its own cache")
         return
     cache.put([(b"doctor", b"v", SECOND)])
     if cache.get([b"doctor"]) != [b"v"]:
@@ -208,13 +223,15 @@ def _shared_cache(platform: Platform) -> Iterator[Finding]:
         password_file = settings.cache_redis_password_file
         auth_prefix = f"REDISCLI_AUTH=$(cat {quote(password_file)}) " if password_file else ""
         command = f"{auth_prefix}redis-cli -u {settings.cache_redis_url} config set maxmemory 1gb"
-        yield Finding("shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}")
+        yield CheckOutcome(
+            "shared cache", BROKEN, "Redis is evicting new entries", f"Run: {command}"
+        )
     elif _has_head_state(platform.settings.online.cache_redis_url) and cache.may_evict():
         message = "this Redis server stores the Ray head's state but evicts keys when full"
         hint = "Set maxmemory-policy to noeviction, and set maxmemory high enough for the cache."
-        yield Finding("shared cache", BROKEN, message, hint)
+        yield CheckOutcome("shared cache", BROKEN, message, hint)
     else:
-        yield Finding("shared cache", OK, "Redis accepts writes")
+        yield CheckOutcome("shared cache", OK, "Redis accepts writes")
 
 
 def _has_head_state(url: str) -> bool:
@@ -223,72 +240,74 @@ def _has_head_state(url: str) -> bool:
     return (redis_url.hostname, redis_url.port or 6379) == (head_url.hostname, head_url.port)
 
 
-def _data_centres(platform: Platform) -> Iterator[Finding]:
-    for name, views in platform.missed_by_data_centres().items():
+def _data_centres(platform: Platform) -> Iterator[CheckOutcome]:
+    for name, views in platform.missed_writes_by_data_center().items():
         if views:
             message = f"{name} was down and missed writes to {', '.join(views)}; reads are rerouted"
             names = dict.fromkeys(view.partition("@")[0] for view in views)
             commands = " && ".join(f"tondo features materialize {view}" for view in names)
-            yield Finding("data centres", NOTICE, message, f"Run: {commands}")
+            yield CheckOutcome("data centres", NOTICE, message, f"Run: {commands}")
         else:
-            yield Finding("data centres", OK, f"{name} is up to date")
+            yield CheckOutcome("data centres", OK, f"{name} is up to date")
 
 
-def _lake(platform: Platform) -> Iterator[Finding]:
+def _lake(platform: Platform) -> Iterator[CheckOutcome]:
     sizes = platform.table_sizes() if platform.has_lake else {}
     text = f"{len(sizes)} tables, {sum(s.rows for s in sizes.values()):,} rows"
-    yield Finding("lake", OK, text if platform.has_lake else "empty")
+    yield CheckOutcome("lake", OK, text if platform.has_lake else "empty")
 
 
-def _writers(platform: Platform) -> Iterator[Finding]:
+def _writers(platform: Platform) -> Iterator[CheckOutcome]:
     for name, path in (("catalog", platform.home.catalog), ("gallery", platform.home.gallery)):
-        yield Finding(f"{name} writer", OK, platform.database(path).holder() or "none")
+        yield CheckOutcome(f"{name} writer", OK, platform.database(path).lock_holder() or "none")
 
 
-def _alerts(platform: Platform) -> Iterator[Finding]:
+def _alerts(platform: Platform) -> Iterator[CheckOutcome]:
     if platform.cluster() is None:
         return
     alerts = AlertStore(platform.home.alerts).read(platform.clock.now())[0]
     problems = [f"{alert.resource}: {alert.text}" for alert in coverage_gaps(platform)]
     problems += [f"{alert.resource}: {alert.text}" for alert in alerts if alert.ended is None]
     if not problems:
-        yield Finding("alerts", OK, "checked within the last minute; no open alerts")
+        yield CheckOutcome("alerts", OK, "checked within the last minute; no open alerts")
         return
     suffix = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
-    yield Finding("alerts", NOTICE, problems[0] + suffix, "Run: tondo alerts list")
+    yield CheckOutcome("alerts", NOTICE, problems[0] + suffix, "Run: tondo alerts list")
 
 
-def _keys(platform: Platform) -> Iterator[Finding]:
+def _keys(platform: Platform) -> Iterator[CheckOutcome]:
     path = platform.home.operator_key
     if not path.exists():
-        yield Finding("operator key", OK, "will be created by tondo up")
+        yield CheckOutcome("operator key", OK, "will be created by tondo up")
         return
     mode = stat.S_IMODE(path.stat().st_mode)
     if mode & 0o077:
-        yield Finding("operator key", BROKEN, f"mode {mode:o}", _chmod_hint(path))
+        yield CheckOutcome("operator key", BROKEN, f"mode {mode:o}", _chmod_hint(path))
     elif not platform.keys().is_unrestricted(path.read_text().strip()):
-        yield Finding("operator key", BROKEN, "not found in keys.json", "Run: tondo up")
+        yield CheckOutcome("operator key", BROKEN, "not found in keys.json", "Run: tondo up")
     else:
-        yield Finding("operator key", OK, "mode 600, valid")
+        yield CheckOutcome("operator key", OK, "mode 600, valid")
 
 
 def _chmod_hint(path: Path) -> str:
     return f"Run: chmod 600 {quote(str(path))}"
 
 
-def _ray_token(platform: Platform) -> Iterator[Finding]:
+def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
     mode = os.environ.get("RAY_AUTH_MODE", "token")
     if mode != "token":
         message = f"RAY_AUTH_MODE={mode}: anyone with access to Ray's port can run code here"
-        yield Finding("ray token", NOTICE, message, f"{_BEFORE_START_HINT}unset RAY_AUTH_MODE")
+        yield CheckOutcome("ray token", NOTICE, message, f"{_BEFORE_START_HINT}unset RAY_AUTH_MODE")
         return
     path = Path(os.environ.get("RAY_AUTH_TOKEN_PATH", Path.home() / ".ray" / "auth_token"))
     if "RAY_AUTH_TOKEN" in os.environ or not path.exists():
-        yield Finding("ray token", OK, "set in the environment, or will be created by tondo up")
+        yield CheckOutcome(
+            "ray token", OK, "set in the environment, or will be created by tondo up"
+        )
         return
     permissions = stat.S_IMODE(path.stat().st_mode)
     state, hint = (NOTICE, _chmod_hint(path)) if permissions & 0o077 else (OK, "")
-    yield Finding("ray token", state, f"{path}, mode {permissions:o}", hint)
+    yield CheckOutcome("ray token", state, f"{path}, mode {permissions:o}", hint)
 
 
 _CHECKS = (

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from tondo.app.access.hints import can_run_commands
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tondo.features.online.store import OnlineStore
 
 
-_OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
+_OPERATOR = Identity("", {ALL_PROJECTS: Role.OPERATOR})
 
 
 def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
@@ -72,12 +72,12 @@ def _remaining_steps(
         service = registry.get(family, CHAMPION).service
         for view in views_to_materialize(platform.online(), library, service):
             # A view that another project shares can only be materialized there.
-            yield f"tondo features materialize {view}", views.get(view, EVERYWHERE)
+            yield f"tondo features materialize {view}", views.get(view, ALL_PROJECTS)
     for deployment in visible_resources("Deployment"):
         spec = DeploymentSpec.model_validate(deployment.spec)
         version = registry.get(spec.family, spec.reference)
         request = build_example_request(platform, version, spec.part)
-        yield predict_command(spec.served_as, request), deployment.project
+        yield predict_command(spec.served_name, request), deployment.project
 
 
 def views_to_materialize(online_store: OnlineStore, library: Library, service: str) -> list[str]:

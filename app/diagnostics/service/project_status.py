@@ -6,19 +6,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from tondo.app.access.hints import ASK_OPERATOR, adapt_hint_to_role
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.hints import ASK_OPERATOR_HINT, adapt_hint_to_role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.deployments.results import AttentionItem
-from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
-from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, StatusRow
+from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, CheckOutcome
+from tondo.app.diagnostics.service.status import DOWN, JOB_SUBJECT_PREFIX, UP, StatusRow
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import unfinished_jobs
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
-from tondo.app.runs.service.request import job_of
+from tondo.app.runs.service.request import job_id_for_run
 
-_NOT_RUNNING = (DOWN, "not answering", "-", "0")
+_NOT_RUNNING_STATES = (DOWN, "not answering", "-", "0")
 
 
 def visible_rows(
@@ -29,7 +29,7 @@ def visible_rows(
     Details of shared components can mention any project, so they are hidden unless the caller can
     view all projects.
     """
-    if caller.may(Role.OPERATOR, EVERYWHERE):
+    if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return list(rows)
     projects, filtered_rows = _subject_projects(platform, rows), []
     for row in rows:
@@ -38,31 +38,35 @@ def visible_rows(
             filtered_rows.append(replace(row, why=adapt_hint_to_role(caller, row.why, project)))
         elif not row.subject:
             filtered_rows.append(
-                replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR)
+                replace(row, why="" if _finding_state(row) == OK else ASK_OPERATOR_HINT)
             )
     return filtered_rows
 
 
-def findings(rows: Sequence[StatusRow], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
+def to_doctor_findings(
+    rows: Sequence[StatusRow], problems: Sequence[AttentionItem]
+) -> Iterator[CheckOutcome]:
     """Converts status rows and open issues into ``tondo doctor`` findings."""
     for row in rows:
         state, summary = _finding_state(row), f"desired: {row.desired}, running: {row.running}"
         if state == OK:
-            yield Finding(row.process, state, summary)
+            yield CheckOutcome(row.process, state, summary)
         elif row.subject.startswith("Deployment/"):
-            yield Finding(row.process, state, row.why or summary, f"Run: tondo why {row.subject}")
+            yield CheckOutcome(
+                row.process, state, row.why or summary, f"Run: tondo why {row.subject}"
+            )
         elif row.subject.startswith(("models/", "streams/")):
-            yield Finding(row.process, state, f"{summary}; {row.why}", "Run: tondo logs")
+            yield CheckOutcome(row.process, state, f"{summary}; {row.why}", "Run: tondo logs")
         else:
-            yield Finding(row.process, state, summary, row.why)
+            yield CheckOutcome(row.process, state, summary, row.why)
     for problem in problems:
-        yield Finding(
+        yield CheckOutcome(
             f"{problem['kind']}/{problem['name']}", BROKEN, problem["text"], problem["hint"]
         )
 
 
 def _finding_state(row: StatusRow) -> str:
-    if row.running in _NOT_RUNNING:
+    if row.running in _NOT_RUNNING_STATES:
         return BROKEN
     # A process that is up has its counters in ``why``; other rows use it only for problems.
     has_problem = "failing for" in row.why if row.running == UP else bool(row.why)
@@ -78,11 +82,14 @@ def _subject_projects(platform: Platform, rows: Sequence[StatusRow]) -> Mapping[
         resource.address: resource_project(resource, family_projects) for resource in resources
     }
     cluster = platform.cluster()
-    if cluster is not None and any(row.subject.startswith(JOBS) for row in rows):
+    if cluster is not None and any(row.subject.startswith(JOB_SUBJECT_PREFIX) for row in rows):
         with suppress(TondoError):  # the status must work while parts of the platform fail
             projects |= {
-                f"{JOBS}{job}": project for job, project in unfinished_jobs(cluster).items()
+                f"{JOB_SUBJECT_PREFIX}{job}": project
+                for job, project in unfinished_jobs(cluster).items()
             }
     runs = (resource for resource in resources if resource.kind == "Run")
-    projects |= {f"{JOBS}{job_of(run.name)}": projects[run.address] for run in runs}
+    projects |= {
+        f"{JOB_SUBJECT_PREFIX}{job_id_for_run(run.name)}": projects[run.address] for run in runs
+    }
     return projects | projects_by_subject(resources)

@@ -9,14 +9,14 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.chains import chains_by_model_name
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import project_specs, served_models, services_by_family
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.serving_health import (
-    UNSERVED,
+    NOT_SERVING_MESSAGE,
     Health,
     HealthSignals,
     not_serving_reason,
@@ -28,7 +28,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.monitoring.service.freshness import Freshness, check_freshness
 from tondo.app.slo.policy.downtime import Downtime
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, Period, SloCounts
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, SLO_WINDOW, SloCounts, SloWindowStats
 from tondo.app.slo.results import ServiceLevels, SloPeriod
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.definitions.library import Library, resolve
@@ -48,8 +48,8 @@ class ModelServiceLevels(NamedTuple):
     model: str
     deployment: Resource
     promised: ProjectSpec
-    month: Period
-    hour: Period
+    month: SloWindowStats
+    hour: SloWindowStats
     health: Health
 
     @property
@@ -100,7 +100,8 @@ def measure_models(platform: Platform, project: str = "") -> list[ModelServiceLe
         if project in ("", resource.project):
             spec, created_at = projects[resource.project], creation_times.get(resource.address, 0)
             month, hour = (
-                snapshot.period(model, duration, created_at) for duration in (WINDOW, RECENT_WINDOW)
+                snapshot.period(model, duration, created_at)
+                for duration in (SLO_WINDOW, RECENT_WINDOW)
             )
             health = signals.health(model, resource.address, spec.slo.availability)
             levels.append(ModelServiceLevels(model, resource, spec, month, hour, health))
@@ -144,7 +145,7 @@ def _unserved_reasons(catalog: Catalog) -> dict[str, str]:
         if unserved_parts := [
             part["name"] for part in chain.spec["parts"] if part["model"] in unserved_models
         ]:
-            reasons[chain.address] = f"{UNSERVED} for its part {unserved_parts[0]}"
+            reasons[chain.address] = f"{NOT_SERVING_MESSAGE} for its part {unserved_parts[0]}"
     return reasons
 
 
@@ -154,16 +155,16 @@ class _LedgerSnapshot:
     def __init__(self, platform: Platform) -> None:
         self._now = now = platform.clock.now()
         ledger, is_running = SloLedger(platform.home.levels), platform.cluster() is not None
-        self._counts = cache(partial(ledger.recent_counts, now=now))
+        self._get_counts = cache(partial(ledger.recent_counts, now=now))
         self._coverage = coverage = ledger.coverage(now, has_rates=not is_running)
-        self._unobserved, self._ongoing = 0, Downtime(now, now)
+        self._unobserved_us, self._ongoing_downtime = 0, Downtime(now, now)
         self.downtime = list(coverage.downtime)
         if is_running:
             gap = now - (coverage.until or _started_at(platform))
-            self._unobserved = gap if gap > _STALE_AFTER else 0
+            self._unobserved_us = gap if gap > _STALE_AFTER else 0
         elif coverage.until is not None:  # recorded in the ledger at the next start
-            self._ongoing = Downtime(coverage.until, now)
-            self.downtime.append(self._ongoing)
+            self._ongoing_downtime = Downtime(coverage.until, now)
+            self.downtime.append(self._ongoing_downtime)
         self._downtime_since = cache(
             lambda since: sum(outage.length(since) for outage in self.downtime)
         )
@@ -173,27 +174,27 @@ class _LedgerSnapshot:
             has_door=not any(
                 end == coverage.until and fraction == 1 for _, end, fraction in self.downtime
             ),
-            unobserved=self._unobserved,
-            last_minute=ledger.last_minute(now),
+            unobserved=self._unobserved_us,
+            last_minute=ledger.last_minute_counts(now),
             alerts={alert.resource: alert.text for alert in alerts if alert.ended is None},
         )
 
-    def period(self, model: str, duration: int, created_at: int) -> Period:
+    def period(self, model: str, duration: int, created_at: int) -> SloWindowStats:
         """Returns a model's counts for the last ``duration`` µs.
 
         Downtime before the model was deployed is ignored.
         """
         counts, start = (
-            self._counts(duration).get(model, _ZERO_COUNTS),
+            self._get_counts(duration).get(model, _ZERO_COUNTS),
             max(self._now - duration, created_at),
         )
         estimated_requests = self._coverage.estimates.get(duration, {}).get(model, 0)
         if missed_requests := round(
-            self._coverage.rates.get(model, 0) * self._ongoing.length(start)
+            self._coverage.rates.get(model, 0) * self._ongoing_downtime.length(start)
         ):
             counts = replace(counts, failed=counts.failed + missed_requests)
-        downtime, unobserved_us = self._downtime_since(start), min(self._unobserved, duration)
-        return Period(
+        downtime, unobserved_us = self._downtime_since(start), min(self._unobserved_us, duration)
+        return SloWindowStats(
             counts, self._now - start, estimated_requests + missed_requests, downtime, unobserved_us
         )
 
@@ -221,12 +222,14 @@ def service_levels(
     freshness_cache, rows = _FreshnessCache(platform, platform.clock.now()), list[DeploymentSlo]()
     for model in models:
         service = services.get(model.deployment.spec.get("family", ""))  # a chain has none
-        freshness = freshness_cache.of(service, model.promised.slo.freshness) if service else []
+        freshness = (
+            freshness_cache.for_service(service, model.promised.slo.freshness) if service else []
+        )
         rows.append({**model.data(), "freshness": freshness})
     return rows
 
 
-def _to_slo_period(period: Period) -> SloPeriod:
+def _to_slo_period(period: SloWindowStats) -> SloPeriod:
     counts = period.counts
     return {
         "requests": counts.requests,
@@ -249,16 +252,16 @@ class _FreshnessCache:
     now: int
     _cache: dict[tuple[str, int], Freshness] = field(default_factory=dict)
 
-    def of(self, service: str, allowed: int) -> list[SourceFreshness]:
+    def for_service(self, service: str, allowed: int) -> list[SourceFreshness]:
         """Returns the freshness of each source that a feature service reads."""
         try:
             views = resolve(self._library, service).views
         except TondoError:  # the service cannot be resolved yet
             return []
         sources = {view.view.source.name: view.view.source for view in views}
-        return [self._freshness(source, allowed).data() for source in sources.values()]
+        return [self._source_freshness(source, allowed).data() for source in sources.values()]
 
-    def _freshness(self, source: Source, max_age: int) -> Freshness:
+    def _source_freshness(self, source: Source, max_age: int) -> Freshness:
         key = source.name, max_age
         if key not in self._cache:
             self._cache[key] = Freshness(source.name, None)
@@ -280,7 +283,7 @@ class _FreshnessCache:
         return frozenset(self._lake.tables())
 
 
-def traffic(platform: Platform) -> dict[str, ModelTraffic]:
+def collect_traffic(platform: Platform) -> dict[str, ModelTraffic]:
     """Returns each model's request counts since the replicas started; empty if they are down.
 
     ``latencies`` is a histogram keyed by bucket upper bound (µs).
@@ -289,7 +292,7 @@ def traffic(platform: Platform) -> dict[str, ModelTraffic]:
     if cluster is None:
         return {}
     connect(cluster)
-    from tondo.serving.on_ray import traffic as traffic_of
+    from tondo.serving.on_ray import collect_traffic as traffic_of
 
     try:
         replicas = traffic_of(platform.settings.serving.places, _TIMEOUT_S)

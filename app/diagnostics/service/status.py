@@ -20,11 +20,11 @@ from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_clu
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import nodes_without_home
-from tondo.app.installation.services import Service, running_services, started_services
+from tondo.app.installation.services import Service, enabled_services, running_services
 from tondo.app.installation.settings import Settings
 from tondo.app.streams.results import StreamWorkerHealth
 from tondo.features.definitions.library import Library
-from tondo.serving.arms.split import CURRENT
+from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus
 from tondo.serving.models.desired import load_state
 
@@ -33,9 +33,9 @@ _TIMEOUT_S = 10.0
 UP, DOWN = "up", "down"
 _DRAINING_PREFIX = "model "
 """Row name prefix for models whose deployment was deleted."""
-JOBS = "jobs/"
+JOB_SUBJECT_PREFIX = "jobs/"
 """Subject prefix for Ray jobs."""
-API = "tondo-api"
+API_APP_NAME = "tondo-api"
 """The name of the control API's Serve application."""
 
 
@@ -94,7 +94,7 @@ def status(platform: Platform) -> list[StatusRow]:
     deployments = [each for each in stored_resources if each.resource.kind == "Deployment"]
     snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
-        if cluster and cluster.alive()
+        if cluster and cluster.is_alive()
         else None
     )
     if not isinstance(snapshot, ClusterSnapshot):
@@ -111,7 +111,10 @@ def status(platform: Platform) -> list[StatusRow]:
         *_api_rows(platform.settings, snapshot),
         *_service_rows(platform.home, snapshot),
         *_actor_rows(platform.settings, library, snapshot),
-        *(StatusRow(job, "running", "running", subject=f"{JOBS}{job}") for job in snapshot.jobs),
+        *(
+            StatusRow(job, "running", "running", subject=f"{JOB_SUBJECT_PREFIX}{job}")
+            for job in snapshot.jobs
+        ),
         *map(_deployment_row, deployments),
         *_draining_rows(platform.home, stored_resources),
         *view_rows,
@@ -135,7 +138,7 @@ def _query_with_timeout(home: Home, settings: Settings, cluster: Cluster) -> Clu
 
     def query() -> None:
         try:
-            results.put(_query(home, settings, cluster))
+            results.put(_query_cluster(home, settings, cluster))
         except Exception as error:
             results.put(f"{type(error).__name__}: {error}".splitlines()[0])
 
@@ -147,24 +150,26 @@ def _query_with_timeout(home: Home, settings: Settings, cluster: Cluster) -> Clu
         return f"no response from {cluster.address} in {3 * _TIMEOUT_S:g} s"
 
 
-def _query(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot:
-    from tondo.actors.control.loop import NAME
-    from tondo.app.installation.actor_names import STREAM
+def _query_cluster(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot:
+    from tondo.actors.control.loop import ACTOR_NAME
+    from tondo.app.installation.actor_names import STREAM_ACTOR_PREFIX
     from tondo.app.installation.jobs.ray_jobs import running_jobs
     from tondo.app.streams.service.workers import worker_health
-    from tondo.serving.on_ray import app_name, own_replicas
+    from tondo.serving.on_ray import app_name, dedicated_app_statuses
 
     ray = connect(cluster)
     actor_states = _actor_states(cluster)
     control_status: Mapping[str, Any] = {}
-    if NAME in actor_states:
+    if ACTOR_NAME in actor_states:
         try:
-            actor = ray.get_actor(NAME, namespace=NAMESPACE)
+            actor = ray.get_actor(ACTOR_NAME, namespace=NAMESPACE)
             control_status = ray.get(actor.status.remote(), timeout=_TIMEOUT_S)
         except Exception as error:
             control_status = {"failure": f"{type(error).__name__}: {error}".splitlines()[0]}
     stream_workers = [
-        n for n, state in actor_states.items() if n.startswith(f"{STREAM}:") and state == "ALIVE"
+        n
+        for n, state in actor_states.items()
+        if n.startswith(f"{STREAM_ACTOR_PREFIX}:") and state == "ALIVE"
     ]
     return ClusterSnapshot(
         actor_states,
@@ -172,8 +177,8 @@ def _query(home: Home, settings: Settings, cluster: Cluster) -> ClusterSnapshot:
         control_status,
         {tier: _serve_state(app_name(tier)) for tier in settings.serving.places},
         _query_or_default(partial(running_jobs, cluster), ()),
-        _query_or_default(own_replicas, {}),  # the rows of the shared replicas report it
-        _serve_state(API)[0],
+        _query_or_default(dedicated_app_statuses, {}),  # the rows of the shared replicas report it
+        _serve_state(API_APP_NAME)[0],
         frozenset(nodes_without_home(home)),
         _query_or_default(running_services, None),
     )
@@ -201,7 +206,7 @@ def _serve_state(application: str) -> tuple[str, int | None]:
     """Returns a Serve application's state and its number of running predictor replicas."""
     from ray import serve
 
-    from tondo.serving.on_ray import DEPLOYMENT
+    from tondo.serving.on_ray import DEPLOYMENT_NAME
 
     try:
         details = serve.status().applications.get(application)
@@ -209,12 +214,12 @@ def _serve_state(application: str) -> tuple[str, int | None]:
         return f"Serve is not responding: {type(error).__name__}", None
     if details is None:
         return "the application is not deployed", None
-    predictor = details.deployments.get(DEPLOYMENT)
+    predictor = details.deployments.get(DEPLOYMENT_NAME)
     return details.status.value, predictor.replica_states.get("RUNNING", 0) if predictor else 0
 
 
 def _ray_row(cluster: Cluster) -> StatusRow:
-    if not cluster.owned:
+    if not cluster.is_managed:
         return StatusRow("ray", UP, UP, f"joined at {cluster.address}")
     processes = cluster_processes(cluster)
     memory_mib = total_private_memory(processes) / 2**20
@@ -280,7 +285,7 @@ def _api_rows(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:
 
 def _service_rows(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
     try:
-        services = started_services(home)
+        services = enabled_services(home)
     except DamagedData as error:
         yield StatusRow("optional services", UP, "-", f"{error.what}. {error.hint}")
         return
@@ -295,10 +300,10 @@ def _service_rows(home: Home, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
 
 def _actor_rows(settings: Settings, library: Library, snapshot: ClusterSnapshot) -> list[StatusRow]:
     from tondo.app.cluster.service.loop.plane import desired_actors
-    from tondo.app.installation.actor_names import stream_actors
+    from tondo.app.installation.actor_names import stream_actor_names
 
     stream_subjects = {
-        name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)
+        name: f"streams/{s.stream}" for s in library.sources() for name in stream_actor_names(s)
     }
     rows, cache_count = [], settings.online.cache_actors
     for name in sorted(desired_actors(library, cache_count, snapshot.apart)):
@@ -353,7 +358,7 @@ def _draining_rows(home: Home, stored_resources: tuple[StoredResource, ...]) -> 
     deployed_names = deployed_models(each.resource for each in stored_resources)
     models = () if state is None else state.models
     draining_versions = {
-        m.name: m.version for m in models if m.name not in deployed_names and m.arm == CURRENT
+        m.name: m.version for m in models if m.name not in deployed_names and m.arm == CURRENT_ARM
     }
     return [
         StatusRow(f"{_DRAINING_PREFIX}{name}", "-", f"version {version}", subject=f"models/{name}")

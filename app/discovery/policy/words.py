@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from difflib import get_close_matches
 
-_WORD = re.compile(r"[^\W_]+")
+_WORD_PATTERN = re.compile(r"[^\W_]+")
 _RANKED_COLUMNS = ("name", "labels", "about", "made_of")
 
 
@@ -44,12 +44,12 @@ class SearchQuery:
         feature_match = "substr(name, -length(:as_feature)) = :as_feature"
         exact_match = f"name = :text OR instr(name, :as_view) = 1 OR {feature_match}"
         prefix_match = "instr(name, :text) = 1 OR instr(name, :as_feature)"
-        word_ranks = " + ".join(map(_word_rank, range(len(self.words)))) or "NULL"
+        word_ranks = " + ".join(map(_word_rank_sql, range(len(self.words)))) or "NULL"
         name_rank = f"CASE WHEN {exact_match} THEN 0 WHEN {prefix_match} THEN 1 ELSE 2 END"
         return f"{name_rank}, {word_ranks}, deprecated, name"
 
 
-def _word_rank(word_index: int) -> str:
+def _word_rank_sql(word_index: int) -> str:
     cases = (
         f"WHEN instr({column}, :word{word_index}) THEN {i}"
         for i, column in enumerate(_RANKED_COLUMNS)
@@ -59,7 +59,7 @@ def _word_rank(word_index: int) -> str:
 
 def split_words(*strings: str) -> set[str]:
     """Splits strings into distinct words, treating underscores as separators."""
-    return {word for text in strings for word in _WORD.findall(text)}
+    return {word for text in strings for word in _WORD_PATTERN.findall(text)}
 
 
 def correct_spelling(
@@ -79,5 +79,5 @@ def correct_spelling(
         return candidates[0] if candidates else "\n"
 
     original_text = query.text.lower()
-    text = _WORD.sub(correct_word, original_text)
+    text = _WORD_PATTERN.sub(correct_word, original_text)
     return None if "\n" in text or text == original_text else SearchQuery(text)

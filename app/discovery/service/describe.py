@@ -18,7 +18,7 @@ from tondo.app.discovery.results import (
     ViewInputs,
 )
 from tondo.app.discovery.service.rows import feature_listing_rows
-from tondo.app.discovery.service.search import Discovery
+from tondo.app.discovery.service.search import DiscoveryContext
 from tondo.app.errors import NotFound
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
@@ -29,7 +29,7 @@ _LOOKUP_KINDS = ("FeatureService", "FeatureView", "RequestView", "Source")
 """The kinds that a plain name may refer to, in order of preference."""
 
 
-def describe(discovery: Discovery, ref: str) -> Description:
+def describe(discovery: DiscoveryContext, ref: str) -> Description:
     """Describes a service, view, ``view:feature``, source, column or model.
 
     Specify a column as ``source.column`` or ``table.column``. The result includes all downstream
@@ -56,13 +56,13 @@ def describe(discovery: Discovery, ref: str) -> Description:
     return _describe_view(discovery, library, library.any_view(name))
 
 
-def describe_view(discovery: Discovery, name: str) -> ViewDescription:
+def describe_view(discovery: DiscoveryContext, name: str) -> ViewDescription:
     """Describes a view, ignoring any service of the same name. Raises NotFound if missing."""
     library = _library_for_view(discovery, name)
     return _describe_view(discovery, library, library.any_view(name))
 
 
-def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDescription:
+def describe_feature(discovery: DiscoveryContext, view: str, feature: str) -> FeatureDescription:
     """Describes a feature, ignoring any ``@fingerprint`` suffix. Raises NotFound if missing."""
     view = view.partition("@")[0]
     library = _library_for_view(discovery, view)
@@ -77,16 +77,16 @@ def describe_feature(discovery: Discovery, view: str, feature: str) -> FeatureDe
         **row,
         "fingerprint": definition.fingerprint,
         "madeOf": upstream_columns(discovery, node),
-        "features": _feature_names(discovery.index.readers(node)),
+        "features": _feature_names(discovery.index.downstream_nodes(node)),
         **downstream_consumers(discovery, [node]),
     }
 
 
-def _library_for_view(discovery: Discovery, view: str) -> Library:
+def _library_for_view(discovery: DiscoveryContext, view: str) -> Library:
     addresses = [
         address
         for address in (f"FeatureView/{view}", f"RequestView/{view}")
-        if discovery.index.has(address)
+        if discovery.index.has_resource(address)
     ]
     if not addresses:
         views = [
@@ -111,7 +111,7 @@ def _view_inputs(view: FeatureView | RequestView) -> ViewInputs:
 
 
 def _describe_view(
-    discovery: Discovery, library: Library, view: FeatureView | RequestView
+    discovery: DiscoveryContext, library: Library, view: FeatureView | RequestView
 ) -> ViewDescription:
     rows = feature_listing_rows(library, view)
     return {
@@ -128,7 +128,7 @@ def _describe_view(
 
 
 def _describe_service(
-    discovery: Discovery, library: Library, service: FeatureService
+    discovery: DiscoveryContext, library: Library, service: FeatureService
 ) -> ServiceDescription:
     from tondo.features.definitions.library import resolve
 
@@ -155,7 +155,7 @@ def _describe_service(
     }
 
 
-def _describe_source(discovery: Discovery, library: Library, name: str) -> SourceDescription:
+def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
     return {
@@ -169,7 +169,7 @@ def _describe_source(discovery: Discovery, library: Library, name: str) -> Sourc
     }
 
 
-def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
+def _describe_column(discovery: DiscoveryContext, ref: str) -> ColumnDescription:
     """Describes a source column (by source or table name) or a request field."""
     prefix = ref.partition(".")[0]
     if prefix == "request":
@@ -202,7 +202,9 @@ def _describe_column(discovery: Discovery, ref: str) -> ColumnDescription:
     }
 
 
-def _find_column(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
+def _find_column(
+    discovery: DiscoveryContext, names: Sequence[str], ref: str
+) -> tuple[Source, str] | None:
     """Splits a reference into a source and a column name. Both names may contain dots."""
     sources = discovery.library([f"Source/{name}" for name in names]).sources()
     columns = [
@@ -217,7 +219,7 @@ def _find_column(discovery: Discovery, names: Sequence[str], ref: str) -> tuple[
     )
 
 
-def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription:
+def _describe_model(discovery: DiscoveryContext, family: str) -> ModelInputsDescription:
     node = f"model/{family}"
     return {
         "model": family,
@@ -227,24 +229,28 @@ def _describe_model(discovery: Discovery, family: str) -> ModelInputsDescription
     }
 
 
-def _column_consumers(discovery: Discovery, nodes: Sequence[str]) -> ColumnReaders:
+def _column_consumers(discovery: DiscoveryContext, nodes: Sequence[str]) -> ColumnReaders:
     """Returns the features that read any of the lineage nodes, and their consumers."""
     downstream_nodes = {
-        downstream_node for node in nodes for downstream_node in discovery.index.readers(node)
+        downstream_node
+        for node in nodes
+        for downstream_node in discovery.index.downstream_nodes(node)
     }
     consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
     return {"features": _feature_names(downstream_nodes), **consumers}
 
 
-def upstream_columns(discovery: Discovery, node: str) -> list[str]:
+def upstream_columns(discovery: DiscoveryContext, node: str) -> list[str]:
     """Returns the columns and request fields upstream of a node, as ``source.column``."""
     return _names_of_kind("column", discovery.index.upstream_nodes(node))
 
 
-def downstream_consumers(discovery: Discovery, nodes: Iterable[str]) -> FeatureUsage:
+def downstream_consumers(discovery: DiscoveryContext, nodes: Iterable[str]) -> FeatureUsage:
     """Returns the services, models and deployments downstream of any of the nodes."""
     downstream_nodes = {
-        downstream_node for node in nodes for downstream_node in discovery.index.readers(node)
+        downstream_node
+        for node in nodes
+        for downstream_node in discovery.index.downstream_nodes(node)
     }
     return {
         "services": _names_of_kind("service", downstream_nodes),

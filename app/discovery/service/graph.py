@@ -28,7 +28,7 @@ def build_lineage_graph(
     ``hidden`` counts the nodes that the caller cannot access. Raises NotFound if the node itself is
     missing or hidden.
     """
-    related_nodes = {root, *index.upstream_nodes(root), *index.readers(root)}
+    related_nodes = {root, *index.upstream_nodes(root), *index.downstream_nodes(root)}
     if len(related_nodes) == 1 or not is_visible(root):
         raise NotFound(
             f'"{root}" not found',

@@ -19,7 +19,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.discovery.policy.words import SearchQuery, split_words
 from tondo.app.discovery.results import ListedFeature
 from tondo.app.discovery.service.lineage import lineage_edges
-from tondo.app.discovery.service.rows import UNKNOWN, feature_listing_rows
+from tondo.app.discovery.service.rows import UNKNOWN_DTYPE, feature_listing_rows
 from tondo.app.errors import Unavailable
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView, RequestView
@@ -43,7 +43,7 @@ CREATE TABLE revision (catalog TEXT);
 """
 _TABLES = ("resources", "features", "rows", "words", "reads")
 
-Stamps = Mapping[str, str]
+ResourceStamps = Mapping[str, str]
 """Maps each resource address to a version stamp that changes when the resource does."""
 ResourceLoader = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
 """Loads resources by address, along with a library that includes their dependencies."""
@@ -88,9 +88,11 @@ class FeatureIndex:
         row = self._db.execute("SELECT catalog FROM revision").fetchone()
         return row[0] if row else ""
 
-    def refresh(self, stamps: Stamps, load_resources: ResourceLoader, revision: str = "") -> int:
+    def refresh(
+        self, stamps: ResourceStamps, load_resources: ResourceLoader, revision: str = ""
+    ) -> int:
         """Reindexes added, changed and deleted resources, and returns their count."""
-        changed_count = self._update(stamps, load_resources)
+        changed_count = self._reindex_changes(stamps, load_resources)
         incomplete_row = self._db.execute(
             "SELECT 1 FROM resources WHERE stamp = '' LIMIT 1"
         ).fetchone()
@@ -101,7 +103,7 @@ class FeatureIndex:
             )
         return changed_count
 
-    def _update(self, stamps: Stamps, load_resources: ResourceLoader) -> int:
+    def _reindex_changes(self, stamps: ResourceStamps, load_resources: ResourceLoader) -> int:
         if not self._changed_addresses(stamps):
             return 0
         with self._transaction():
@@ -113,10 +115,10 @@ class FeatureIndex:
             if existing_addresses:
                 resources, library = load_resources(existing_addresses)
                 for resource in resources:
-                    self._add(resource, stamps[resource.address], library)
+                    self._index_resource(resource, stamps[resource.address], library)
         return len(changed_addresses)
 
-    def page(
+    def fetch_page(
         self,
         filters: FeatureFilters,
         limit: int | None = None,
@@ -151,7 +153,7 @@ class FeatureIndex:
         query = "SELECT DISTINCT word FROM words WHERE length(word) BETWEEN ? AND ?"
         return [word for (word,) in self._db.execute(query, (length - 2, length + 2))]
 
-    def holds(self, word: str) -> bool:
+    def contains_word(self, word: str) -> bool:
         """Checks whether ``word`` is a substring of any indexed word."""
         query = "SELECT 1 FROM words WHERE instr(word, ?) LIMIT 1"
         return self._db.execute(query, (word,)).fetchone() is not None
@@ -163,7 +165,7 @@ class FeatureIndex:
         # Tags are stored one per line.
         return sorted({value for (text,) in rows for value in text.split("\n")} - {""})
 
-    def has(self, address: str) -> bool:
+    def has_resource(self, address: str) -> bool:
         """Checks whether a resource is in the index."""
         query = "SELECT 1 FROM resources WHERE address = ?"
         return self._db.execute(query, (address,)).fetchone() is not None
@@ -172,7 +174,7 @@ class FeatureIndex:
         """Returns the ``Kind/name`` addresses of all indexed resources."""
         return [address for (address,) in self._db.execute("SELECT address FROM resources")]
 
-    def readers(self, node: str) -> list[str]:
+    def downstream_nodes(self, node: str) -> list[str]:
         """Returns all lineage nodes downstream of a node, sorted."""
         return self._traverse(node, "reader", "read")
 
@@ -197,7 +199,7 @@ class FeatureIndex:
             SELECT thing FROM found WHERE thing != :thing ORDER BY thing"""
         return [related_node for (related_node,) in self._db.execute(query, {"thing": node})]
 
-    def _changed_addresses(self, stamps: Stamps) -> list[str]:
+    def _changed_addresses(self, stamps: ResourceStamps) -> list[str]:
         """Returns the addresses of added, deleted and modified resources.
 
         If anything changed, all request views are included too.
@@ -210,13 +212,13 @@ class FeatureIndex:
             return []
         return sorted({*addresses, *(a for a in stamps if a.startswith("RequestView/"))})
 
-    def _add(self, resource: Resource, stamp: str, library: Library) -> None:
+    def _index_resource(self, resource: Resource, stamp: str, library: Library) -> None:
         address, definition = resource.address, resource.definition
         rows: list[ListedFeature] = []
         if isinstance(definition, FeatureView | RequestView):
             rows = feature_listing_rows(library, library.any_view(definition.name))
         # If a view's types are still unknown, an empty stamp makes the next refresh retry it.
-        has_types = all(row["dtype"] != UNKNOWN for row in rows)
+        has_types = all(row["dtype"] != UNKNOWN_DTYPE for row in rows)
         self._db.execute(
             "INSERT INTO resources VALUES (?, ?)", (address, stamp if has_types else "")
         )
@@ -230,7 +232,8 @@ class FeatureIndex:
                 bool(row["deprecated"]),
             )
             cursor = self._db.execute(
-                _INSERT, (address, *filter_values, *search_fields, "\n".join(search_fields))
+                _INSERT_FEATURE_SQL,
+                (address, *filter_values, *search_fields, "\n".join(search_fields)),
             )
             row_values = (cursor.lastrowid, address, orjson.dumps(row))
             self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", row_values)
@@ -252,7 +255,7 @@ class FeatureIndex:
                 self._db.execute("ROLLBACK")
 
 
-_INSERT = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
+_INSERT_FEATURE_SQL = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 
 
 def _search_fields(row: ListedFeature) -> tuple[str, str, str, str]:

@@ -9,11 +9,11 @@ from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
-from tondo.features.values.windows import hop_of
+from tondo.features.values.windows import resolve_hop
 
-REQUEST = "(request)"
+REQUEST_PLACEHOLDER = "(request)"
 """The placeholder shown as the entity and source of request features."""
-UNKNOWN = "?"
+UNKNOWN_DTYPE = "?"
 """The placeholder type for a feature whose source table does not exist yet."""
 
 
@@ -28,9 +28,9 @@ def feature_listing_rows(library: Library, view: FeatureView | RequestView) -> l
             "ref": f"{view.name}:{name}",
             "view": view.name,
             "feature": name,
-            "dtype": dtypes.get(name, UNKNOWN),
-            "entity": feature_view.entity.name if feature_view else REQUEST,
-            "source": feature_view.source.name if feature_view else REQUEST,
+            "dtype": dtypes.get(name, UNKNOWN_DTYPE),
+            "entity": feature_view.entity.name if feature_view else REQUEST_PLACEHOLDER,
+            "source": feature_view.source.name if feature_view else REQUEST_PLACEHOLDER,
             "owner": view.owner,
             "expression": format_feature(feature),
             "columns": feature_input_columns(view, feature),
@@ -78,4 +78,4 @@ def _feature_dtypes(library: Library, view: FeatureView | RequestView) -> dict[s
 def _feature_hop(view: FeatureView, feature: Aggregation | Expr) -> int | None:
     if not isinstance(feature, Aggregation) or feature.window is None:
         return None
-    return hop_of(feature.window, view.hop)
+    return resolve_hop(feature.window, view.hop)

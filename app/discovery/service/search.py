@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
-from tondo.app.catalog.definitions import definitions_in, views_in
-from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.definitions import extract_definitions, extract_views
+from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.deployment_status import progress_from_status
 from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.store import Catalog
@@ -21,7 +21,7 @@ from tondo.features.values.naming import did_you_mean
 
 
 @dataclass(frozen=True, slots=True)
-class Discovery:
+class DiscoveryContext:
     """An up-to-date feature index, with loaders for definitions and deployments.
 
     ``deployed`` returns each deployment's name, model and serving ``version`` (or None).
@@ -33,7 +33,7 @@ class Discovery:
 
 
 @contextmanager
-def open_applied_index(platform: Platform) -> Iterator[Discovery]:
+def open_applied_index(platform: Platform) -> Iterator[DiscoveryContext]:
     """Opens the search index of applied features, refreshing it if needed."""
     # Users with read-only access to the home build an index in memory.
     path = platform.home.features_index
@@ -43,15 +43,15 @@ def open_applied_index(platform: Platform) -> Iterator[Discovery]:
         def load_resources(addresses: Collection[str]) -> tuple[Sequence[Resource], Library]:
             resources = _load_with_dependencies(catalog, addresses)
             library = Library()
-            library.remember(*views_in(catalog.replaced("FeatureView")))
-            library.add(*definitions_in(resources.values()))
+            library.remember(*extract_views(catalog.replaced("FeatureView")))
+            library.add(*extract_definitions(resources.values()))
             typed_library = platform.with_table_schemas(library)
             return [resources[address] for address in addresses], typed_library
 
         revision = catalog.revision()
         if index.revision() != revision:
             index.refresh(catalog.resource_revisions(), load_resources, revision)
-        yield Discovery(
+        yield DiscoveryContext(
             index,
             library=lambda addresses: load_resources(addresses)[1],
             deployed=lambda names: [_describe_deployment(catalog, name) for name in names],
@@ -59,17 +59,17 @@ def open_applied_index(platform: Platform) -> Iterator[Discovery]:
 
 
 @contextmanager
-def index_library(library: Library) -> Iterator[Discovery]:
+def index_library(library: Library) -> Iterator[DiscoveryContext]:
     """Builds an in-memory index of a library's definitions, without applying them."""
     resources = {r.address: r for r in map(resource_from_definition, library.definitions())}
     with closing(FeatureIndex(None)) as index:
         stamps = dict.fromkeys(resources, "given")
         index.refresh(stamps, lambda addresses: ([resources[a] for a in addresses], library))
-        yield Discovery(index, lambda _: library, lambda _: [])
+        yield DiscoveryContext(index, lambda _: library, lambda _: [])
 
 
 def search_index(
-    discovery: Discovery,
+    discovery: DiscoveryContext,
     text: str,
     filters: FeatureFilters,
     limit: int | None = None,
@@ -81,7 +81,7 @@ def search_index(
     filter values.
     """
     index, query = discovery.index, SearchQuery(text)
-    page = index.page(filters, limit, offset, query if text else None)
+    page = index.fetch_page(filters, limit, offset, query if text else None)
     result: FeatureMatches = {
         "features": page.rows,
         "total": page.total,
@@ -92,7 +92,7 @@ def search_index(
         return result
     if (
         text
-        and (suggestion := correct_spelling(query, index.holds, index.spelling_candidates))
+        and (suggestion := correct_spelling(query, index.contains_word, index.spelling_candidates))
         is not None
     ):
         return {**result, "meant": suggestion.text}
@@ -112,7 +112,7 @@ def _load_with_dependencies(catalog: Catalog, addresses: Collection[str]) -> Map
         if stored_resource is not None:
             resources[address] = stored_resource.resource
             if stored_resource.resource.kind in ("FeatureService", "RequestView"):
-                pending_addresses += dependencies_of(stored_resource.resource)
+                pending_addresses += direct_dependencies(stored_resource.resource)
     return resources
 
 

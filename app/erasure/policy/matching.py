@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import Any
 
 
-class Match(IntEnum):
+class KeyMatch(IntEnum):
     """The result of searching bytes for a key. For a file, the strongest match wins."""
 
     NONE = 0
@@ -21,36 +21,36 @@ class KeyMatcher:
     """Searches bytes for any encoding of a key, ignoring matches inside known longer keys."""
 
     def __init__(self, encodings: Sequence[bytes], longer_keys: Iterable[bytes] = ()) -> None:
-        self._longer = set(longer_keys)
+        self._longer_keys = set(longer_keys)
         self._spans = {
             encoding: {
                 (longer_key.find(encoding), len(longer_key))
-                for longer_key in self._longer
+                for longer_key in self._longer_keys
                 if encoding in longer_key
             }
             for encoding in encodings
         }
 
-    def match(self, data: Any, *, is_value: bool = False) -> Match:
+    def match(self, data: Any, *, is_value: bool = False) -> KeyMatch:
         """Searches ``data`` for the key. Set ``is_value`` for a decoded value, not a raw file."""
-        result = Match.NONE
-        for match in self._matches(data, is_value):
+        result = KeyMatch.NONE
+        for match in self._iter_matches(data, is_value):
             result = max(result, match)
-            if result is Match.KEY:
+            if result is KeyMatch.KEY:
                 break
         return result
 
-    def _matches(self, data: Any, is_value: bool) -> Iterator[Match]:
+    def _iter_matches(self, data: Any, is_value: bool) -> Iterator[KeyMatch]:
         for encoding, spans in self._spans.items():
             start = data.find(encoding, 0)
             while start >= 0:
                 candidates = ((start - offset, start - offset + size) for offset, size in spans)
                 longer_key_spans = [
-                    (a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer
+                    (a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer_keys
                 ]
                 # In a file, the key and the start of the next value can spell a longer key.
                 if any(is_value or _is_delimited(data, *span) for span in longer_key_spans):
-                    yield Match.OTHER
+                    yield KeyMatch.OTHER
                 else:
                     end = start + len(encoding)
                     is_inside_word = (
@@ -59,7 +59,7 @@ class KeyMatcher:
                     is_ambiguous = (longer_key_spans or is_inside_word) and not _is_delimited(
                         data, start, end
                     )
-                    yield Match.UNSURE if is_ambiguous else Match.KEY
+                    yield KeyMatch.UNSURE if is_ambiguous else KeyMatch.KEY
                 start = data.find(encoding, start + 1)
 
 

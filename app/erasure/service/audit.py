@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tondo.app.installation.audit_log.entries import outcome_of
+from tondo.app.installation.audit_log.entries import failure_outcome
 from tondo.app.installation.audit_log.record import (
-    PLATFORM,
+    PLATFORM_KIND,
     audit_attempt,
     is_recorded,
     mark_recorded,
@@ -19,7 +19,7 @@ def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = 
     """Writes an attempt's outcome to the audit log. A failed write only causes a warning."""
     if platform.home.root.exists():
         with audit_attempt(
-            platform, PLATFORM, "erasure", "erase", entity, required=False
+            platform, PLATFORM_KIND, "erasure", "erase", entity, required=False
         ) as attempt:
             attempt.outcome, attempt.reason = outcome, reason
 
@@ -34,6 +34,6 @@ def audit_failures(platform: Platform, entity: str = "") -> Iterator[None]:
         yield
     except (Exception, KeyboardInterrupt) as error:
         if not is_recorded(error):
-            record_attempt(platform, entity, outcome_of(error), type(error).__name__)
+            record_attempt(platform, entity, failure_outcome(error), type(error).__name__)
             mark_recorded(error)
         raise

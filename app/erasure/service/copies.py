@@ -12,16 +12,16 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from tondo.app.data.service.origins import Origin, creator_projects, read_origins
-from tondo.app.erasure.service.lineage import KeyOwnership, Lineage
+from tondo.app.data.service.origins import RowLineage, creator_projects, read_origins
+from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership
 from tondo.app.installation.compose import Platform
-from tondo.features.offline.training_set import SPINE_FILE, schema_of
+from tondo.features.offline.training_set import SPINE_FILE, read_parquet_schema
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.gallery import ModelVersion
 from tondo.training.spine import LABEL
 
-SERVED = "served.parquet"
-_JOINED_LABEL = "label"
+SERVED_FEATURES_FILE = "served.parquet"
+_LABEL_COLUMN = "label"
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class CopiedData:
         projects: The projects that created the copy.
     """
 
-    origins: tuple[Origin, ...]
+    origins: tuple[RowLineage, ...]
     answers: KeyOwnership
     families: frozenset[str]
     projects: frozenset[str]
@@ -44,7 +44,7 @@ class CopiedData:
 class CopyTracer:
     """Traces training sets and runs back to the tables they copied from."""
 
-    def __init__(self, platform: Platform, lineage: Lineage) -> None:
+    def __init__(self, platform: Platform, lineage: KeyLineage) -> None:
         self._platform, self._lineage = platform, lineage
 
     def trace_training_set(self, folder: Path) -> CopiedData:
@@ -56,11 +56,11 @@ class CopyTracer:
 
     def trace_run(self, folder: Path) -> CopiedData:
         """Describes the label data copied by a run that trained on served features."""
-        origins, served_path = read_origins(folder), folder / SERVED
+        origins, served_path = read_origins(folder), folder / SERVED_FEATURES_FILE
         if not origins and served_path.exists():  # written by an earlier release
-            columns = {name: name for name in schema_of(served_path).names}
+            columns = {name: name for name in read_parquet_schema(served_path).names}
             origins = [
-                Origin(table, columns, version.family)
+                RowLineage(table, columns, version.family)
                 for version in self._versions.get(folder.name, ())
                 for table in version.lineage.snapshots
                 if not table.startswith(LOG_PREFIX)
@@ -69,14 +69,14 @@ class CopyTracer:
 
     def _describe_copy(
         self,
-        origins: Sequence[Origin],
+        origins: Sequence[RowLineage],
         families: Iterable[str],
         projects: Iterable[str],
         guessed_columns: KeyOwnership,
     ) -> CopiedData:
         lineage, inventory = self._lineage, self._lineage.inventory
         families = frozenset({*families, *(origin.family for origin in origins)} - {""})
-        owners = frozenset(map(inventory.current_name, projects))
+        owners = frozenset(map(inventory.current_project_name, projects))
         return CopiedData(
             tuple(origin for origin in origins if lineage.has_entity(origin.table)),
             guessed_columns | lineage.copied(origins),
@@ -93,13 +93,13 @@ class CopyTracer:
         lineage = self._lineage
         if not spine_path.exists():
             return {}
-        names = tuple(name for name in schema_of(spine_path).names if name != LABEL)
+        names = tuple(name for name in read_parquet_schema(spine_path).names if name != LABEL)
         return {
             columns: None
             for table in lineage.tables
             for columns in lineage.table(table).erased
             if set(columns) <= set(names)
-            and lineage.has_column(table, [columns if _JOINED_LABEL in names else names])
+            and lineage.has_column(table, [columns if _LABEL_COLUMN in names else names])
         }
 
     @cached_property

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
+from tondo.app.backup.service.rewriting import erase_in_backups, has_remaining_data
 from tondo.app.cluster.service import up
 from tondo.app.cluster.service.starting import serve_all
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import audit_failures, record_attempt
 from tondo.app.erasure.service.proof import write_proof
-from tondo.app.erasure.service.scope import Scope, compute_scope
+from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
@@ -33,10 +33,10 @@ def erase(
     with audit_failures(platform, subject.entity.name):
         scope = compute_scope(platform, library, subject, include, exclude)
         scope.check(across_projects)
-        return _erase(scope, report)
+        return _erase_scope(scope, report)
 
 
-def _erase(scope: Scope, report_progress: ProgressCallback) -> ErasureResult:
+def _erase_scope(scope: ErasureScope, report_progress: ProgressCallback) -> ErasureResult:
     platform = scope.platform
     proofs: list[ErasureResult] = []
 
@@ -45,12 +45,12 @@ def _erase(scope: Scope, report_progress: ProgressCallback) -> ErasureResult:
 
     if platform.cluster() is None:
         with up.lifecycle_lock(platform, "tondo features erase"):
-            job.begin(scope)
+            job.start_erasure(scope)
             clean_locations()
     else:
-        job.begin(scope)  # it needs the control plane, which the restart stops
+        job.start_erasure(scope)  # it needs the control plane, which the restart stops
         up.restart(platform, report_progress, serve_all, clean_locations)
-    job.finish(scope, proofs[0])
+    job.finish_erasure(scope, proofs[0])
     backup_results = erase_in_backups(
         platform, lambda home: job.clean(scope.at(home), report_progress), report_progress
     )
@@ -61,7 +61,7 @@ def _erase(scope: Scope, report_progress: ProgressCallback) -> ErasureResult:
     if leftovers := [
         f"backup {row['backup']} was not fully erased"
         for row in backup_results
-        if has_leftovers(row)
+        if has_remaining_data(row)
     ]:
         nothing_to_do = False
         if proof["complete"]:  # otherwise, the failure is already in the audit log

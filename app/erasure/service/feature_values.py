@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from tondo.app.erasure.service.lineage import Lineage
+from tondo.app.erasure.service.lineage import KeyLineage
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Col, Expr
 
-KeyValues = dict[str, bool]
+KeyBearingColumns = dict[str, bool]
 """Maps each column or feature that may contain the key to whether numeric matches count.
 
 If False, only strings are matched, because numbers such as histogram counts would equal the key
@@ -23,13 +23,13 @@ _VALUE_RETURNING_KINDS = ("first", "last", "min", "max", "top_k")
 _VALUE_STORING_KINDS = (*_VALUE_RETURNING_KINDS, "histogram", "distinct")
 
 
-def plan_key_features(lineage: Lineage, plan: ServicePlan) -> KeyValues:
+def plan_key_features(lineage: KeyLineage, plan: ServicePlan) -> KeyBearingColumns:
     """Returns the plan's output columns that may contain the key."""
     roles = ((part.role, part.view) for part in plan.views)
     return _output_key_features(lineage, roles, [part.view for part in plan.requests])
 
 
-def model_key_features(lineage: Lineage, family: str) -> KeyValues:
+def model_key_features(lineage: KeyLineage, family: str) -> KeyBearingColumns:
     """Returns the features that may contain the key in any version of a model family."""
     inventory = lineage.inventory
     views = [use.view for use in inventory.model_uses(family)]
@@ -41,9 +41,11 @@ def model_key_features(lineage: Lineage, family: str) -> KeyValues:
     )
 
 
-def input_key_features(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) -> KeyValues:
+def input_key_features(
+    lineage: KeyLineage, family: str, keys: Iterable[tuple[str, ...]]
+) -> KeyBearingColumns:
     """Extends ``model_key_features`` with features computed from the request fields ``keys``."""
-    fields, values = {columns[0] for columns in keys if len(columns) == 1}, KeyValues()
+    fields, values = {columns[0] for columns in keys if len(columns) == 1}, KeyBearingColumns()
     for view in (each.item for each in chain(*lineage.inventory.requests.values())):
         for name, expr in view.features.items():
             if not fields.isdisjoint(expr.names()):
@@ -51,7 +53,7 @@ def input_key_features(lineage: Lineage, family: str, keys: Iterable[tuple[str, 
     return model_key_features(lineage, family) | values
 
 
-def cell_key_columns(lineage: Lineage, view: FeatureView) -> set[str]:
+def cell_key_columns(lineage: KeyLineage, view: FeatureView) -> set[str]:
     """Returns the source columns that may put the key in other entities' online features."""
     stored_columns = chain(*(_stored_columns(each) for each in view.aggregations.values()))
     return {*stored_columns}.intersection(_source_key_columns(lineage, view.source)) - {
@@ -67,7 +69,7 @@ def _stored_columns(aggregation: Aggregation) -> list[str]:
     return [*values, *([] if group is None else [group])]
 
 
-def _source_key_columns(lineage: Lineage, source: Source) -> KeyValues:
+def _source_key_columns(lineage: KeyLineage, source: Source) -> KeyBearingColumns:
     # One part of a composite key does not identify the entity.
     key_columns = {
         columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1
@@ -78,8 +80,8 @@ def _source_key_columns(lineage: Lineage, source: Source) -> KeyValues:
     )
 
 
-def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
-    columns, features = _source_key_columns(lineage, view.source), KeyValues()
+def _view_key_features(lineage: KeyLineage, view: FeatureView) -> KeyBearingColumns:
+    columns, features = _source_key_columns(lineage, view.source), KeyBearingColumns()
     for name, aggregation in view.aggregations.items():
         if (
             aggregation.kind in _VALUE_RETURNING_KINDS
@@ -92,12 +94,12 @@ def _view_key_features(lineage: Lineage, view: FeatureView) -> KeyValues:
             and not columns.keys().isdisjoint(_stored_columns(aggregation))
         ):
             features[name] = False
-    return _with_derived(features, view.derived)
+    return _add_derived_features(features, view.derived)
 
 
 def _output_key_features(
-    lineage: Lineage, roles: Iterable[tuple[str, FeatureView]], request_views: list[RequestView]
-) -> KeyValues:
+    lineage: KeyLineage, roles: Iterable[tuple[str, FeatureView]], request_views: list[RequestView]
+) -> KeyBearingColumns:
     refs = {
         f"{role}:{name}": is_number
         for role, view in roles
@@ -105,16 +107,22 @@ def _output_key_features(
     }
     for _ in request_views if refs else ():  # request views can read each other, in any order
         for view in request_views:
-            features = _with_derived(refs, view.features)
+            features = _add_derived_features(refs, view.features)
             refs |= {f"{view.name}:{name}": False for name in view.features if name in features}
     return {ref.replace(":", "__"): is_number for ref, is_number in refs.items()}
 
 
-def _with_derived(features: KeyValues, derived_features: Mapping[str, Expr]) -> KeyValues:
+def _add_derived_features(
+    features: KeyBearingColumns, derived_features: Mapping[str, Expr]
+) -> KeyBearingColumns:
     """Returns ``features`` plus all features derived from them."""
     new_features = {
         name: False
         for name, expr in derived_features.items()
-        if name not in features and not features.keys().isdisjoint(read_features(expr))
+        if name not in features and not features.keys().isdisjoint(feature_references(expr))
     }
-    return _with_derived(features | new_features, derived_features) if new_features else features
+    return (
+        _add_derived_features(features | new_features, derived_features)
+        if new_features
+        else features
+    )

@@ -10,7 +10,7 @@ from tondo.app.installation.home import Home
 from tondo.features.definitions.subject import Subject
 
 
-def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
+def check_former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:
     """Checks former home directories for the entity.
 
     Returns two lists of messages: one for homes that may still contain the entity's data, and one

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, StoredResource
-from tondo.app.data.service.origins import Origin, origins_from_summary
+from tondo.app.data.service.origins import RowLineage, origins_from_summary
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.runs.service.request import family_of
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.runs.service.request import family_from_run_id
 from tondo.features.definitions.fingerprint import matches_fingerprint
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
@@ -27,13 +27,13 @@ from tondo.features.definitions.views import (
     ServiceMember,
     ViewRole,
 )
-from tondo.features.language.derivation import read_features
+from tondo.features.language.derivation import feature_references
 from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 T = TypeVar("T")
-Columns = tuple[str, ...]
-_KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Project")
+KeyColumns = tuple[str, ...]
+_INVENTORY_KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Project")
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +58,7 @@ class ViewUse:
 
     view: FeatureView
     entity: EntityId
-    columns: Columns
+    columns: KeyColumns
     project: str
     is_current: bool
 
@@ -69,7 +69,7 @@ class BatchTable:
 
     project: str
     types: Mapping[str, DType]
-    origins: Sequence[Origin]
+    origins: Sequence[RowLineage]
 
 
 class Inventory:
@@ -93,12 +93,16 @@ class Inventory:
         resources += [
             (s.resource, True) for s in sorted(current_resources, key=lambda s: s.updated_at)
         ]
-        self._renamed = _renamed_projects(resources)
-        self.projects = {self._project(resource) for resource, _ in resources} - {""}
+        self._project_renames = _renamed_projects(resources)
+        self.projects = {self._resolve_project(resource) for resource, _ in resources} - {""}
         """All projects, including deleted ones."""
-        self.current_projects = {self._project(each.resource) for each in current_resources} - {""}
+        self.current_projects = {
+            self._resolve_project(each.resource) for each in current_resources
+        } - {""}
         for resource, is_current in resources:
-            self._add(resource, self._project(resource) or self.only_project or "", is_current)
+            self._add_resource(
+                resource, self._resolve_project(resource) or self.only_project or "", is_current
+            )
 
     @property
     def only_project(self) -> str | None:
@@ -108,15 +112,15 @@ class Inventory:
     def add_library(self, library: Library, project: str) -> None:
         """Adds a library's definitions. Those not yet applied are assigned to ``project``."""
         for definition in library.definitions():
-            versions = self._versions(definition)
+            versions = self._definition_versions(definition)
             is_applied = bool(versions) and versions[-1].is_current
             if not (is_applied and versions[-1].item == definition):
                 owner = versions[-1].project if is_applied else project
                 versions.append(OwnedVersion(definition, owner, is_current=True))
 
-    def current_name(self, project: str) -> str:
+    def current_project_name(self, project: str) -> str:
         """Returns a project's current name, following renames."""
-        return self._renamed.get(project, project)
+        return self._project_renames.get(project, project)
 
     def is_deleted(self, entity: EntityId) -> bool:
         """Checks whether an entity definition has been deleted."""
@@ -128,7 +132,7 @@ class Inventory:
     def view_use(self, view: OwnedVersion[FeatureView]) -> ViewUse:
         """Returns the ``ViewUse`` for a view reading its own source."""
         keys = view.item.entity.keys
-        return ViewUse(view.item, self._entity_of(view), keys, view.project, view.is_current)
+        return ViewUse(view.item, self._view_entity(view), keys, view.project, view.is_current)
 
     def join_uses(self, source: OwnedVersion[Source]) -> list[ViewUse]:
         """Returns a ``ViewUse`` for each view joined to a source."""
@@ -154,7 +158,7 @@ class Inventory:
         return [
             replace(use, project=model.project, is_current=use.is_current and model.is_current)
             for model in self.models.get(name, ())
-            for service in self._services_of(model.item)
+            for service in self._model_services(model.item)
             for use in self.service_uses(service)
         ]
 
@@ -178,11 +182,11 @@ class Inventory:
         views = (view_plan.view for view_plan in plan.views if self.views.get(view_plan.view.name))
         return frozenset(self._resolve_owner(view).project for view in views)
 
-    def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
+    def run_family_and_projects(self, run_id: str) -> tuple[str, frozenset[str]]:
         """Returns a training run's model family and the projects that may own the run."""
         run = self._runs.get(run_id)
-        family = family_of(run_id) if run is None else str(run.spec["model"])
-        project = "" if run is None else self._project(run)
+        family = family_from_run_id(run_id) if run is None else str(run.spec["model"])
+        project = "" if run is None else self._resolve_project(run)
         return family, frozenset({project}) if project else self.model_projects(family)
 
     def view_versions(self, view_id: str) -> list[OwnedVersion[FeatureView]]:
@@ -193,13 +197,17 @@ class Inventory:
             version for version in versions if matches_fingerprint(version.item, fingerprint)
         ] or versions
 
-    def _project(self, resource: Resource) -> str:
-        return self.current_name(resource.name if resource.kind == "Project" else resource.project)
+    def _resolve_project(self, resource: Resource) -> str:
+        return self.current_project_name(
+            resource.name if resource.kind == "Project" else resource.project
+        )
 
-    def _add(self, resource: Resource, project: str, is_current: bool) -> None:
+    def _add_resource(self, resource: Resource, project: str, is_current: bool) -> None:
         spec, owned_version = resource.spec, OwnedVersion(resource, project, is_current)
         if (definition := resource.definition) is not None:
-            self._versions(definition).append(OwnedVersion(definition, project, is_current))
+            self._definition_versions(definition).append(
+                OwnedVersion(definition, project, is_current)
+            )
         elif resource.kind in ("Chain", "ModelFamily"):
             self.models[spec.get("model") or resource.name].append(owned_version)
         elif resource.kind == "Deployment":
@@ -209,7 +217,7 @@ class Inventory:
         elif resource.kind == "Run":
             self._runs[resource.name] = resource
 
-    def _versions(self, definition: Definition) -> list[OwnedVersion[Any]]:
+    def _definition_versions(self, definition: Definition) -> list[OwnedVersion[Any]]:
         versions_by_type: dict[type, dict[str, Any]] = {
             Entity: self.entities,
             Source: self.sources,
@@ -220,7 +228,7 @@ class Inventory:
         versions: list[OwnedVersion[Any]] = versions_by_type[type(definition)][definition.name]
         return versions
 
-    def _entity_of(self, view: OwnedVersion[FeatureView]) -> EntityId:
+    def _view_entity(self, view: OwnedVersion[FeatureView]) -> EntityId:
         name = view.item.entity.name
         owners = [version.project for version in self.entities.get(name, ())]
         is_same_project = not owners or (not view.is_current and view.project in owners)
@@ -238,22 +246,22 @@ class Inventory:
         return replace((reader_versions or matches)[-1], item=view)
 
     def _build_view_use(
-        self, view: FeatureView, columns: Columns, reader: OwnedVersion[Any]
+        self, view: FeatureView, columns: KeyColumns, reader: OwnedVersion[Any]
     ) -> ViewUse:
         former_reader = None if reader.is_current else reader.project
-        entity = self._entity_of(self._resolve_owner(view, former_reader))
+        entity = self._view_entity(self._resolve_owner(view, former_reader))
         return ViewUse(view, entity, columns, reader.project, reader.is_current)
 
     def _member_views(
         self, member: ServiceMember, seen: set[str]
-    ) -> Iterator[tuple[FeatureView, Columns]]:
+    ) -> Iterator[tuple[FeatureView, KeyColumns]]:
         """Yields the views a service member reads and their key columns, skipping ``seen``."""
         if isinstance(member, ViewRole):
             yield member.view, member.key_columns
         elif isinstance(member, FeatureView):
             yield member, member.entity.keys
         elif isinstance(member, RequestView):
-            reads = (read for expr in member.features.values() for read in read_features(expr))
+            reads = (read for expr in member.features.values() for read in feature_references(expr))
             for read in (read for read in reads if ":" in read):
                 yield from self._member_views(read, seen)
         elif (address := member.partition(":")[0]) not in seen:
@@ -263,7 +271,7 @@ class Inventory:
             for request in self.requests.get(name, ()):
                 yield from self._member_views(request.item, seen | {address})
 
-    def _services_of(self, model: Resource) -> set[str]:
+    def _model_services(self, model: Resource) -> set[str]:
         if model.kind == "ModelFamily":
             return {model.spec["service"]}
         parts = (part["model"] for part in model.spec["parts"])
@@ -275,8 +283,10 @@ class Inventory:
 def read_inventory(platform: Platform) -> Inventory:
     """Builds an inventory from the installation's catalog and lake."""
     with platform.catalog() as catalog:
-        former_resources = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
-        inventory = Inventory(catalog.list(*_KINDS, "Run"), former_resources)
+        former_resources = [
+            resource for kind in _INVENTORY_KINDS for resource in catalog.replaced(kind)
+        ]
+        inventory = Inventory(catalog.list(*_INVENTORY_KINDS, "Run"), former_resources)
     inventory.batches.update(_batch_tables(platform))
     return inventory
 
@@ -288,11 +298,11 @@ def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:
     for name in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         table = lake.describe(name)
         if origins := origins_from_summary(table.summary):
-            types = {field.name: _dtype_of(field.type) for field in table.schema}
-            yield name, BatchTable(table.summary.get(TABLE_PROJECT, ""), types, origins)
+            types = {field.name: _dtype_from_arrow(field.type) for field in table.schema}
+            yield name, BatchTable(table.summary.get(TABLE_PROJECT_KEY, ""), types, origins)
 
 
-def _dtype_of(arrow_type: Any) -> DType:
+def _dtype_from_arrow(arrow_type: Any) -> DType:
     """Converts an Arrow type to a dtype, with a fallback for types that sources do not support."""
     with suppress(TondoError):
         return from_arrow(arrow_type)

@@ -23,21 +23,21 @@ from tondo.app.erasure.results import (
     SkippedKeySearch,
     UnfinishedErasure,
 )
-from tondo.app.erasure.service import places
+from tondo.app.erasure.service import locations
 from tondo.app.erasure.service.audit import audit_failures
-from tondo.app.erasure.service.former_homes import former_homes
+from tondo.app.erasure.service.excluded_paths import unrelated_paths
+from tondo.app.erasure.service.former_homes import check_former_homes
+from tondo.app.erasure.service.locations import LocationResult
 from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
-from tondo.app.erasure.service.places import LocationResult
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
-from tondo.app.erasure.service.scope import Scope, compute_scope
+from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, search
-from tondo.app.erasure.service.sent_projects import uploaded_files_with_key
-from tondo.app.erasure.service.spared import unrelated_paths
 from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
+from tondo.app.erasure.service.uploaded_projects import uploaded_files_with_key
 from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.entries import FAILED
-from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.features.definitions.library import Library
@@ -46,7 +46,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 
-_OUT_OF_SCOPE = (
+_OUT_OF_SCOPE_NOTES = (
     "external copies, such as backups, exports and ingested files: not tracked by Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
     "models: their weights still reflect the erased rows; packages and runs contain feature "
@@ -77,7 +77,7 @@ def parse_subject(library: Library, name: str, key: Mapping[str, str]) -> Subjec
     values = [
         parse_typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)
     ]
-    return Subject.of(entity, values)
+    return Subject.from_key(entity, values)
 
 
 def erase(
@@ -98,13 +98,13 @@ def erase(
     with audit_failures(platform, subject.entity.name):
         scope = compute_scope(platform, library, subject, include, exclude)
         scope.check(across_projects)
-        begin(scope)
+        start_erasure(scope)
         proof = clean(scope, on_progress)
-        finish(scope, proof)
+        finish_erasure(scope, proof)
     return proof
 
 
-def begin(scope: Scope) -> None:
+def start_erasure(scope: ErasureScope) -> None:
     """Writes an unfinished proof and notifies the projects, unless the key was erased before.
 
     This step runs first so that projects are notified even if the erasure is interrupted.
@@ -115,14 +115,16 @@ def begin(scope: Scope) -> None:
         notify_projects(scope, pending_proof["erasure"])
 
 
-def finish(scope: Scope, proof: ErasureResult) -> None:
+def finish_erasure(scope: ErasureScope, proof: ErasureResult) -> None:
     """Notifies the affected projects unless the erasure found nothing to erase."""
     if not proof["nothingToDo"]:
         notify_projects(scope, proof["erasure"])
 
 
 def clean(
-    scope: Scope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None = None
+    scope: ErasureScope,
+    on_progress: ProgressCallback,
+    restart_replicas: Callable[[], None] | None = None,
 ) -> ErasureResult:
     """Cleans every location in a scope, then writes and returns the proof.
 
@@ -132,7 +134,7 @@ def clean(
     this function again to resume.
     """
     previous_proof, pending_proof = _load_proofs(scope)
-    audit_fields = PLATFORM, pending_proof["erasure"], "erase", scope.subject.entity.name
+    audit_fields = PLATFORM_KIND, pending_proof["erasure"], "erase", scope.subject.entity.name
     with audit_attempt(scope.platform, *audit_fields, is_sensitive=True) as attempt:
         header: ErasureHeader = pending_proof
         proof: ErasureProof = {**header, **_erase_and_verify(scope, on_progress, restart_replicas)}
@@ -146,7 +148,7 @@ def clean(
 
 
 def _erase_and_verify(
-    scope: Scope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None
+    scope: ErasureScope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None
 ) -> ErasureFindings:
     """Cleans every location, verifies the result, and returns the findings for the proof."""
     first_pass, initial_survey = _run_cleaning_pass(scope, on_progress)
@@ -159,7 +161,7 @@ def _erase_and_verify(
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
     search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
-    copies, erased_copies = former_homes(scope.platform.home, scope.subject)
+    copies, erased_copies = check_former_homes(scope.platform.home, scope.subject)
     leftovers = [
         *(
             f"{address} has {rows.num_rows:,} matching rows but is read-only: delete them at the "
@@ -169,7 +171,7 @@ def _erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
-        *places.joined_value_warnings(initial_survey),
+        *locations.joined_value_warnings(initial_survey),
         *packages_with_key(scope),
         *(
             f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
@@ -192,9 +194,9 @@ def _erase_and_verify(
         "left": leftovers,
         "undecided": sorted(undecided_locations),
         "related": scope.related(),
-        "outside": list(_OUT_OF_SCOPE),
-        "remains": [*places.describe_retained_data(scope), *erased_copies],
-        "materializeAgain": places.views_to_materialize(first_pass),
+        "outside": list(_OUT_OF_SCOPE_NOTES),
+        "remains": [*locations.describe_retained_data(scope), *erased_copies],
+        "materializeAgain": locations.views_to_materialize(first_pass),
     }
 
 
@@ -211,7 +213,7 @@ def _serialize_result(result: LocationResult) -> ErasedPlace:
 
 
 def _run_cleaning_pass(
-    scope: Scope, on_progress: ProgressCallback
+    scope: ErasureScope, on_progress: ProgressCallback
 ) -> tuple[list[LocationResult], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
@@ -219,19 +221,19 @@ def _run_cleaning_pass(
     therefore leaves everything that the next one needs.
     """
     steps: list[tuple[str, Callable[[Survey], Iterator[LocationResult]]]] = [
-        ("prediction spool", places.spool),
-        ("training sets", places.erase_from_training_sets),
-        ("training runs", places.erase_from_runs),
-        ("training steps", places.remove_step_outputs),
-        ("statistics", places.remove_statistics),
-        ("online store", places.erase_from_online_store),
-        ("outage snapshots", places.erase_from_outage_snapshots),
-        ("shared cache", places.clear_shared_cache),
-        ("exchange", places.remove_exchange_files),
-        ("checkpoints", places.erase_from_checkpoints),
-        ("copy of the home", places.refresh_standby),
-        ("lake tables", places.erase_from_tables),
-        ("event logs", places.erase_from_event_logs),
+        ("prediction spool", locations.spool),
+        ("training sets", locations.erase_from_training_sets),
+        ("training runs", locations.erase_from_runs),
+        ("training steps", locations.remove_step_outputs),
+        ("statistics", locations.remove_statistics),
+        ("online store", locations.erase_from_online_store),
+        ("outage snapshots", locations.erase_from_outage_snapshots),
+        ("shared cache", locations.clear_shared_cache),
+        ("exchange", locations.remove_exchange_files),
+        ("checkpoints", locations.erase_from_checkpoints),
+        ("copy of the home", locations.refresh_standby),
+        ("lake tables", locations.erase_from_tables),
+        ("event logs", locations.erase_from_event_logs),
     ]
     on_progress("looking", 0, len(steps) + 1)
     survey, results = survey_scope(scope), list[LocationResult]()
@@ -256,10 +258,10 @@ def _undecided_message(location: str) -> str:
 
 
 def _search_home(
-    scope: Scope, on_progress: ProgressCallback, reported_paths: Collection[Path]
+    scope: ErasureScope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """Searches the home for the key. Returns a summary and messages for any new matches."""
-    patterns = KeyPatterns.of(scope.subject.values, scope.subject.key)
+    patterns = KeyPatterns.from_key(scope.subject.values, scope.subject.key)
     if not patterns:
         reason = (
             f"the key must include a string of at least {MIN_PATTERN_BYTES} bytes "
@@ -296,7 +298,7 @@ def _search_home(
     }, leftovers
 
 
-def _load_proofs(scope: Scope) -> tuple[ErasureRecord | None, ErasureRecord]:
+def _load_proofs(scope: ErasureScope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and a new or resumed in-progress proof."""
     folder = scope.platform.home.erasures
     hashed_key = key_hash(folder, scope.subject)

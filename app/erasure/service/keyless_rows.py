@@ -14,23 +14,25 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.service.origins import Origin
+from tondo.app.data.service.origins import RowLineage
 from tondo.app.erasure.service.survey import Survey, covering_snapshots
-from tondo.features.definitions.subject import is_among, is_compound
-from tondo.features.offline.training_set import schema_of
+from tondo.features.definitions.subject import is_compound, match_known_rows
+from tondo.features.offline.training_set import read_parquet_schema
 
 
-def keyless_rows(survey: Survey, origins: Iterable[Origin], path: Path) -> Iterator[pa.Table]:
+def keyless_rows(survey: Survey, origins: Iterable[RowLineage], path: Path) -> Iterator[pa.Table]:
     """Yields the entity's rows from each origin, cast to the schema of the Parquet file ``path``.
 
     Rows identical to another entity's rows are skipped, because a copy could belong to either.
     """
     for origin in (origin for origin in origins if origin.table in survey.changed):
-        lake, schema = survey.platform.lake(), schema_of(path)
+        lake, schema = survey.platform.lake(), read_parquet_schema(path)
         if origin.table not in lake.tables():  # an external table
             continue
         source_schema = lake.describe(origin.table).schema
-        subject = survey.scope.subject.within(survey.scope.lineage.table(origin.table).erased)
+        subject = survey.scope.subject.with_key_columns(
+            survey.scope.lineage.table(origin.table).erased
+        )
         keys = set(chain(*subject.keys_by_columns(source_schema)))
         fields = [
             field
@@ -44,15 +46,16 @@ def keyless_rows(survey: Survey, origins: Iterable[Origin], path: Path) -> Itera
             continue
         for snapshot in covering_snapshots(lake.history(origin.table).snapshots):
             rows = lake.scan(origin.table, columns=[*keys.union(names)], snapshot=snapshot)
-            mask, rows = subject.rows_of(rows), rows.select(names)
+            mask, rows = subject.row_mask(rows), rows.select(names)
             entity_rows, other_rows = rows.filter(mask), rows.filter(pc.invert(mask))
-            duplicates = other_rows.filter(is_among(other_rows, entity_rows))
-            yield _cast(
-                entity_rows.filter(pc.invert(is_among(entity_rows, duplicates))), pa.schema(fields)
+            duplicates = other_rows.filter(match_known_rows(other_rows, entity_rows))
+            yield _cast_to_schema(
+                entity_rows.filter(pc.invert(match_known_rows(entity_rows, duplicates))),
+                pa.schema(fields),
             )
 
 
-def _cast(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+def _cast_to_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
     """Casts rows to ``schema``. Rows that cannot be cast were never copied, and are dropped."""
     cast_rows = [schema.empty_table()]
     for index in range(rows.num_rows):

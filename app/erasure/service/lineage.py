@@ -14,20 +14,20 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, product
 
-from tondo.app.data.service.origins import Origin
+from tondo.app.data.service.origins import RowLineage
 from tondo.app.erasure.service.inventory import (
     BatchTable,
-    Columns,
     EntityId,
     Inventory,
+    KeyColumns,
     OwnedVersion,
     ViewUse,
 )
-from tondo.features.definitions.sources import DEAD_LETTERS, Entity, Source
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
 
-KeyOwnership = dict[Columns, bool | None]
+KeyOwnership = dict[KeyColumns, bool | None]
 """Maps columns to whether they contain the entity's keys, or to None if undecided."""
 
 
@@ -39,12 +39,12 @@ class KeyVerdict:
     """
 
     projects: frozenset[str] = frozenset()
-    erased: tuple[Columns, ...] = ()
-    undecided: tuple[Columns, ...] = ()
-    foreign: tuple[Columns, ...] = ()
+    erased: tuple[KeyColumns, ...] = ()
+    undecided: tuple[KeyColumns, ...] = ()
+    foreign: tuple[KeyColumns, ...] = ()
 
 
-class Lineage:
+class KeyLineage:
     """Determines which columns hold one entity's keys.
 
     ``choices`` resolves undecided locations by name: True if their keys belong to the entity. If
@@ -75,21 +75,21 @@ class Lineage:
         service_uses = map(inventory.service_uses, inventory.services)
         uses_by_reader = [*self._table_uses.values(), *service_uses]
         self._uses = [*chain(*uses_by_reader, *map(inventory.model_uses, inventory.models))]
-        self._same = {EntityId(entity.name, self.project): entity.keys}
+        self._equivalent_entities = {EntityId(entity.name, self.project): entity.keys}
         self.linked = set[EntityId]()
         """Other entities that share a lookup column with this entity."""
         self._find_linked_entities(uses_by_reader)
-        self._parts = self._find_parts(uses_by_reader)
-        self._tables: dict[str, KeyVerdict] = {}
-        self._names: dict[str, dict[Columns, bool]] = {}
+        self._key_components = self._find_key_components(uses_by_reader)
+        self._table_verdicts: dict[str, KeyVerdict] = {}
+        self._key_columns_by_project: dict[str, dict[KeyColumns, bool]] = {}
         self._classify_tables()
 
     def table(self, name: str) -> KeyVerdict:
         """Classifies a table's key columns. Dead-letter tables follow their source table."""
-        name = name.removesuffix(DEAD_LETTERS)
-        return self._tables.get(name) or self.decide(name, (), frozenset())
+        name = name.removesuffix(DEAD_LETTERS_SUFFIX)
+        return self._table_verdicts.get(name) or self.classify_location(name, (), frozenset())
 
-    def has_column(self, table: str, candidates: Iterable[Columns]) -> bool:
+    def has_column(self, table: str, candidates: Iterable[KeyColumns]) -> bool:
         """Checks whether a table contains any candidate key. True if its schema is undeclared."""
         schemas = [each.item.schema for each in self.sources.get(table, ())]
         declared_columns = [set(schema) for schema in schemas if schema is not None]
@@ -104,7 +104,7 @@ class Lineage:
         """Checks whether a table may contain the entity's rows."""
         return bool(table) and self.has_column(table, self.table(table).erased)
 
-    def copied(self, origins: Iterable[Origin]) -> KeyOwnership:
+    def copied(self, origins: Iterable[RowLineage]) -> KeyOwnership:
         """Returns whether each column copied from ``origins`` holds the entity's keys."""
         ownership: KeyOwnership = {}
         verdicts = [(origin, self.table(origin.table)) for origin in origins if origin.table]
@@ -113,7 +113,7 @@ class Lineage:
             for origin, verdict in verdicts:
                 for columns in getattr(verdict, kind):
                     if self.has_column(origin.table, [columns]):
-                        ownership |= dict.fromkeys(_copies_of(columns, origin), is_key)
+                        ownership |= dict.fromkeys(_copied_column_names(columns, origin), is_key)
         return ownership
 
     def reads_entity(self, source: Source) -> bool:
@@ -122,7 +122,7 @@ class Lineage:
             self.reads_entity(join.view.source) for join in source.joined_views
         )
 
-    def keys_in(self, view: FeatureView) -> tuple[Columns, ...]:
+    def view_key_columns(self, view: FeatureView) -> tuple[KeyColumns, ...]:
         """Returns the view's key columns that contain this entity's keys."""
         return self._view_verdict(view).erased
 
@@ -130,9 +130,11 @@ class Lineage:
         """Returns every project that has ever stored the entity's keys or read its rows."""
         readers = {use.project for use in self._uses if self.reads_entity(use.view.source)}
         tables = (self.table(name) for name in self.sources if self.has_entity(name))
-        return {*self._names, *readers}.union(*(verdict.projects for verdict in tables))
+        return {*self._key_columns_by_project, *readers}.union(
+            *(verdict.projects for verdict in tables)
+        )
 
-    def decide(
+    def classify_location(
         self,
         place: str,
         uses: Sequence[ViewUse],
@@ -147,7 +149,7 @@ class Lineage:
         ownership = self._classify_columns(uses, projects, types or {}, copied or {})
         return self._build_verdict(place, projects, ownership)
 
-    def decide_compiled(
+    def classify_plan_output(
         self,
         location: str,
         uses: Sequence[ViewUse],
@@ -156,7 +158,7 @@ class Lineage:
     ) -> KeyVerdict:
         """Classifies the key columns in a plan's output, treating all ``uses`` as current."""
         current_uses = [replace(use, is_current=True) for use in uses]
-        return self.decide(location, current_uses, projects, copied=copied_keys)
+        return self.classify_location(location, current_uses, projects, copied=copied_keys)
 
     def _classify_columns(
         self,
@@ -166,8 +168,11 @@ class Lineage:
         copied_keys: KeyOwnership,
     ) -> KeyOwnership:
         projects = self._default_projects(projects)
-        names = (self._names.get(project, {}) for project in projects or self._names)
-        lookup_columns = list(chain(*map(self._columns_of, uses)))
+        names = (
+            self._key_columns_by_project.get(project, {})
+            for project in projects or self._key_columns_by_project
+        )
+        lookup_columns = list(chain(*map(self._lookup_columns, uses)))
         candidates = dict.fromkeys(chain(lookup_columns, *names))
         ownership = {
             candidate: self._holds_entity_keys(candidate, uses, projects, types)
@@ -178,7 +183,7 @@ class Lineage:
             if is_key or not is_settled:
                 ownership[columns] = is_key
         for columns in (candidate for candidate in ownership if ownership[candidate]):
-            if any(self._may_be_shared(types.get(name, "")) for name in columns):
+            if any(self._may_match_other_keys(types.get(name, "")) for name in columns):
                 ownership[columns] = None
         return ownership
 
@@ -207,7 +212,7 @@ class Lineage:
             ),
         )
 
-    def _may_be_shared(self, dtype: DType) -> bool:
+    def _may_match_other_keys(self, dtype: DType) -> bool:
         """Checks whether a value of this type can match several entities' keys.
 
         This applies to collections, and to floats that cannot represent the key exactly.
@@ -221,12 +226,12 @@ class Lineage:
         rename) or has a different key name (implying a deliberate role mapping).
         """
         count = 0
-        while count != len(self._same):
-            count = len(self._same)
+        while count != len(self._equivalent_entities):
+            count = len(self._equivalent_entities)
             for uses in uses_by_reader:
                 all_keys = {self._declared_keys(use) for use in uses}
                 current_keys = {self._declared_keys(use) for use in uses if use.is_current}
-                for use in (use for use in uses if use.entity not in self._same):
+                for use in (use for use in uses if use.entity not in self._equivalent_entities):
                     is_deleted = self.inventory.is_deleted(use.entity)
                     # Ignore old view versions, which may have used the wrong entity by mistake.
                     if use.columns not in (
@@ -236,15 +241,15 @@ class Lineage:
                     keys = use.view.entity.keys
                     is_same_entity = is_deleted or set(keys) != set(self._entity.keys)
                     if is_same_entity and use.entity.project == self.project:
-                        self._same[use.entity] = keys
+                        self._equivalent_entities[use.entity] = keys
                     else:
                         self.linked.add(use.entity)
 
-    def _find_parts(
+    def _find_key_components(
         self, uses_by_reader: Sequence[Sequence[ViewUse]]
-    ) -> dict[Columns, set[EntityId]]:
+    ) -> dict[KeyColumns, set[EntityId]]:
         """Maps the components of a composite key to the entities they identify."""
-        parts: dict[Columns, set[EntityId]] = {}
+        parts: dict[KeyColumns, set[EntityId]] = {}
         for uses in uses_by_reader:
             for columns in filter(None, map(self._declared_keys, uses)):
                 for use in (use for use in uses if set(use.columns) < set(columns)):
@@ -254,18 +259,23 @@ class Lineage:
     def _classify_tables(self) -> None:
         """Classifies all tables, propagating key ownership through views until it converges."""
         for _ in range(len(self.tables) + 2):
-            names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
+            names: dict[str, dict[KeyColumns, bool]] = {self.project: {self._entity.keys: True}}
             for use in self._uses:
-                for columns in self._columns_of(use):
+                for columns in self._lookup_columns(use):
                     project_keys = names.setdefault(use.project, {})
                     is_certain = use.is_current or use.project == self.project
                     project_keys[columns] = project_keys.get(columns, False) or is_certain
-            previous_state, self._names = (self._names, self._tables), names
-            self._tables = {table: self._decide_table(table) for table in self.tables}
-            if previous_state == (self._names, self._tables):
+            previous_state, self._key_columns_by_project = (
+                (self._key_columns_by_project, self._table_verdicts),
+                names,
+            )
+            self._table_verdicts = {
+                table: self._compute_table_verdict(table) for table in self.tables
+            }
+            if previous_state == (self._key_columns_by_project, self._table_verdicts):
                 return
 
-    def _decide_table(self, table: str) -> KeyVerdict:
+    def _compute_table_verdict(self, table: str) -> KeyVerdict:
         sources = self.sources.get(table, [])
         types = {
             name: dtype for each in sources for name, dtype in (each.item.schema or {}).items()
@@ -273,7 +283,7 @@ class Lineage:
         projects = frozenset(each.project for each in sources)
         batch = self.inventory.batches.get(table)
         if batch is None:
-            return self.decide(table, self._table_uses[table], projects, types)
+            return self.classify_location(table, self._table_uses[table], projects, types)
         ownership = self._classify_batch(batch)
         if sources:  # the table may have other rows too
             possible_keys = [each for each, is_key in ownership.items() if is_key is not False]
@@ -281,14 +291,14 @@ class Lineage:
             ownership = source_ownership | {
                 each: None for each in possible_keys if not source_ownership.get(each)
             }
-        return self._build_verdict(table, projects | self._projects_of(batch), ownership)
+        return self._build_verdict(table, projects | self._batch_projects(batch), ownership)
 
     def _classify_batch(self, batch: BatchTable) -> KeyOwnership:
         """Classifies a batch table's key columns, as undecided if its input tables disagree."""
         origin_ownerships = []
         for origin in batch.origins:
             uses = self.inventory.model_uses(origin.family)
-            projects = self._projects_of(batch) if origin.family else frozenset[str]()
+            projects = self._batch_projects(batch) if origin.family else frozenset[str]()
             copied_keys = self.copied(
                 [replace(origin, columns={name: name for name in batch.types})]
             )
@@ -309,19 +319,19 @@ class Lineage:
             for key_columns, votes in column_votes.items()
         }
 
-    def _projects_of(self, batch: BatchTable) -> frozenset[str]:
-        return frozenset({self.inventory.current_name(batch.project)} - {""})
+    def _batch_projects(self, batch: BatchTable) -> frozenset[str]:
+        return frozenset({self.inventory.current_project_name(batch.project)} - {""})
 
-    def _declared_keys(self, use: ViewUse) -> Columns | None:
+    def _declared_keys(self, use: ViewUse) -> KeyColumns | None:
         """Returns the key columns if ``use`` reads any version of this entity, otherwise None."""
-        entity_keys, keys = self._same.get(use.entity), use.view.entity.keys
+        entity_keys, keys = self._equivalent_entities.get(use.entity), use.view.entity.keys
         if entity_keys is None:
             return None
         if set(entity_keys) <= set(keys):
             return _map_keys(entity_keys, use)
         return use.columns if len(keys) == len(entity_keys) else None  # the key was renamed
 
-    def _columns_of(self, use: ViewUse) -> list[Columns]:
+    def _lookup_columns(self, use: ViewUse) -> list[KeyColumns]:
         """Returns the columns that supply the entity's key, possibly within a composite key."""
         if (declared_keys := self._declared_keys(use)) is not None:
             return [declared_keys]
@@ -329,13 +339,13 @@ class Lineage:
 
     def _holds_entity_keys(
         self,
-        columns: Columns,
+        columns: KeyColumns,
         uses: Sequence[ViewUse],
         projects: frozenset[str],
         types: Mapping[str, DType],
     ) -> bool | None:
         """Checks whether columns contain the entity's keys. Returns None if ambiguous."""
-        entity_uses = [use for use in uses if columns in self._columns_of(use)]
+        entity_uses = [use for use in uses if columns in self._lookup_columns(use)]
         other_uses = [use for use in uses if self._uses_other_entity(use, columns)]
         if entity_uses:
             was_reassigned = _any_current(other_uses) and not _any_current(entity_uses)
@@ -346,10 +356,12 @@ class Lineage:
                 if any(self._may_be_alias(use.entity, columns) for use in other_uses)
                 else False
             )
-        if not projects or not all(self._names.get(p, {}).get(columns) for p in projects):
+        if not projects or not all(
+            self._key_columns_by_project.get(p, {}).get(columns) for p in projects
+        ):
             return None
         component_uses = (use for use in uses if set(use.columns) < set(columns))
-        if any(use.entity in self._parts.get(use.columns, ()) for use in component_uses):
+        if any(use.entity in self._key_components.get(use.columns, ()) for use in component_uses):
             return True
         other_types = {entity.types for entity in self._entities_keyed_by(columns, projects)}
         column_types = tuple(types.get(name) for name in columns)
@@ -361,25 +373,27 @@ class Lineage:
             return column_types not in other_types
         return None if other_types else True
 
-    def _uses_other_entity(self, use: ViewUse, columns: Columns) -> bool:
+    def _uses_other_entity(self, use: ViewUse, columns: KeyColumns) -> bool:
         """Checks whether ``use`` looks up a different entity by these columns."""
-        if use.entity in self._same:
+        if use.entity in self._equivalent_entities:
             return False
         other_entity_keys = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
         return (
             self._claims_columns(use.entity, use.columns, columns) or columns in other_entity_keys
         )
 
-    def _claims_columns(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
+    def _claims_columns(self, entity: EntityId, keys: KeyColumns, columns: KeyColumns) -> bool:
         """Checks whether ``columns`` belong to another entity with the given ``keys``.
 
         An entity that is only a component of this entity's composite key does not count.
         """
         if not set(keys) < set(columns):
             return set(keys) == set(columns)
-        return entity.project != self.project or entity not in self._parts.get(keys, {entity})
+        return entity.project != self.project or entity not in self._key_components.get(
+            keys, {entity}
+        )
 
-    def _may_be_alias(self, entity: EntityId, columns: Columns) -> bool:
+    def _may_be_alias(self, entity: EntityId, columns: KeyColumns) -> bool:
         """Checks whether another entity in the same project may be an alias of this entity."""
         return entity.project == self.project and (
             entity in self.linked
@@ -387,34 +401,43 @@ class Lineage:
             or columns != self._entity.keys
         )
 
-    def _entities_keyed_by(self, columns: Columns, projects: Collection[str]) -> Iterator[Entity]:
+    def _entities_keyed_by(
+        self, columns: KeyColumns, projects: Collection[str]
+    ) -> Iterator[Entity]:
         """Yields the other entities in ``projects`` that use ``columns`` as their key."""
         for version in chain(*self.inventory.entities.values()):
             entity = EntityId(version.item.name, version.project)
-            is_other_entity = version.project in projects and entity not in self._same
+            is_other_entity = (
+                version.project in projects and entity not in self._equivalent_entities
+            )
             if is_other_entity and self._claims_columns(entity, version.item.keys, columns):
                 yield version.item
         for use in self._uses:
-            is_other_entity = use.project in projects and use.entity not in self._same
+            is_other_entity = (
+                use.project in projects and use.entity not in self._equivalent_entities
+            )
             if is_other_entity and self._claims_columns(use.entity, use.columns, columns):
                 yield use.view.entity
 
     def _view_verdict(self, view: FeatureView) -> KeyVerdict:
         """Returns the classification of a view's key columns in its source table."""
-        verdict, keys = self._tables.get(view.source.table, KeyVerdict()), set(view.entity.keys)
+        verdict, keys = (
+            self._table_verdicts.get(view.source.table, KeyVerdict()),
+            set(view.entity.keys),
+        )
         return KeyVerdict(
             erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),
             foreign=tuple(columns for columns in verdict.foreign if keys.issuperset(columns)),
         )
 
 
-def _map_keys(keys: Columns, use: ViewUse) -> Columns:
+def _map_keys(keys: KeyColumns, use: ViewUse) -> KeyColumns:
     """Maps an entity's key names to the columns that ``use`` reads them from."""
     columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
     return tuple(columns[key] for key in keys)
 
 
-def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
+def _copied_column_names(columns: KeyColumns, origin: RowLineage) -> Iterator[KeyColumns]:
     """Yields the column names under which a source table's ``columns`` were copied."""
     column_pairs = origin.columns.items()
     return product(

@@ -5,13 +5,13 @@ from __future__ import annotations
 import zlib
 
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.control.client import control
-from tondo.app.erasure.service.scope import Scope
+from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.installation.current_user import whoami
 
 
-def notify_projects(scope: Scope, erasure_id: str) -> None:
+def notify_projects(scope: ErasureScope, erasure_id: str) -> None:
     """Sends each affected project one notification per erasure ID. The key is never included."""
     if not scope.crosses_projects:
         return

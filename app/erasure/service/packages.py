@@ -8,12 +8,12 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.served_log import load_version_package
 from tondo.app.erasure.service import feature_values
-from tondo.app.erasure.service.scope import Scope
+from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import DamagedData
 from tondo.training.package import Package
 
 
-def packages_with_key(scope: Scope) -> Iterator[str]:
+def packages_with_key(scope: ErasureScope) -> Iterator[str]:
     """Yields a message for each model version whose sample rows or categories contain the key."""
     platform = scope.platform
     with platform.gallery() as registry:
@@ -36,10 +36,10 @@ def packages_with_key(scope: Scope) -> Iterator[str]:
                     yield f"model package {version.name} was not searched: {error.what}"
 
 
-def _has_key(scope: Scope, family: str, package: Package) -> bool:
+def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
     values = feature_values.input_key_features(scope.lineage, family, scope.model(family).erased)
-    subject = scope.subject.within(()).with_feature_columns(values)
-    if pc.any(subject.rows_of(package.samples())).as_py():
+    subject = scope.subject.with_key_columns(()).with_feature_columns(values)
+    if pc.any(subject.row_mask(package.samples())).as_py():
         return True
     return any(
         subject.is_in({name.replace(":", "__"): column.categories for name in column.expr.names()})

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.erasure.results import ErasureRecord
 from tondo.features.definitions.subject import Subject
 
@@ -21,7 +21,7 @@ def key_hash(folder: Path, subject: Subject) -> str:
     path = folder / "salt"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        write_private(path, secrets.token_hex(_SALT_BYTES))
+        write_private_file(path, secrets.token_hex(_SALT_BYTES))
     salt, payload = bytes.fromhex(path.read_text()), subject.entity.name.encode() + subject.key
     return f"scrypt:{hashlib.scrypt(payload, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
@@ -40,7 +40,7 @@ def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
 def write_proof(folder: Path, proof: ErasureRecord) -> Path:
     """Writes a proof with owner-only permissions, replacing any proof with the same ID."""
     path = folder / f"{proof['erasure']}.json"
-    write_private(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
+    write_private_file(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
     return path
 
 

@@ -12,17 +12,23 @@ from uuid import UUID
 
 import pyarrow as pa
 
-from tondo.app.erasure.policy.matching import KeyMatcher, Match
+from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
 from tondo.features.definitions.subject import Subject
-from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
+from tondo.features.stream.message_letters import (
+    BINARY_COLUMNS,
+    MESSAGE_FIELD,
+    decode_binary_fields,
+)
 
-_ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
+_JSON_ESCAPE_PATTERN = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
 _MAX_ESCAPE_DEPTH = 4
 
 
 def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
     """Checks whether an event log row is a dead letter that contains the subject's key."""
-    return MESSAGE in row and _contains_key(subject, {**row, **raw_bytes(row[MESSAGE])})
+    return MESSAGE_FIELD in row and _contains_key(
+        subject, {**row, **decode_binary_fields(row[MESSAGE_FIELD])}
+    )
 
 
 def match_dead_letters(subject: Subject, dead_letters: pa.Table) -> pa.Array:
@@ -38,28 +44,30 @@ def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
         return False
     parts = [
         form
-        for name in RAW
+        for name in BINARY_COLUMNS
         if dead_letter.get(name)
         for form in _unescape_layers(dead_letter[name])
     ]
-    return all(any(_contains(data, value) for data in parts) for value in subject.values)
+    return all(any(_contains_value(data, value) for data in parts) for value in subject.values)
 
 
 def _unescape_layers(data: bytes) -> Iterator[bytes]:
     """Yields ``data``, then the result of decoding each nested layer of JSON escapes."""
     yield data
     for _ in range(_MAX_ESCAPE_DEPTH):
-        data, count = _ESCAPES.subn(lambda m: _utf8(json.loads(b'"%s"' % m[0])), data)
+        data, count = _JSON_ESCAPE_PATTERN.subn(
+            lambda m: _encode_utf8(json.loads(b'"%s"' % m[0])), data
+        )
         if not count:
             return
         yield data
 
 
-def _utf8(text: str) -> bytes:
+def _encode_utf8(text: str) -> bytes:
     return text.encode(errors="replace")
 
 
-def _contains(data: bytes, value: Any) -> bool:
+def _contains_value(data: bytes, value: Any) -> bool:
     text = str(value)
     encodings = [text.encode(), text.encode().decode("latin-1").encode()]  # second form: headers
     if max(text, default="") <= "\xff":
@@ -67,7 +75,7 @@ def _contains(data: bytes, value: Any) -> bool:
     with suppress(ValueError):
         if UUID(text).bytes in data or b64encode(UUID(text).bytes) in data:
             return True
-    if KeyMatcher(encodings).match(data) is Match.KEY:
+    if KeyMatcher(encodings).match(data) is KeyMatch.KEY:
         return True
     if not _is_binary(data):
         return False

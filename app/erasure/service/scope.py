@@ -15,9 +15,9 @@ from tondo.app.erasure.results import ErasurePlan
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.audit import record_attempt
 from tondo.app.erasure.service.copies import CopiedData, CopyTracer
-from tondo.app.erasure.service.feature_values import KeyValues
+from tondo.app.erasure.service.feature_values import KeyBearingColumns
 from tondo.app.erasure.service.inventory import Inventory, read_inventory
-from tondo.app.erasure.service.lineage import KeyOwnership, KeyVerdict, Lineage
+from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership, KeyVerdict
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
@@ -29,19 +29,19 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
-from tondo.training.caching.cache import family_of_output
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
+from tondo.training.caching.cache import read_entry_family
 
 _NO_PROJECT = "(no project)"
 
 
 @dataclass(frozen=True)
-class Scope:
+class ErasureScope:
     """The storage locations that erasing ``subject`` changes or skips."""
 
     platform: Platform
     subject: Subject
-    lineage: Lineage
+    lineage: KeyLineage
     _predictions: dict[tuple[str, str, int], KeyVerdict] = field(default_factory=dict)
 
     @property
@@ -49,7 +49,7 @@ class Scope:
         """The inventory of current and past definitions."""
         return self.lineage.inventory
 
-    def at(self, platform: Platform) -> Scope:
+    def at(self, platform: Platform) -> ErasureScope:
         """Returns this scope applied to a copy of the installation, such as a backup."""
         return replace(self, platform=platform, _predictions={})
 
@@ -60,15 +60,15 @@ class Scope:
             self.lineage.table, filter(self.lineage.has_entity, self.inventory.batches)
         )
         verdicts = (*batch_verdicts, *(verdict for _, _, verdict in self._affected_folders))
-        return sorted(self.users.union(*(verdict.projects for verdict in verdicts)))
+        return sorted(self.consumer_projects.union(*(verdict.projects for verdict in verdicts)))
 
     @cached_property
-    def users(self) -> set[str]:
+    def consumer_projects(self) -> set[str]:
         """The projects that use the entity, excluding those that only hold copies of its rows."""
         return self.lineage.projects()
 
     @cached_property
-    def copies(self) -> CopyTracer:
+    def copy_tracer(self) -> CopyTracer:
         """The tracer for data that training sets and runs copied from tables."""
         return CopyTracer(self.platform, self.lineage)
 
@@ -76,10 +76,10 @@ class Scope:
     def _affected_folders(self) -> list[tuple[Path, CopiedData, KeyVerdict]]:
         """The training sets and runs that may contain the entity's keys or rows."""
         training_sets = [
-            (path, self.copies.trace_training_set(path), verdict)
+            (path, self.copy_tracer.trace_training_set(path), verdict)
             for path, _, verdict in self.training_sets()
         ]
-        runs = [(path, self.copies.trace_run(path), verdict) for path, verdict in self.runs()]
+        runs = [(path, self.copy_tracer.trace_run(path), verdict) for path, verdict in self.runs()]
         return [
             (path, copied_data, v)
             for path, copied_data, v in (*training_sets, *runs)
@@ -87,7 +87,7 @@ class Scope:
         ]
 
     @cached_property
-    def _copied_by_family(self) -> dict[str, KeyOwnership]:
+    def _copied_keys_by_family(self) -> dict[str, KeyOwnership]:
         """The key columns of each model family trained on the entity's rows."""
         keys_by_family = defaultdict[str, KeyOwnership](dict)
         for _, copied_data, verdict in self._affected_folders:
@@ -99,9 +99,11 @@ class Scope:
     def related(self) -> list[str]:
         """Returns the other entities that share a key column with this entity."""
         names = {entity.name for entity in self.lineage.linked}
-        for family, copied_keys in self._copied_by_family.items():
+        for family, copied_keys in self._copied_keys_by_family.items():
             uses = (use for use in self.inventory.model_uses(family) if use.columns in copied_keys)
-            names.update(use.entity.name for use in uses if not self.lineage.keys_in(use.view))
+            names.update(
+                use.entity.name for use in uses if not self.lineage.view_key_columns(use.view)
+            )
         return sorted(names - {self.subject.entity.name})
 
     @property
@@ -137,7 +139,7 @@ class Scope:
             "acrossProjects": self.crosses_projects,
             "tables": [name for name, v in tables.items() if lineage.has_column(name, v.erased)],
             "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
-            "predictionLogs": self._searched_logs(),
+            "predictionLogs": self._logs_to_search(),
             "trainingSets": [
                 path.name
                 for path, _, _ in self._affected_folders
@@ -153,18 +155,20 @@ class Scope:
             {view.name for view in views if feature_values.cell_key_columns(self.lineage, view)}
         )
 
-    def model_key_values(self, *families: str) -> KeyValues:
+    def model_key_values(self, *families: str) -> KeyBearingColumns:
         """Returns the model families' feature columns that may contain the key."""
         columns = (feature_values.model_key_features(self.lineage, family) for family in families)
         return {name: is_number for each in columns for name, is_number in each.items()}
 
-    def log_key_values(self, table: str) -> KeyValues:
+    def log_key_values(self, table: str) -> KeyBearingColumns:
         """Returns the feature columns of a prediction log that may contain the key."""
-        return self.model_key_values(*self._models_of(table))
+        return self.model_key_values(*self._models_for_log(table))
 
     def is_unrelated(self, verdict: KeyVerdict) -> bool:
         """Checks whether a location is known to belong to another project or entity."""
-        in_other_project = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
+        in_other_project = bool(verdict.projects) and verdict.projects.isdisjoint(
+            self.consumer_projects
+        )
         return not verdict.erased and (in_other_project or bool(verdict.foreign))
 
     def streams(self) -> Iterator[tuple[Source, KeyVerdict]]:
@@ -196,19 +200,21 @@ class Scope:
 
     def log(self, table: str) -> KeyVerdict:
         """Classifies a prediction log's key columns. For a single row, use ``prediction``."""
-        models = self._models_of(table)
+        models = self._models_for_log(table)
         uses = [use for model in models for use in self.inventory.model_uses(model)]
         projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
-        return self.lineage.decide(table, uses, projects)
+        return self.lineage.classify_location(table, uses, projects)
 
-    def searches_log(self, table: str) -> bool:
+    def should_search_log(self, table: str) -> bool:
         """Checks whether a prediction log may belong to a project that uses the entity."""
         projects = self.log(table).projects
-        return not projects or not projects.isdisjoint(self.users)
+        return not projects or not projects.isdisjoint(self.consumer_projects)
 
-    def _searched_logs(self) -> list[str]:
+    def _logs_to_search(self) -> list[str]:
         tables = self.platform.lake().tables() if self.platform.has_lake else ()
-        return [name for name in tables if name.startswith(LOG_PREFIX) and self.searches_log(name)]
+        return [
+            name for name in tables if name.startswith(LOG_PREFIX) and self.should_search_log(name)
+        ]
 
     def prediction(self, table: str, family: str, version: int, service: str) -> KeyVerdict:
         """Classifies the key columns in a model version's predictions, using its stored plan."""
@@ -219,11 +225,11 @@ class Scope:
             if plans := self._load_plans(family, version):
                 uses = [use for plan in plans for use in inventory.plan_uses(plan)]
                 projects = projects or inventory.plan_projects(plans[0])
-                self._predictions[key] = lineage.decide_compiled(table, uses, projects)
+                self._predictions[key] = lineage.classify_plan_output(table, uses, projects)
             else:
                 uses = inventory.model_uses(family) or inventory.service_uses(service)
                 projects = projects or frozenset(use.project for use in uses)
-                self._predictions[key] = lineage.decide(table, uses, projects)
+                self._predictions[key] = lineage.classify_location(table, uses, projects)
         return self._predictions[key]
 
     def training_sets(self) -> Iterator[tuple[Path, ServicePlan, KeyVerdict]]:
@@ -236,47 +242,54 @@ class Scope:
                 raise DamagedData(error.what, f"Remove {folder}, then erase again.") from error
             uses, copied_data = (
                 self.inventory.plan_uses(plan),
-                self.copies.trace_training_set(folder),
+                self.copy_tracer.trace_training_set(folder),
             )
             projects = copied_data.projects or self.inventory.plan_projects(plan)
-            verdict = self.lineage.decide_compiled(folder.name, uses, projects, copied_data.answers)
+            verdict = self.lineage.classify_plan_output(
+                folder.name, uses, projects, copied_data.answers
+            )
             yield folder, plan, verdict
 
     def runs(self) -> Iterator[tuple[Path, KeyVerdict]]:
         """Yields each training run's folder and key column classification."""
         for folder in sorted(self.platform.home.training.glob("*/")):
-            family, projects = self.inventory.run_of(folder.name)
+            family, projects = self.inventory.run_family_and_projects(folder.name)
             uses, copied_keys = (
                 self.inventory.model_uses(family),
-                self.copies.trace_run(folder).answers,
+                self.copy_tracer.trace_run(folder).answers,
             )
-            yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied_keys)
+            yield (
+                folder,
+                self.lineage.classify_location(folder.name, uses, projects, copied=copied_keys),
+            )
 
     def model(self, family: str) -> KeyVerdict:
         """Classifies the key columns in a model family's training data, across all versions."""
         uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
-        return self.lineage.decide(
-            family, uses, projects, copied=self._copied_by_family.get(family)
+        return self.lineage.classify_location(
+            family, uses, projects, copied=self._copied_keys_by_family.get(family)
         )
 
     def step_outputs(self) -> Iterator[tuple[Path, bool]]:
         """Yields each cached step output's folder and whether it is unrelated to the entity."""
         for folder in sorted(self.platform.home.steps.glob("*")):
-            family = family_of_output(folder)
+            family = read_entry_family(folder)
             yield (
                 folder,
-                family not in self._copied_by_family and self.is_unrelated(self.model(family)),
+                family not in self._copied_keys_by_family and self.is_unrelated(self.model(family)),
             )
 
     def view(self, view_id: str) -> KeyVerdict:
         """Classifies the key columns of the online view identified by ``name@fingerprint``."""
         versions = self.inventory.view_versions(view_id)
         if not versions:
-            return self.lineage.decide(view_id, (), frozenset())
+            return self.lineage.classify_location(view_id, (), frozenset())
         table_verdicts = (self.lineage.table(each.item.source.table) for each in versions)
         return KeyVerdict(
             frozenset(each.project for each in versions),
-            erased=tuple(keys for each in versions for keys in self.lineage.keys_in(each.item)),
+            erased=tuple(
+                keys for each in versions for keys in self.lineage.view_key_columns(each.item)
+            ),
             foreign=tuple(columns for table in table_verdicts for columns in table.foreign),
         )
 
@@ -311,8 +324,8 @@ class Scope:
             models[table_name(name)].append(name)
         return models
 
-    def _models_of(self, log: str) -> list[str]:
-        return self._models_by_log.get(log) or self._models_by_log.get(family_table(log), [])
+    def _models_for_log(self, log: str) -> list[str]:
+        return self._models_by_log.get(log) or self._models_by_log.get(base_table_name(log), [])
 
     def _load_plans(self, family: str, version: int) -> list[ServicePlan]:
         with suppress(DamagedData), self.platform.gallery() as registry:
@@ -326,7 +339,7 @@ def compute_scope(
     subject: Subject,
     include: Collection[str] = (),
     exclude: Collection[str] = (),
-) -> Scope:
+) -> ErasureScope:
     """Computes the scope of an erasure without changing anything.
 
     ``include`` and ``exclude`` name undecided locations to erase from or skip. Raises BadInput for
@@ -340,7 +353,7 @@ def compute_scope(
         library, current_versions[-1].project if current_versions else inventory.only_project or ""
     )
     is_exact = subject.is_exact_as_float
-    scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}, is_exact))
+    scope = ErasureScope(platform, subject, KeyLineage(inventory, subject.entity, {}, is_exact))
     if not (include or exclude):
         return scope
     if conflicts := sorted({*include} & {*exclude}):
@@ -357,10 +370,10 @@ def compute_scope(
             else "Omit this name."
         )
         raise BadInput(f"location {name!r} is not listed as undecided", hint)
-    return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))
+    return ErasureScope(platform, subject, KeyLineage(inventory, subject.entity, choices, is_exact))
 
 
-def _undecided_locations(scope: Scope) -> list[str]:
+def _undecided_locations(scope: ErasureScope) -> list[str]:
     """Returns the locations that the operator may need to include or exclude."""
     platform = scope.platform
     tables = {*scope.lineage.tables, *platform.tables()}

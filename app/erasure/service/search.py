@@ -20,7 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.app.erasure.policy.matching import KeyMatcher, Match
+from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
 
 MIN_PATTERN_BYTES = 12
 """The minimum search string length in bytes. Shorter strings can match by chance."""
@@ -53,7 +53,7 @@ class KeyPatterns:
     longer: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, values: Sequence[Any], key: bytes) -> KeyPatterns:
+    def from_key(cls, values: Sequence[Any], key: bytes) -> KeyPatterns:
         """Builds the search patterns for a key. The result is empty if the key is too short."""
         key_strings = tuple(
             v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_PATTERN_BYTES
@@ -92,11 +92,13 @@ def search(
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
             match = (
-                match if match is Match.KEY else max(match, _match_file(path, matcher, key_strings))
+                match
+                if match is KeyMatch.KEY
+                else max(match, _match_file(path, matcher, key_strings))
             )
-            if match is Match.KEY or (match and needles.raw):  # raw keys are length-prefixed
+            if match is KeyMatch.KEY or (match and needles.raw):  # raw keys are length-prefixed
                 matches.append(masked_name)
-            elif match is Match.UNSURE:
+            elif match is KeyMatch.UNSURE:
                 possible_matches.append(masked_name)
         except FileNotFoundError:
             continue
@@ -129,28 +131,28 @@ def _encodings(text: str) -> list[bytes]:
     return [utf8_bytes, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped_bytes]
 
 
-def _match_file(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> Match:
+def _match_file(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> KeyMatch:
     if not path.stat().st_size:
-        return Match.NONE
+        return KeyMatch.NONE
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         magic, raw_match = data[:4], matcher.match(data)
         if magic == b"PAR1":
             # Compression cuts longer keys into pieces, which can look like the key.
             return _match_parquet(path, matcher, key_strings) or raw_match
         unpack = _READERS_BY_MAGIC.get(magic) or _READERS_BY_MAGIC.get(magic[:2])
-        if unpack is None or raw_match is Match.KEY:
+        if unpack is None or raw_match is KeyMatch.KEY:
             return raw_match
         return max([raw_match, *map(matcher.match, unpack(path, data))])
 
 
-def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> Match:
+def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> KeyMatch:
     """Searches the decoded values of a Parquet file, and its column names and metadata."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
         values = {
             value
             for batch in file.iter_batches()
             for column in batch.columns
-            for leaf in _leaves(column)
+            for leaf in _leaf_arrays(column)
             for text in key_strings
             for value in leaf.filter(pc.match_substring(leaf, text)).unique().to_pylist()
         }
@@ -158,23 +160,23 @@ def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) 
         values.update(file.schema.names, metadata, metadata.values())
     encoded_values = (value.encode() if isinstance(value, str) else value for value in values)
     return max(
-        (matcher.match(value, is_value=True) for value in encoded_values), default=Match.NONE
+        (matcher.match(value, is_value=True) for value in encoded_values), default=KeyMatch.NONE
     )
 
 
-def _leaves(array: Any) -> Iterator[Any]:
+def _leaf_arrays(array: Any) -> Iterator[Any]:
     """Recursively yields the string and binary arrays nested in an Arrow array."""
     arrow_type = array.type
     if pa.types.is_map(arrow_type):
-        yield from _leaves(array.keys)
-        yield from _leaves(array.items)
+        yield from _leaf_arrays(array.keys)
+        yield from _leaf_arrays(array.items)
     elif pa.types.is_list(arrow_type) or pa.types.is_large_list(arrow_type):
-        yield from _leaves(array.flatten())
+        yield from _leaf_arrays(array.flatten())
     elif pa.types.is_struct(arrow_type):
         for child in array.flatten():
-            yield from _leaves(child)
+            yield from _leaf_arrays(child)
     elif pa.types.is_dictionary(arrow_type):
-        yield from _leaves(array.dictionary)
+        yield from _leaf_arrays(array.dictionary)
     elif any(is_string_type(arrow_type) for is_string_type in _STRING_TYPE_CHECKS):
         yield array
 

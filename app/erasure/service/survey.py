@@ -17,20 +17,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.erasure.service.feature_values import cell_key_columns
-from tondo.app.erasure.service.inventory import Columns
+from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
-from tondo.app.erasure.service.scope import Scope
+from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
-from tondo.features.definitions.sources import DEAD_LETTERS, Entity, Source
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.subject import Subject, is_compound
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import open_external
 from tondo.features.stream.ids import id_digests
-from tondo.features.stream.intake import check_finished
+from tondo.features.stream.intake import check_no_partial_appends
 from tondo.features.stream.log import first_retained_offset
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
@@ -69,7 +69,7 @@ class Survey:
         unread: Messages about logs of deleted streams that could not be opened.
     """
 
-    scope: Scope
+    scope: ErasureScope
     events: tuple[SubjectEvents, ...]
     rows: Mapping[str, Sequence[Mapping[str, Any]]]
     changed: frozenset[str]
@@ -89,8 +89,8 @@ class Survey:
             versions = inventory.view_versions(view_id)
             keys = set[bytes]() if versions else {self.scope.subject.key}
             for view in versions or chain(*inventory.views.values()):
-                for columns in self.scope.lineage.keys_in(view.item):
-                    keys.update(self._keys_of(view.item.entity, columns))
+                for columns in self.scope.lineage.view_key_columns(view.item):
+                    keys.update(self._matching_keys(view.item.entity, columns))
             self._keys[view_id] = frozenset(keys) | self.referencing_keys(view_id)
         return self._keys[view_id]
 
@@ -102,15 +102,15 @@ class Survey:
 
     def _referencing_keys(self, view: FeatureView) -> Iterator[bytes | None]:
         columns = cell_key_columns(self.scope.lineage, view) - view.source.joined.keys()
-        subject = self.scope.subject.within(zip(columns))
+        subject = self.scope.subject.with_key_columns(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
             if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
                 yield _encode_row_key(view.entity, row)
 
-    def _keys_of(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
+    def _matching_keys(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
         """Yields the encoded keys of ``entity`` whose ``columns`` match the subject's key."""
         types = dict(zip(entity.keys, entity.types, strict=True))
-        values = self.scope.subject.values_as([to_arrow(types[name]) for name in columns])
+        values = self.scope.subject.cast_key([to_arrow(types[name]) for name in columns])
         if values is not None:
             key_values = dict(zip(columns, values, strict=True))
             for row in ({},) if len(columns) == len(entity.keys) else chain(*self.rows.values()):
@@ -118,7 +118,7 @@ class Survey:
                     yield key
 
 
-def survey_scope(scope: Scope) -> Survey:
+def survey_scope(scope: ErasureScope) -> Survey:
     """Finds the subject's rows in all source tables and event logs in scope.
 
     Raises Conflict if a file has been only partially ingested into an event log.
@@ -137,18 +137,18 @@ def survey_scope(scope: Scope) -> Survey:
     )
 
 
-def _lake_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def _lake_rows(scope: ErasureScope, undecided_tables: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """Yields the name and matching rows of each lake table that contains the subject."""
     if not scope.platform.has_lake:
         return
     lake = scope.platform.lake()
 
-    def scan_table(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
-        subject = scope.subject.within(columns)
+    def scan_table(table: str, columns: Sequence[KeyColumns]) -> Iterator[pa.Table]:
+        subject = scope.subject.with_key_columns(columns)
         for conditions in _key_filters(subject, lake.describe(table).schema):
             for snapshot in covering_snapshots(lake.history(table).snapshots):
                 rows = lake.scan(table, where=conditions, snapshot=snapshot)
-                if (rows := rows.filter(subject.rows_of(rows))).num_rows:
+                if (rows := rows.filter(subject.row_mask(rows))).num_rows:
                     yield rows
 
     for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
@@ -156,10 +156,12 @@ def _lake_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[str, 
         if verdict.erased and table in scope.lineage.tables:
             yield from ((table, rows) for rows in scan_table(table, verdict.erased))
         if verdict.undecided and next(scan_table(table, verdict.undecided), None) is not None:
-            undecided_tables.add(table.removesuffix(DEAD_LETTERS))
+            undecided_tables.add(table.removesuffix(DEAD_LETTERS_SUFFIX))
 
 
-def external_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[str, pa.Table]]:
+def external_rows(
+    scope: ErasureScope, undecided_tables: set[str]
+) -> Iterator[tuple[str, pa.Table]]:
     """Yields the address and matching rows of each external table that contains the subject.
 
     Raises Unavailable if a table is unreachable.
@@ -168,22 +170,26 @@ def external_rows(scope: Scope, undecided_tables: set[str]) -> Iterator[tuple[st
         source = versions[-1].item
         if versions[-1].is_current and source.at is not None:
             verdict = scope.lineage.table(source.table)
-            for rows in _scan_external(source, scope.subject.within(verdict.erased)):
+            for rows in _scan_external(source, scope.subject.with_key_columns(verdict.erased)):
                 yield source.table, rows
             if (
-                next(_scan_external(source, scope.subject.within(verdict.undecided)), None)
+                next(
+                    _scan_external(source, scope.subject.with_key_columns(verdict.undecided)), None
+                )
                 is not None
             ):
                 undecided_tables.add(source.table)
 
 
-def longer_keys(scope: Scope) -> frozenset[str]:
+def longer_keys(scope: ErasureScope) -> frozenset[str]:
     """Returns the other keys that contain this key as a substring, such as c77 for c7."""
     key, *other_parts = scope.subject.values
     if other_parts or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
-    for table in (n for n in lake.tables() if n.removesuffix(DEAD_LETTERS) in scope.lineage.tables):
+    for table in (
+        n for n in lake.tables() if n.removesuffix(DEAD_LETTERS_SUFFIX) in scope.lineage.tables
+    ):
         string_columns = {
             arrow_field.name
             for arrow_field in lake.describe(table).schema
@@ -203,7 +209,7 @@ def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
     for conditions in _key_filters(subject, schema):
         events = open_external(source)
         rows = events.scan(events.latest(), schema.names, conditions)
-        if (rows := rows.filter(subject.rows_of(rows))).num_rows:
+        if (rows := rows.filter(subject.row_mask(rows))).num_rows:
             yield rows
 
 
@@ -253,7 +259,7 @@ def _matches_type(value: Any, dtype: DType) -> bool:
 
 
 def _find_events(
-    scope: Scope, undecided_tables: set[str], unreadable_logs: list[str]
+    scope: ErasureScope, undecided_tables: set[str], unreadable_logs: list[str]
 ) -> Iterator[SubjectEvents]:
     """Yields the entity's events per stream, including streams that may only store its state."""
     platform, lineage = scope.platform, scope.lineage
@@ -264,7 +270,7 @@ def _find_events(
         stream = str(source.stream)
         folder, is_in_use = platform.home.log / stream, scope.is_in_use(source)
         if is_in_use:
-            check_finished(folder / "files")
+            check_no_partial_appends(folder / "files")
         try:
             log: Any = platform.event_log(stream, source.partitions)
         except Conflict as error:
@@ -273,8 +279,8 @@ def _find_events(
             unreadable_logs.append(f"{error.what}: delete that log and {folder}, then erase again")
             continue
         with closing(log):
-            events = _scan_log(log, source, scope.subject.within(verdict.erased))
-            undecided_subject = scope.subject.within(verdict.undecided)
+            events = _scan_log(log, source, scope.subject.with_key_columns(verdict.erased))
+            undecided_subject = scope.subject.with_key_columns(verdict.undecided)
             if lineage.has_column(source.table, undecided_subject.columns):
                 undecided_tables.update(
                     source.table for _ in _scan_log(log, source, undecided_subject).rows

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from tondo.app.catalog.deployment_status import Candidate
+from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.catalog.experiment_status import ExperimentState
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.deployments.policy.rollout import find_violation
 from tondo.serving.arms.evidence import Tally
-from tondo.serving.arms.split import CURRENT, SHADOW, Split, serving_name
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Split, serving_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,7 @@ class ServedArms:
     Each entry in ``arms`` is a (serving name, log label, version) tuple.
     """
 
-    arms: tuple[tuple[str, str, Candidate], ...]
+    arms: tuple[tuple[str, str, VersionCandidate], ...]
     split: Split
 
 
@@ -29,7 +29,9 @@ def arm_labels(name: str, spec: ExperimentSpec) -> tuple[str, ...]:
 
     In a shadow experiment, the control is the version that is currently serving.
     """
-    return (CURRENT, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
+    return (
+        (CURRENT_ARM, SHADOW) if spec.shadow else tuple(f"{name}.{arm.name}" for arm in spec.arms)
+    )
 
 
 def experiment_run_id(name: str, state: ExperimentState) -> str:
@@ -44,8 +46,8 @@ def served_arms(name: str, spec: ExperimentSpec, state: ExperimentState) -> Serv
         arms = ((serving_name(spec.model, SHADOW), SHADOW, state.versions[1]),)
         return ServedArms(arms, Split(spec.model, name, run_id, shadowed=True))
     # Units below this experiment's range belong to other experiments in the layer, or to none.
-    fractions = {CURRENT: state.place} if state.place else {}
-    fractions |= dict(zip(labels, state.shares(spec)[-1][1], strict=True))
+    fractions = {CURRENT_ARM: state.place} if state.place else {}
+    fractions |= dict(zip(labels, state.split_history(spec)[-1][1], strict=True))
     names = (serving_name(spec.model, label) for label in labels)
     entries = tuple(zip(names, labels, state.versions, strict=True))
     layer = f"layer:{spec.layer or name}"

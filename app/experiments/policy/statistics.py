@@ -49,7 +49,7 @@ class Effect:
 
     def interval(self, mixture: float, alpha: float) -> tuple[float, float]:
         """Returns the always-valid confidence interval of the difference."""
-        margin = self.error * float(half_width(self.units, mixture, alpha))
+        margin = self.error * float(interval_half_width(self.units, mixture, alpha))
         return self.difference - margin, self.difference + margin
 
 
@@ -74,7 +74,7 @@ def p_values(z_score: Floats | float, units: Floats | float, mixture: float) -> 
     return np.asarray(np.minimum(inverse_ratio, 1))
 
 
-def half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
+def interval_half_width(units: Floats | float, mixture: float, alpha: float) -> Floats:
     """Returns the interval's half-width in standard errors.
 
     The interval excludes zero exactly when the p-value is below ``alpha``.
@@ -96,7 +96,7 @@ def fdr_threshold(p_values: Sequence[float], alpha: float) -> float:
     return alpha * max(discoveries, default=1) / max(count, 1)
 
 
-def sample_ratio(unit_counts: Sequence[int], fractions: Sequence[float]) -> float:
+def chi_square_p_value(unit_counts: Sequence[int], fractions: Sequence[float]) -> float:
     """Returns the p-value of Pearson's χ² test for sample ratio mismatch.
 
     A very small value indicates broken assignment or logging, which invalidates the experiment.
@@ -133,7 +133,7 @@ def mean_and_error(values: Floats, weights: Floats | None = None) -> tuple[float
     return mean, max(float(np.sqrt(sum_of_squares)) / total, _MIN_RELATIVE_ERROR * abs(mean))
 
 
-def difference(
+def difference_in_means(
     control: Floats, treatment: Floats, weights: tuple[Floats | None, Floats | None] = (None, None)
 ) -> Effect:
     """Compares the means of two arms."""

@@ -12,7 +12,7 @@ from tondo.app.experiments.policy.statistics import (
     Effect,
     Ints,
     apply_cuped,
-    difference,
+    difference_in_means,
     fdr_threshold,
     optimal_mixture,
     paired_difference,
@@ -35,7 +35,7 @@ _TIMELINE_POINTS = 24
 
 
 @dataclass(frozen=True, slots=True)
-class Comparison:
+class ArmEffect:
     """An arm compared with the control on a single metric.
 
     ``low`` and ``high`` are the confidence bounds, or None if the sample is too small. ``verdict``
@@ -97,7 +97,7 @@ class ArmPair:
         """The sample sizes of the control and treatment arms."""
         return len(self.control.unit), len(self.treated.unit)
 
-    def of(self, segment: str, units: Ints) -> ArmPair:
+    def for_segment(self, segment: str, units: Ints) -> ArmPair:
         """Returns the pair restricted to a segment's units."""
         arms = (self.control, self.treated)
         control, treatment = (arm.take(np.isin(arm.unit, units)) for arm in arms)
@@ -110,7 +110,7 @@ class ArmPair:
         return replace(self, control=control, treated=treatment)
 
 
-def compare(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[Comparison]:
+def compare_arms(pairs: Sequence[ArmPair], spec: ExperimentSpec) -> list[ArmEffect]:
     """Tests all control-treatment pairs jointly, controlling the false discovery rate."""
     mixture = optimal_mixture(spec.units, spec.alpha)
     effects = [_estimate_effect(pair, spec.shadow) for pair in pairs]
@@ -138,11 +138,11 @@ def _estimate_effect(pair: ArmPair, is_paired: bool) -> Effect | None:
     if min(pair.units) < MIN_UNITS:
         return None
     weights = (control.weight, treatment.weight)
-    raw_effect = difference(control.value, treatment.value, weights)
+    raw_effect = difference_in_means(control.value, treatment.value, weights)
     if control.before is None or treatment.before is None:
         return raw_effect
     pre_period = (control.before, treatment.before)
-    effect = difference(*apply_cuped(control.value, treatment.value, pre_period), weights)
+    effect = difference_in_means(*apply_cuped(control.value, treatment.value, pre_period), weights)
     return replace(effect, control=raw_effect.control)
 
 
@@ -189,8 +189,8 @@ def effect_timeline(
 
 def _build_comparison(
     pair: ArmPair, effect: Effect | None, mixture: float, alpha: float
-) -> Comparison:
-    comparison = Comparison(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
+) -> ArmEffect:
+    comparison = ArmEffect(pair.metric.name, pair.arm, pair.units, segment=pair.segment)
     if effect is None:
         return comparison
     low, high = effect.interval(mixture, alpha)
@@ -208,7 +208,7 @@ def _build_comparison(
     )
 
 
-def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAssessment:
+def assess_arm(arm: str, control: str, comparisons: Sequence[ArmEffect]) -> ArmAssessment:
     """Returns the overall verdict for an arm, based on the primary metric.
 
     A significant regression in any metric results in the verdict "worse".
@@ -236,7 +236,7 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> ArmAsse
     )
 
 
-def _describe_interval(comparison: Comparison) -> str:
+def _describe_interval(comparison: ArmEffect) -> str:
     """Describes the confidence interval in words."""
     metric, low, high = comparison.metric, comparison.low, comparison.high
     assert low is not None

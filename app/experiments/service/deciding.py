@@ -10,7 +10,7 @@ from tondo.app.catalog.experiment_status import current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.control.client import control
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.policy.statistics import Floats, mean_and_error
 from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment
@@ -25,7 +25,7 @@ from tondo.app.models.service.versions import move_alias
 from tondo.features.values.naming import did_you_mean
 
 _COMMAND = "tondo experiment"
-MIN_ARM_SHARE = 0.05
+MIN_ARM_FRACTION = 0.05
 """The minimum fraction of units per arm, so that misleading early results can be corrected."""
 _NUM_SAMPLES = 10_000
 
@@ -71,7 +71,7 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExper
             )
         elif deployment_spec.reference != version:
             spec_data = {**deployment.resource.spec, "version": version}
-            arguments = apply_arguments([replace(deployment.resource, spec=spec_data)], [])
+            arguments = build_apply_arguments([replace(deployment.resource, spec=spec_data)], [])
             metadata = {"actor": whoami(), "planned_at": position, "reason": message}
             with control(platform, _COMMAND) as control_service:
                 control_service.ask("apply", {**arguments, **metadata})
@@ -96,20 +96,23 @@ def adapt(platform: Platform, name: str) -> AdaptedExperiment:
     Does nothing until every arm has enough units. Raises Conflict if the assignment is invalid.
     """
     result = _reallocate_traffic(platform, name)
-    clear_record(platform.home, "experiment", platform.called("Experiment", name))
+    clear_record(platform.home, "experiment", platform.resolve_name("Experiment", name))
     return result
 
 
 def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     study = load_study(platform, name, None)
-    arms, fractions = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
+    arms, fractions = (
+        [arm.name for arm in study.spec.arms],
+        study.course.split_history(study.spec)[-1][1],
+    )
     unchanged_result: AdaptedExperiment = {
         "experiment": name,
         "shares": dict(zip(arms, fractions, strict=True)),
         "best": {},
     }
     try:
-        exposures = study.exposures(platform.lake())
+        exposures = study.read_exposures(platform.lake())
     except NotFound:
         if entry_point.is_background:  # do not alert just because there is no traffic yet
             return unchanged_result
@@ -124,8 +127,8 @@ def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     means, errors = np.array(
         [mean_and_error(arm_values.value, arm_values.weight) for arm_values in values]
     ).T
-    win_probs = best_probabilities(means if metric.better == "higher" else -means, errors)
-    new_fractions = (adapted_shares(win_probs) * sum(fractions)).tolist()
+    win_probs = win_probabilities(means if metric.better == "higher" else -means, errors)
+    new_fractions = (allocate_fractions(win_probs) * sum(fractions)).tolist()
     probabilities = dict(zip(arms, win_probs.tolist(), strict=True))
     reason = ", ".join(
         f"{arm} has a {p:.0%} probability of being best" for arm, p in probabilities.items()
@@ -140,7 +143,7 @@ def _reallocate_traffic(platform: Platform, name: str) -> AdaptedExperiment:
     }
 
 
-def best_probabilities(means: Floats, errors: Floats) -> Floats:
+def win_probabilities(means: Floats, errors: Floats) -> Floats:
     """Returns each arm's probability of having the highest mean (Thompson sampling, 1933).
 
     The means are drawn from normal distributions, a good approximation after a few hundred units.
@@ -149,6 +152,6 @@ def best_probabilities(means: Floats, errors: Floats) -> Floats:
     return np.bincount(draws.argmax(axis=1), minlength=len(means)) / _NUM_SAMPLES
 
 
-def adapted_shares(probabilities: Floats) -> Floats:
+def allocate_fractions(probabilities: Floats) -> Floats:
     """Converts each arm's probability of being best into traffic fractions that sum to 1."""
-    return MIN_ARM_SHARE + (1 - MIN_ARM_SHARE * len(probabilities)) * probabilities
+    return MIN_ARM_FRACTION + (1 - MIN_ARM_FRACTION * len(probabilities)) * probabilities

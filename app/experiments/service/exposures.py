@@ -15,7 +15,7 @@ from tondo.app.experiments.policy.statistics import Ints
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.arms.split import CURRENT, SHADOW
+from tondo.serving.arms.split import CURRENT_ARM, SHADOW
 
 _KEY_SEPARATOR = "\x1f"
 """Separates the values in a unit's key. This control character does not occur in normal text."""
@@ -43,7 +43,7 @@ class Exposures:
     assigned: Ints
 
     @property
-    def since(self) -> Ints:
+    def first_exposure_times(self) -> Ints:
         """The time of each unit's first exposure."""
         return self.at[self.first]
 
@@ -52,7 +52,7 @@ class Exposures:
         return pa.chunked_array([chunk for log in self.logs for chunk in log.column(name).chunks])
 
 
-def exposures(
+def build_exposures(
     logs: Sequence[pa.Table],
     arms: Sequence[str],
     types: Mapping[str, str],
@@ -113,7 +113,7 @@ def paired_shadow_rows(logs: Sequence[pa.Table], version: int) -> list[pa.Table]
     then not comparable, and are set to null.
     """
     ids, requests = [request_ids(log) for log in logs], [log.column("request_id") for log in logs]
-    current_masks = [pc.equal(log.column("arm"), CURRENT) for log in logs]
+    current_masks = [pc.equal(log.column("arm"), CURRENT_ARM) for log in logs]
     shadow_masks = [
         pc.and_(pc.equal(log.column("arm"), SHADOW), pc.equal(log.column("version"), version))
         for log in logs

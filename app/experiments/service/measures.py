@@ -11,13 +11,13 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.catalog.specs import MODEL_METRICS, QUALITY, MetricSpec
+from tondo.app.catalog.specs import MODEL_METRICS, QUALITY_METRIC, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.naming import did_you_mean
-from tondo.training.metrics import MEASURES, Outcomes
+from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.package.answer import Answer
 
 LOG_METRICS: Mapping[str, Callable[[Exposures], Floats]] = {
@@ -54,8 +54,8 @@ class UnitValues:
 
 def resolve_metric_name(metric: MetricSpec, kind: str) -> str:
     """Resolves a model metric's name. Raises BadInput if this output kind does not support it."""
-    names = [name for name in MODEL_METRICS if name in MEASURES[kind]]
-    name = names[0] if names and metric.name == QUALITY else metric.name
+    names = [name for name in MODEL_METRICS if name in METRIC_FUNCTIONS[kind]]
+    name = names[0] if names and metric.name == QUALITY_METRIC else metric.name
     if name not in names:
         hint = did_you_mean(name, [*names, *LOG_METRICS], "built-in metrics")
         raise BadInput(f"metric {name} is not available for {kind!r} predictions", hint)
@@ -66,7 +66,9 @@ def log_metric_values(exposures: Exposures, metric: MetricSpec, arm: int, now: i
     """Returns each unit's mean of a metric from the prediction log."""
     rows = (exposures.arm == arm) & _in_complete_window(exposures, metric, now)
     unit_ids, value = unit_means(exposures.unit[rows], LOG_METRICS[metric.name](exposures)[rows])
-    return UnitValues(unit_ids, value, exposures.since[unit_ids] + metric.outcome_delay)
+    return UnitValues(
+        unit_ids, value, exposures.first_exposure_times[unit_ids] + metric.outcome_delay
+    )
 
 
 def model_metric_values(
@@ -81,7 +83,7 @@ def model_metric_values(
     units, values = [np.empty(0, np.int64)], [np.empty(0)]
     for output_spec, indices, outcomes in labeled_rows:
         rows = np.flatnonzero(mask[indices])
-        formula = MEASURES[output_spec.kind][resolve_metric_name(metric, output_spec.kind)]
+        formula = METRIC_FUNCTIONS[output_spec.kind][resolve_metric_name(metric, output_spec.kind)]
         rows = rows[np.argsort(exposures.unit[indices[rows]], kind="stable")]
         unit_ids, starts = np.unique(exposures.unit[indices[rows]], return_index=True)
         rows_per_unit = np.split(rows, starts[1:]) if len(unit_ids) else []
@@ -89,7 +91,9 @@ def model_metric_values(
         units.append(unit_ids)
         values.append(np.array([np.nan if v is None else v for v in scores]))
     unit_ids, value = unit_means(np.concatenate(units), np.concatenate(values))
-    return UnitValues(unit_ids, value, exposures.since[unit_ids] + metric.outcome_delay)
+    return UnitValues(
+        unit_ids, value, exposures.first_exposure_times[unit_ids] + metric.outcome_delay
+    )
 
 
 def table_metric_values(
@@ -97,9 +101,9 @@ def table_metric_values(
 ) -> UnitValues:
     """Computes each unit's metric from a lake table, before and after its first exposure."""
     unit_ids, timestamps, values = _read_events(exposures, metric, lake, types)
-    window_ends = exposures.since + metric.within
+    window_ends = exposures.first_exposure_times + metric.within
     completed_units = np.flatnonzero(window_ends <= now)
-    age = timestamps - exposures.since[unit_ids]
+    age = timestamps - exposures.first_exposure_times[unit_ids]
     value, pre_period_values = (
         _aggregate_per_unit(metric, unit_ids[rows], values[rows], len(window_ends))[completed_units]
         for rows in ((age >= 0) & (age < metric.within), (age < 0) & (age >= -metric.within))
@@ -121,7 +125,7 @@ def _read_events(
                 f"table {metric.table} has no column {name!r} (required by metric {metric.name})"
             )
             raise BadInput(message, did_you_mean(name, names, "columns"))
-    start_time = int(exposures.since.min()) - metric.within
+    start_time = int(exposures.first_exposure_times.min()) - metric.within
     rows = lake.scan(
         metric.table, columns=columns, where=[Condition(metric.time, ">=", start_time)]
     )
@@ -152,7 +156,7 @@ def _in_complete_window(
     exposures: Exposures, metric: MetricSpec, now: int
 ) -> npt.NDArray[np.bool_]:
     """Returns a mask of the rows that fall in their unit's completed observation window."""
-    window_starts = exposures.since[exposures.unit]
+    window_starts = exposures.first_exposure_times[exposures.unit]
     return (exposures.at < window_starts + metric.within) & (
         window_starts + metric.outcome_delay <= now
     )

@@ -10,7 +10,7 @@ from tondo.app.experiments.service.comparing import BETTER, BROKEN, WORSE
 from tondo.app.times import parse_time
 from tondo.features.durations import DAY
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, fit_axis
-from tondo.training.evaluation_page.rendering import template
+from tondo.training.evaluation_page.rendering import load_template
 
 _CSS_CLASSES = {BETTER: "good", WORSE: "bad", BROKEN: "bad"}
 
@@ -22,11 +22,11 @@ class _ComparisonWithBar(ArmComparison):
 
 def write_report(path: Path, report: ExperimentReport) -> Path:
     """Writes a report as HTML and returns the path."""
-    path.write_text(report_page(report), encoding="utf-8")
+    path.write_text(render_report_page(report), encoding="utf-8")
     return path
 
 
-def report_page(report: ExperimentReport) -> str:
+def render_report_page(report: ExperimentReport) -> str:
     """Renders a report as HTML."""
     primary_metric = report["metrics"][0]["metric"] if report["metrics"] else ""
     context = {
@@ -36,7 +36,7 @@ def report_page(report: ExperimentReport) -> str:
         "segment_rows": list(_add_interval_bars(report["segments"])),
         "charts": list(_timeline_charts(report, primary_metric)),
     }
-    return template(Path(__file__).with_name("page.html")).render(context)
+    return load_template(Path(__file__).with_name("page.html")).render(context)
 
 
 def _add_interval_bars(

@@ -13,16 +13,16 @@ from tondo.app.data.service.served_log import spine_from_log
 from tondo.app.experiments.policy.statistics import (
     SAMPLE_RATIO_ALPHA,
     Ints,
+    chi_square_p_value,
     fdr_threshold,
-    sample_ratio,
 )
 from tondo.app.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.experiments.service.comparing import (
     BROKEN,
     ArmAssessment,
     ArmPair,
-    compare,
-    decide,
+    assess_arm,
+    compare_arms,
     effect_timeline,
     find_imbalanced_pairs,
 )
@@ -45,7 +45,7 @@ _MAX_SEGMENTS = 20
 _MAX_MIXED_FRACTION = 0.01
 
 
-def report(
+def build_report(
     platform: Platform,
     name: str,
     advance: ProgressCallback,
@@ -61,7 +61,7 @@ def report(
     study = load_study(platform, name, until)
     segment_types = unit_types([segment], study.plan) if segment else {}
     advance("read the prediction log", 0, 3)
-    exposures = study.exposures(platform.lake())
+    exposures = study.read_exposures(platform.lake())
     unit_counts = units_by_arm(study, exposures)
     problem = find_assignment_problem(study, exposures, unit_counts)
     pairs: list[ArmPair] = []
@@ -88,7 +88,9 @@ def report(
         "course": {},
     }
     if problem:
-        result["decisions"] = [ArmAssessment(arm, BROKEN, problem).data() for arm in study.others]
+        result["decisions"] = [
+            ArmAssessment(arm, BROKEN, problem).data() for arm in study.treatment_arms
+        ]
         return result
     advance("compare", 2, 3)
     segments = _group_by_segment(study, exposures, segment_types) if segment else ()
@@ -99,7 +101,7 @@ def _summarize_arms(
     study: ExperimentStudy, exposures: Exposures, unit_counts: Sequence[int]
 ) -> Iterator[ExperimentArm]:
     version = np.asarray(exposures.column("version"), dtype=np.int64)
-    fractions = study.course.shares(study.spec)[-1][1]
+    fractions = study.course.split_history(study.spec)[-1][1]
     for index, (arm, fraction) in enumerate(zip(study.spec.arms, fractions, strict=True)):
         versions = np.unique(version[exposures.arm == index]).tolist()
         yield {
@@ -116,7 +118,7 @@ def _arm_pairs(
     """Yields a control-treatment pair for each metric and treatment arm."""
     for metric in study.spec.metrics:
         control, *treatments = measure_arms(platform, study, exposures, metric)
-        for arm, treatment in zip(study.others, treatments, strict=True):
+        for arm, treatment in zip(study.treatment_arms, treatments, strict=True):
             yield ArmPair(metric, arm, control, treatment)
 
 
@@ -143,10 +145,14 @@ def measure_arms(
     if not study.course.adapted:
         return values_by_arm
     stable_values = [
-        arm_values.take(study.has_stable_split(exposures.since[arm_values.unit], arm_values.known))
+        arm_values.take(
+            study.has_stable_split(
+                exposures.first_exposure_times[arm_values.unit], arm_values.known
+            )
+        )
         for arm_values in values_by_arm
     ]
-    fractions = study.shares(exposures.since)
+    fractions = study.traffic_fractions_at(exposures.first_exposure_times)
     return [
         replace(arm_values, weight=1 / fractions[arm_values.unit, arm])
         for arm, arm_values in enumerate(stable_values)
@@ -173,16 +179,17 @@ def _add_comparisons(
     pairs: Sequence[ArmPair],
     segment_units: Sequence[tuple[str, Ints]],
 ) -> ExperimentReport:
-    comparisons = compare(pairs, study.spec)
+    comparisons = compare_arms(pairs, study.spec)
     primary_metric = study.spec.metrics[0].name
     alpha = fdr_threshold(
         [m.p_value for m in comparisons if m.p_value is not None], study.spec.alpha
     )
     decisions = [
-        decide(arm, study.control, [m for m in comparisons if m.arm == arm]) for arm in study.others
+        assess_arm(arm, study.control, [m for m in comparisons if m.arm == arm])
+        for arm in study.treatment_arms
     ]
-    segment_comparisons = compare(
-        [pair.of(*segment) for segment in segment_units for pair in pairs], study.spec
+    segment_comparisons = compare_arms(
+        [pair.for_segment(*segment) for segment in segment_units for pair in pairs], study.spec
     )
     return {
         **result,
@@ -226,7 +233,9 @@ def sample_ratio_p_value(
     """Returns the sample ratio mismatch p-value, or None for a shadow experiment."""
     if study.spec.shadow:
         return None
-    return sample_ratio(unit_counts, study.shares(exposures.since).sum(axis=0).tolist())
+    return chi_square_p_value(
+        unit_counts, study.traffic_fractions_at(exposures.first_exposure_times).sum(axis=0).tolist()
+    )
 
 
 def find_assignment_problem(

@@ -17,7 +17,7 @@ from tondo.app.experiments.policy.arms import arm_labels
 from tondo.app.experiments.policy.statistics import Floats, Ints
 from tondo.app.experiments.service.exposures import (
     Exposures,
-    exposures,
+    build_exposures,
     paired_shadow_rows,
     unit_types,
 )
@@ -60,7 +60,7 @@ class ExperimentStudy:
         return self.spec.arms[0].name
 
     @property
-    def others(self) -> tuple[str, ...]:
+    def treatment_arms(self) -> tuple[str, ...]:
         """The names of the treatment arms."""
         return tuple(arm.name for arm in self.spec.arms[1:])
 
@@ -69,9 +69,9 @@ class ExperimentStudy:
         """The columns that identify a unit, with their types."""
         return unit_types(self.spec.by, self.plan)
 
-    def shares(self, exposure_times: Ints) -> Floats:
+    def traffic_fractions_at(self, exposure_times: Ints) -> Floats:
         """Returns each arm's traffic fraction at the time of each unit's first exposure."""
-        times, fractions = zip(*self.course.shares(self.spec), strict=True)
+        times, fractions = zip(*self.course.split_history(self.spec), strict=True)
         index = np.searchsorted(np.array(times), exposure_times, side="right") - 1
         return np.array(fractions)[np.maximum(index, 0)]
 
@@ -81,7 +81,7 @@ class ExperimentStudy:
         prior_changes = np.searchsorted(change_times, start_times, side="right")
         return np.asarray(prior_changes == np.searchsorted(change_times, end_times))
 
-    def exposures(self, lake: Lake) -> Exposures:
+    def read_exposures(self, lake: Lake) -> Exposures:
         """Reads the exposures from the prediction log. Raises NotFound if there are none yet."""
         arms, end_times = (
             arm_labels(self.name, self.spec),
@@ -100,7 +100,7 @@ class ExperimentStudy:
             logs = paired_shadow_rows(logs, self.course.versions[1].version)
         if not logs:
             raise _no_predictions_error(self.name)
-        return exposures(logs, arms, self.types, self.plan, bool(self.course.adapted))
+        return build_exposures(logs, arms, self.types, self.plan, bool(self.course.adapted))
 
 
 def load_study(platform: Platform, name: str, until: int | None) -> ExperimentStudy:

@@ -6,10 +6,10 @@ import re
 from dataclasses import dataclass, replace
 
 from tondo.app.errors import Cancelled, Hidden, TondoError
-from tondo.app.row_values import without_any_values
+from tondo.app.row_values import redact_all_values
 from tondo.serving.refusals import is_denial
 
-ACCESS = "Access"
+ACCESS_KIND = "Access"
 """The entry kind for API requests. The entry's name is the request path."""
 DONE, DRY_RUN, RUNNING = "done", "dry run", "running"
 REFUSED, FAILED, CANCELLED = "refused", "failed", "cancelled"
@@ -17,10 +17,10 @@ INTERRUPTED = "interrupted"
 """The outcome when the process was killed. The change may or may not have been applied."""
 NOT_RECORDED = "unknown"
 """The outcome for entries written by older releases, which did not record one."""
-UNSUCCESSFUL = (REFUSED, FAILED, CANCELLED, INTERRUPTED)
+UNSUCCESSFUL_OUTCOMES = (REFUSED, FAILED, CANCELLED, INTERRUPTED)
 FAILED_SUFFIX = " failed"
 """Appended to an unsuccessful action's name, for clients that predate ``outcome``."""
-FORMAT = 2
+AUDIT_FORMAT_VERSION = 2
 
 _SECRET_PATTERNS = (
     (re.compile(r"tondo_[\w-]{40,}|eyJ[\w-]{8,}\.[\w.-]*", re.ASCII), "***"),  # keys and JWTs
@@ -59,25 +59,25 @@ class AuditChange:
 
     def sanitize(self) -> AuditChange:
         """Returns a copy that is safe to store: no secrets, row values or control characters."""
-        reason = _URL_PATH.sub(r"\1/***", _redact_text(without_any_values(self.reason)))
+        reason = _URL_PATH.sub(r"\1/***", _redact_text(redact_all_values(self.reason)))
         return replace(
             self,
             actor=_redact_text(self.actor),
             name=_redact_text(self.name),
             what=_redact_text(self.what),
             reason=truncate_utf8(reason, _MAX_REASON_BYTES),
-            format=FORMAT,
+            format=AUDIT_FORMAT_VERSION,
         )
 
 
-def outcome_of(error: BaseException) -> str:
+def failure_outcome(error: BaseException) -> str:
     """Returns the audit outcome for an attempt that raised ``error``."""
     if isinstance(error, KeyboardInterrupt | Cancelled):
         return CANCELLED
     return REFUSED if isinstance(error, Hidden) or is_denial(error) else FAILED
 
 
-def reason_for(error: BaseException) -> str:
+def failure_reason(error: BaseException) -> str:
     """Returns the failure reason to record for an error.
 
     Unexpected errors are reduced to their type name, since their message could leak data.

@@ -23,7 +23,7 @@ import orjson
 
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import (
-    ACCESS,
+    ACCESS_KIND,
     CANCELLED,
     DONE,
     FAILED,
@@ -32,8 +32,8 @@ from tondo.app.installation.audit_log.entries import (
     REFUSED,
     RUNNING,
     AuditChange,
-    outcome_of,
-    reason_for,
+    failure_outcome,
+    failure_reason,
 )
 from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, request_action
 from tondo.app.installation.compose import Platform
@@ -41,14 +41,14 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.features.system.files import atomic_write
-from tondo.genai_gateway.records.chain import chained_line, last_line
-from tondo.serving.refusals import Refusal
+from tondo.genai_gateway.records.chain import encode_chained_line, last_line
+from tondo.serving.refusals import RejectedRequest
 
-PLATFORM = "Platform"
+PLATFORM_KIND = "Platform"
 """The entry kind for changes to the whole installation."""
-MLFLOW = "MLflow"
+MLFLOW_KIND = "MLflow"
 """The entry kind for MLflow objects, whose names start with ``<project>/``."""
-current_work: ContextVar[str] = ContextVar("tondo_work", default="")
+current_operation_id: ContextVar[str] = ContextVar("tondo_work", default="")
 """The id of the cancelable background job that this process is running."""
 _KILLED_REASON = "its process was killed, or its machine went down"
 _RECORDED_ATTRIBUTE = "_is_in_audit_log"
@@ -103,7 +103,7 @@ def audit_attempt(
     ).sanitize()
     attempt, path = (
         AuditAttempt(),
-        _attempts_dir(platform.home) / f"{uuid4().hex}.{current_work.get()}",
+        _attempts_dir(platform.home) / f"{uuid4().hex}.{current_operation_id.get()}",
     )
     with ExitStack() as stack:
         descriptor = None
@@ -117,8 +117,8 @@ def audit_attempt(
         try:
             yield attempt
         except BaseException as error:
-            attempt.outcome = outcome_of(error)
-            attempt.reason = type(error).__name__ if is_sensitive else reason_for(error)
+            attempt.outcome = failure_outcome(error)
+            attempt.reason = type(error).__name__ if is_sensitive else failure_reason(error)
             mark_recorded(error)
             raise
         finally:
@@ -158,13 +158,13 @@ def record_failure(
     """Records a failed attempt unless the error is already in the audit log. Never raises."""
     if is_recorded(error) or not platform.home.root.exists():
         return
-    outcome, reason = outcome_of(error), reason_for(error)
+    outcome, reason = failure_outcome(error), failure_reason(error)
     change = AuditChange(
         platform.clock.now(), whoami(), action, kind, name, details, outcome, reason
     )
     try:
         with _lock_log(platform) as log:
-            log.append_limited([(change.sanitize(), "")])
+            log.append_rate_limited([(change.sanitize(), "")])
         mark_recorded(error)
     except OSError as problem:
         _log.warning(
@@ -172,16 +172,16 @@ def record_failure(
         )
 
 
-def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
+def record_refusals(platform: Platform, refusals: Mapping[RejectedRequest, int]) -> None:
     """Records denied or failed requests and their counts. Raises Unavailable on write errors."""
     now, changes = platform.clock.now(), []
     for (actor, interface, path, details, reason, is_denied), count in refusals.items():
         outcome = REFUSED if is_denied else FAILED
         action = request_action(outcome)
-        change = AuditChange(now, actor, action, ACCESS, path, details, outcome, reason, count)
+        change = AuditChange(now, actor, action, ACCESS_KIND, path, details, outcome, reason, count)
         changes.append((change.sanitize(), interface))
     with _translate_os_errors(platform, "refused requests"), _lock_log(platform) as log:
-        log.append_limited(changes)
+        log.append_rate_limited(changes)
 
 
 def mark_recorded(error: BaseException) -> None:
@@ -205,17 +205,17 @@ def flush_audit_log(platform: Platform, *, is_final: bool = False) -> list[Audit
     return _flush_and_snapshot(platform, is_final)[1]
 
 
-def recorded_changes(platform: Platform) -> Iterator[AuditChange]:
+def read_audit_entries(platform: Platform) -> Iterator[AuditChange]:
     """Yields all audit log entries in write order, followed by the pending entries."""
     end, pending_entries = _flush_and_snapshot(platform)
-    for position, _, change in lines_after(platform.home, 0):
+    for position, _, change in read_lines_after(platform.home, 0):
         if end is not None and position > end:
             break  # written after the snapshot, which lists it as pending
         yield change
     yield from pending_entries
 
 
-def lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChange]]:
+def read_lines_after(home: Home, position: int) -> Iterator[tuple[int, str, AuditChange]]:
     """Yields (end offset, hash, entry) for each audit log line after a byte offset."""
     with suppress(FileNotFoundError), home.changes.open("rb") as file:
         file.seek(position)
@@ -232,13 +232,13 @@ class _AuditWriter:
 
     def __init__(self, platform: Platform, descriptor: int) -> None:
         self._platform, self._descriptor = platform, descriptor
-        self._hash, self.end = last_line(descriptor)
+        self._last_hash, self.end = last_line(descriptor)
 
     def append(self, changes: Iterable[AuditChange]) -> None:
         """Appends entries atomically and syncs them to disk."""
-        last_hash, data = self._hash, bytearray()
+        last_hash, data = self._last_hash, bytearray()
         for change in changes:
-            last_hash, line = chained_line(last_hash, asdict(change))
+            last_hash, line = encode_chained_line(last_hash, asdict(change))
             data += line
         if not data:
             return
@@ -247,9 +247,9 @@ class _AuditWriter:
             os.ftruncate(self._descriptor, self.end)
             raise OSError("no space left on device")
         os.fsync(self._descriptor)
-        self._hash, self.end = last_hash, self.end + len(data)
+        self._last_hash, self.end = last_hash, self.end + len(data)
 
-    def append_limited(
+    def append_rate_limited(
         self, changes: Iterable[tuple[AuditChange, str]], *, is_final: bool = False
     ) -> None:
         """Appends (entry, interface) pairs, subject to the rate limits in ``RefusalLimits``."""
@@ -271,7 +271,7 @@ class _AuditWriter:
 
         The file stays locked until ``stack`` is closed.
         """
-        self.append_abandoned()
+        self.append_abandoned_attempts()
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         stack.callback(os.close, descriptor)
@@ -279,9 +279,9 @@ class _AuditWriter:
         _write_state(descriptor, change)
         return descriptor
 
-    def append_abandoned(self) -> None:
+    def append_abandoned_attempts(self) -> None:
         """Moves abandoned attempts, whose files are no longer locked, into the log."""
-        for path, change, is_locked in _open_attempts(self._platform.home):
+        for path, change, is_locked in _scan_attempt_files(self._platform.home):
             if not is_locked:
                 self.append([change] if change else [])
                 path.unlink()
@@ -314,7 +314,7 @@ def _finish_attempt(platform: Platform, path: Path, descriptor: int, change: Aud
     try:
         with _lock_log(platform) as log:
             if change.outcome == REFUSED:
-                log.append_limited([(change, "")])
+                log.append_rate_limited([(change, "")])
             else:
                 log.append([change])
             path.unlink(missing_ok=True)
@@ -334,19 +334,19 @@ def _flush_and_snapshot(
         return None, []
     try:
         with _lock_log(platform) as log:
-            log.append_abandoned()
-            log.append_limited([], is_final=is_final)
+            log.append_abandoned_attempts()
+            log.append_rate_limited([], is_final=is_final)
             return log.end, _pending_entries(platform.home)
     except OSError:  # a full or read-only disk must not prevent reads
         return None, _pending_entries(platform.home)
 
 
 def _pending_entries(home: Home) -> list[AuditChange]:
-    attempts = [change for _, change, _ in _open_attempts(home) if change]
-    return [*attempts, *_read_limits(home).pending()]
+    attempts = [change for _, change, _ in _scan_attempt_files(home) if change]
+    return [*attempts, *_read_limits(home).pending_entries()]
 
 
-def _open_attempts(home: Home) -> Iterator[tuple[Path, AuditChange | None, bool]]:
+def _scan_attempt_files(home: Home) -> Iterator[tuple[Path, AuditChange | None, bool]]:
     """Yields (path, entry, is_locked) per attempt file. The entry is None if it is incomplete."""
     for path in sorted(_attempts_dir(home).glob("*")):
         with path.open("rb") as file:

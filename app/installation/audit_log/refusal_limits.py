@@ -14,11 +14,16 @@ from dataclasses import dataclass, field, replace
 
 import orjson
 
-from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, AuditChange, truncate_utf8
+from tondo.app.installation.audit_log.entries import (
+    ACCESS_KIND,
+    REFUSED,
+    AuditChange,
+    truncate_utf8,
+)
 from tondo.features.durations import DAY, HOUR
-from tondo.serving.refusals import OTHERS, UNKNOWN
+from tondo.serving.refusals import OVERFLOW_PATH, UNKNOWN_ACTOR
 
-MOST_PER_DAY = 500
+MAX_REFUSALS_PER_DAY = 500
 _MAX_FIELD_BYTES = 200
 
 
@@ -56,12 +61,12 @@ class RefusalLimits:
         )
         change = replace(change, name=name, what=details)
         # Anonymous callers share a quota per interface, so flooding one does not hide the others.
-        caller = f"{UNKNOWN} {interface}" if change.actor == UNKNOWN else change.actor
+        caller = f"{UNKNOWN_ACTOR} {interface}" if change.actor == UNKNOWN_ACTOR else change.actor
         if _dedup_key(change) not in self.repeats:
-            if self.used[caller] < MOST_PER_DAY:
+            if self.used[caller] < MAX_REFUSALS_PER_DAY:
                 self.used[caller] += 1
             else:
-                change = _without_details(change, interface)
+                change = _strip_details(change, interface)
         key = _dedup_key(change)
         if key not in self.repeats:
             self.repeats[key] = replace(change, count=0)
@@ -75,17 +80,17 @@ class RefusalLimits:
             return []
         if now // DAY != self.hour * HOUR // DAY:
             self.used.clear()
-        lines = self.pending()
+        lines = self.pending_entries()
         self.hour, self.repeats = now // HOUR, {}
         return lines
 
-    def pending(self) -> list[AuditChange]:
+    def pending_entries(self) -> list[AuditChange]:
         """Returns the entries whose repeat counts have not been written yet."""
         return [change for change in self.repeats.values() if change.count]
 
     def take_pending(self) -> list[AuditChange]:
         """Returns the pending entries and resets their repeat counts."""
-        lines = self.pending()
+        lines = self.pending_entries()
         self.repeats = {key: replace(change, count=0) for key, change in self.repeats.items()}
         return lines
 
@@ -99,7 +104,12 @@ def _dedup_key(change: AuditChange) -> AuditChange:
     return replace(change, at=0, count=0)
 
 
-def _without_details(change: AuditChange, interface: str) -> AuditChange:
-    details, action = interface if change.actor == UNKNOWN else "", request_action(change.outcome)
-    reason = f"more than {MOST_PER_DAY} different requests today"
-    return replace(change, action=action, kind=ACCESS, name=OTHERS, what=details, reason=reason)
+def _strip_details(change: AuditChange, interface: str) -> AuditChange:
+    details, action = (
+        interface if change.actor == UNKNOWN_ACTOR else "",
+        request_action(change.outcome),
+    )
+    reason = f"more than {MAX_REFUSALS_PER_DAY} different requests today"
+    return replace(
+        change, action=action, kind=ACCESS_KIND, name=OVERFLOW_PATH, what=details, reason=reason
+    )

@@ -13,7 +13,7 @@ from typing import Any
 
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.installation.jobs.submitters import current_submitter, job_token
-from tondo.features.system.ray_internals import client_target, find_dashboard, is_state_client
+from tondo.features.system.ray_internals import build_cluster_info, find_dashboard, is_state_client
 
 
 def get_job_submission_client_cluster_info(
@@ -31,9 +31,9 @@ def get_job_submission_client_cluster_info(
     # The state API only reads, and Ray Train and Ray Data depend on it.
     if submitter is None or is_state_client():
         url = find_dashboard() if address == "auto" else address
-        return client_target(url, headers or {}, metadata)
+        return build_cluster_info(url, headers or {}, metadata)
     other_headers = {
         n: value for n, value in (headers or {}).items() if n.lower() != "authorization"
     }
     auth_headers = {"Authorization": f"Bearer {job_token()}", PROJECT_HEADER: submitter.project}
-    return client_target(submitter.url, other_headers | auth_headers, metadata)
+    return build_cluster_info(submitter.url, other_headers | auth_headers, metadata)

@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import AppError, TondoError
-from tondo.features.system.boundary import summary_of, wrap_error
+from tondo.features.system.boundary import summarize_exception, wrap_error
 from tondo.features.system.files import atomic_write
 
 _RESULT_FILE, _PROGRESS_FILE, _ERROR_FILE = "result.json", "progress.json", "error.json"
@@ -41,7 +41,9 @@ def read_result(folder: Path) -> Any:
 
 def write_error(folder: Path, error: BaseException) -> TondoError:
     """Writes a failed job's error, and returns it as a TondoError."""
-    failure = wrap_error(error) if isinstance(error, Exception) else AppError(summary_of(error))
+    failure = (
+        wrap_error(error) if isinstance(error, Exception) else AppError(summarize_exception(error))
+    )
     # A wrapped error's class does not exist in other processes.
     error_type = type(failure) if failure is error else AppError
     folder.mkdir(parents=True, exist_ok=True)

@@ -32,9 +32,9 @@ class JobOutcome:
     was_stopped: bool = False
 
 
-def outcome(cluster: Cluster, job_id: str) -> JobOutcome | None:
+def get_job_outcome(cluster: Cluster, job_id: str) -> JobOutcome | None:
     """Returns a job's outcome, or None if unfinished. Raises Unavailable if the query fails."""
-    failure = ray_jobs.failure(cluster, job_id)
+    failure = ray_jobs.get_failure_message(cluster, job_id)
     if not failure:
         return None if failure is None else JobOutcome()
     message = f"request to the Ray dashboard at {cluster.dashboard} failed for job {job_id}"

@@ -8,18 +8,18 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
-from tondo.app.installation.cluster import Cluster, quiet_ray
+from tondo.app.installation.cluster import Cluster, silence_ray_logs
 from tondo.features.system.ray_internals import job_client
 
-_POLL_SECONDS = 0.5
-_CHORE = "chore"
-PROJECT = "project"
+_POLL_INTERVAL_S = 0.5
+_CHORE_KEY = "chore"
+PROJECT_METADATA_KEY = "project"
 """The job metadata key for the job's project."""
-PARENT = "parent"
+PARENT_METADATA_KEY = "parent"
 """The job metadata key for the job that started a training run or nested job."""
-CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
+CHORE_KINDS = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
 """The platform's background job kinds. Their job ids have the form ``KIND-SUBJECT``."""
-RESERVED_METADATA_KEYS = frozenset({_CHORE, PARENT, "job_submission_id"})
+RESERVED_METADATA_KEYS = frozenset({_CHORE_KEY, PARENT_METADATA_KEY, "job_submission_id"})
 """Job metadata keys that users cannot set."""
 _TERMINAL_STATES = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
 
@@ -29,12 +29,12 @@ def user_job_id(ray_id: str) -> str:
     return ray_id.partition("@")[0]
 
 
-def client(cluster: Cluster) -> Any:
+def create_job_client(cluster: Cluster) -> Any:
     """Returns a Ray job client. Raises Unavailable if the dashboard is not responding."""
     import os
 
     os.environ.update(cluster.environment)
-    quiet_ray()
+    silence_ray_logs()
     try:
         return job_client(cluster.dashboard)
     except (OSError, RuntimeError) as error:
@@ -46,7 +46,7 @@ def client(cluster: Cluster) -> Any:
 @contextmanager
 def _job_api(cluster: Cluster, subject: str) -> Iterator[Any]:
     """Yields a Ray job client, translating its errors to NotFound or Unavailable."""
-    job_client = client(cluster)
+    job_client = create_job_client(cluster)
     try:
         yield job_client
     except (OSError, RuntimeError) as error:
@@ -63,7 +63,7 @@ def ask(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[in
 
     Uses a private method of Ray's client, because it handles token authentication.
     """
-    response = client(cluster)._do_request(method, path, data=body)
+    response = create_job_client(cluster)._do_request(method, path, data=body)
     return (
         response.status_code,
         response.content,
@@ -93,31 +93,31 @@ def submit(
         job_id: str = job_client.submit_job(
             entrypoint=command,
             submission_id=name,
-            metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
+            metadata=dict(metadata) | ({_CHORE_KEY: "yes"} if niceness else {}),
             runtime_env={"env_vars": {**cluster.job_environment, **(variables or {})}},
         )
     return job_id
 
 
-def follow(cluster: Cluster, job_id: str, on_poll: Callable[[], None]) -> None:
+def wait_for_job(cluster: Cluster, job_id: str, on_poll: Callable[[], None]) -> None:
     """Waits for a job to finish, calling ``on_poll`` after each poll.
 
     If the job fails, raises AppError with the error from its log.
     """
-    for _ in _poll(cluster, job_id):
+    for _ in _poll_until_finished(cluster, job_id):
         on_poll()  # called outside _poll so that its errors are not reported as dashboard errors
 
 
-def _poll(cluster: Cluster, job_id: str) -> Iterator[None]:
+def _poll_until_finished(cluster: Cluster, job_id: str) -> Iterator[None]:
     with _job_api(cluster, f"job {job_id}") as job_client:
         while (state := job_client.get_job_status(job_id).value) not in _TERMINAL_STATES:
             yield
-            time.sleep(_POLL_SECONDS)
+            time.sleep(_POLL_INTERVAL_S)
         if state != "SUCCEEDED":
             raise _error_from_log(job_id, state, job_client.get_job_logs(job_id))
 
 
-def failure(cluster: Cluster, job_id: str) -> str | None:
+def get_failure_message(cluster: Cluster, job_id: str) -> str | None:
     """Returns a job's failure message, "" if it succeeded, or None if it is unfinished."""
     with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
         if (state := job_client.get_job_status(job_id).value) not in _TERMINAL_STATES:
@@ -135,7 +135,7 @@ def stop(cluster: Cluster, job_id: str) -> None:
     with suppress(NotFound), _job_api(cluster, f"job {job_id}") as job_client:
         job_client.stop_job(job_id)
         while job_client.get_job_status(job_id).value not in _TERMINAL_STATES:
-            time.sleep(_POLL_SECONDS)
+            time.sleep(_POLL_INTERVAL_S)
 
 
 def delete_job(cluster: Cluster, job_id: str) -> None:
@@ -155,7 +155,7 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
 def unfinished_jobs(cluster: Cluster) -> Mapping[str, str]:
     """Maps each unfinished job's id to its project, or to "" if it has none."""
     return {
-        job_id: metadata.get(PROJECT, "")
+        job_id: metadata.get(PROJECT_METADATA_KEY, "")
         for job_id, metadata in unfinished_job_metadata(cluster).items()
     }
 
@@ -171,7 +171,7 @@ def unfinished_user_jobs(cluster: Cluster) -> list[str]:
     return sorted(
         job_id
         for job_id, metadata in unfinished_job_metadata(cluster).items()
-        if _CHORE not in metadata
+        if _CHORE_KEY not in metadata
     )
 
 
@@ -180,7 +180,7 @@ def chores_started_before(cluster: Cluster, cutoff: int) -> list[str]:
     return sorted(
         str(job.submission_id)
         for job in _listed(cluster)
-        if _CHORE in (job.metadata or {})
+        if _CHORE_KEY in (job.metadata or {})
         and job.status.value not in _TERMINAL_STATES
         and job.start_time is not None
         and job.start_time * 1_000 < cutoff
@@ -191,7 +191,7 @@ def stop_chores(cluster: Cluster) -> None:
     """Stops all running background jobs. Their next run completes any remaining work."""
     with _job_api(cluster, "background jobs") as job_client:
         for job in job_client.list_jobs():
-            if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
+            if job.status.value == "RUNNING" and _CHORE_KEY in (job.metadata or {}):
                 job_client.stop_job(job.submission_id)
 
 

@@ -22,11 +22,11 @@ from urllib.parse import urlsplit
 import orjson
 import psutil
 
-from tondo.app.access.keys import exclusive_file_lock, write_private
-from tondo.app.access.private_urls import LOOPBACK
-from tondo.app.access.roles import EVERYWHERE, KEY_PREFIX, Identity, Role, caller
+from tondo.app.access.keys import exclusive_file_lock, write_private_file
+from tondo.app.access.private_urls import LOOPBACK_HOSTS
+from tondo.app.access.roles import ALL_PROJECTS, KEY_PREFIX, Identity, Role, caller
 from tondo.app.errors import SettingsError, Unavailable
-from tondo.app.installation.cluster import job_variable, ray_job
+from tondo.app.installation.cluster import current_ray_job_id, job_variable
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import job_secret_file, sync_home
 from tondo.app.installation.settings import SUBMITTER_VARIABLE
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "tondo-job."
 """The prefix of a job's bearer token."""
-AUTOMATIONS = ("Schedule/", "Rule/")
+AUTOMATION_PREFIXES = ("Schedule/", "Rule/")
 """Name prefixes of the resources that start training runs automatically."""
-_SEAL, _PROOF = "seal", "proof"
-JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
+_SEAL_PURPOSE, _PROOF_PURPOSE = "seal", "proof"
+JOBS_ADDRESS_VARIABLE, _SERVE_ADDRESS_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """The variables that set the server address for Ray's job client and the Serve CLI."""
-_JOB_CLIENTS = "tondo.app.installation.jobs.clients://"
+_JOB_CLIENT_SCHEME = "tondo.app.installation.jobs.clients://"
 _SERVE_DENIED_MESSAGE = (
     "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
 )
@@ -50,7 +50,7 @@ _SERVE_DENIED_MESSAGE = (
 
 
 @dataclass(frozen=True, slots=True)
-class Delegate(Identity):
+class DelegatedIdentity(Identity):
     """A caller's identity, plus the details that jobs need to act on the caller's behalf.
 
     ``groups`` lists the user's identity provider groups. ``job`` is the id of the calling Ray job,
@@ -86,7 +86,7 @@ class Submitter:
         with suppress(ValueError):
             target_url, api_url = urlsplit(url), urlsplit(self.url)
             is_same_server = (
-                target_url.hostname in (*LOOPBACK, api_url.hostname)
+                target_url.hostname in (*LOOPBACK_HOSTS, api_url.hostname)
                 and target_url.port == api_url.port
             )
             return is_same_server or bool(self.host and target_url.netloc == self.host)
@@ -99,16 +99,18 @@ def current_submitter() -> Submitter | None:
     return _decode_submitter(signed_value.partition(".")[0]) if signed_value else None
 
 
-def current_job() -> str:
+def current_job_id() -> str:
     """Returns the ID of the Ray job running this process or making this API call, or ""."""
     identity = caller.get()
-    if isinstance(identity, Delegate):
+    if isinstance(identity, DelegatedIdentity):
         return identity.job
     submitter = current_submitter()
-    return submitter.job if submitter else ray_job()
+    return submitter.job if submitter else current_ray_job_id()
 
 
-def submitter_for(platform: Platform, identity: Identity | None, project: str) -> Submitter | None:
+def resolve_submitter(
+    platform: Platform, identity: Identity | None, project: str
+) -> Submitter | None:
     """Returns the submitter for a job started by ``identity``, defaulting to the current submitter.
 
     Returns None for a local user, or if access control is disabled. Raises
@@ -120,7 +122,7 @@ def submitter_for(platform: Platform, identity: Identity | None, project: str) -
     if platform.settings.http.auth == "off":
         return None
     # In a background worker, `who` has only a name and roles; the rest is in the environment.
-    origin = identity if isinstance(identity, Delegate) else parent_submitter
+    origin = identity if isinstance(identity, DelegatedIdentity) else parent_submitter
     origin = origin if origin and origin.name == identity.name else None
     created_at = None
     if identity.name.startswith(KEY_PREFIX):
@@ -134,10 +136,10 @@ def submitter_for(platform: Platform, identity: Identity | None, project: str) -
         url=cluster.http if cluster else f"http://{http.host}:{http.port}",
         job=origin.job if origin else "",
         project=project,
-        was_operator=identity.may(Role.OPERATOR, EVERYWHERE),
+        was_operator=identity.may(Role.OPERATOR, ALL_PROJECTS),
         key_created_at=created_at,
         groups=origin.groups if origin else (),
-        dashboard=cluster.dashboard if cluster and cluster.owned else "",
+        dashboard=cluster.dashboard if cluster and cluster.is_managed else "",
     )
 
 
@@ -149,19 +151,19 @@ def submitter_variables(submitter: Submitter | None) -> dict[str, str]:
     if not file.exists():
         with exclusive_file_lock(file.with_suffix(".lock")):
             if not file.exists():
-                write_private(file, token_hex(32))
+                write_private_file(file, token_hex(32))
     payload = urlsafe_b64encode(orjson.dumps(asdict(submitter))).decode()
     return {
-        SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL, payload)}",
-        JOBS_VARIABLE: _JOB_CLIENTS + (submitter.dashboard or "auto"),
-        **({} if submitter.was_operator else {_SERVE_VARIABLE: _SERVE_DENIED_MESSAGE}),
+        SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL_PURPOSE, payload)}",
+        JOBS_ADDRESS_VARIABLE: _JOB_CLIENT_SCHEME + (submitter.dashboard or "auto"),
+        **({} if submitter.was_operator else {_SERVE_ADDRESS_VARIABLE: _SERVE_DENIED_MESSAGE}),
     }
 
 
 def is_set_by_platform(name: str, value: object) -> bool:
     """Returns whether a job's environment variable was set by Tondo rather than the user."""
     return name == SUBMITTER_VARIABLE or str(value).startswith(
-        (_JOB_CLIENTS, _SERVE_DENIED_MESSAGE)
+        (_JOB_CLIENT_SCHEME, _SERVE_DENIED_MESSAGE)
     )
 
 
@@ -184,7 +186,7 @@ def job_token() -> str:
         raise Unavailable(
             message, "Call tondo.open() in the task first, or use the driver."
         ) from None
-    return f"{TOKEN_PREFIX}{signed_value}.{_sign(secret, _PROOF, signed_value)}"
+    return f"{TOKEN_PREFIX}{signed_value}.{_sign(secret, _PROOF_PURPOSE, signed_value)}"
 
 
 def verify_token(home: Home, token: str) -> Submitter:
@@ -194,7 +196,7 @@ def verify_token(home: Home, token: str) -> Submitter:
     with suppress(FileNotFoundError):
         secret = job_secret_file(home).read_bytes()
         expected_signature = (
-            f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, signed_value)}"
+            f"{_sign(secret, _SEAL_PURPOSE, payload)}.{_sign(secret, _PROOF_PURPOSE, signed_value)}"
         )
         if hmac.compare_digest(f"{seal}.{proof}".encode(), expected_signature.encode()):
             return _decode_submitter(payload)

@@ -32,20 +32,20 @@ from tondo.features.system.process_tree import kill_tree
 from tondo.serving.errors import TooLarge
 
 MAX_FILE_BYTES = 10_000_000_000
-REQUEST = "request.json"
-_SPARE = 1_000_000_000
+REQUEST_FILE = "request.json"
+_RESERVED_BYTES = 1_000_000_000
 """Disk space reserved for the platform itself, in bytes."""
 _RETENTION_S = 24 * 3_600
-_MOST, _MAX_PER_CALLER = 8, 4
+_MAX_OPERATIONS, _MAX_PER_CALLER = 8, 4
 """The maximum number of concurrent operations, in total and per caller."""
 _UNSAFE_CHARACTERS = re.compile(r"[^\w.-]+")
 _ID_PATTERN = re.compile(r"[0-9a-f]{32}")
-_OWNER, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
-_FOLDER, _ROOT = "folder", "root"
+_OWNER_FILE, _PID_FILE, _LOG_FILE, _FILE_SUBDIR = "by", "process", "log.txt", "file"
+_FOLDER_SUBDIR, _ROOT_NAME_FILE = "folder", "root"
 _MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 2_000
-_CANCELLED = "cancelled"
+_CANCEL_MARKER_FILE = "cancelled"
 _WORKER_MODULE = "tondo.app.operations.worker"
-_DETACH_SCRIPT = f'"$@" >{_LOG} 2>&1 & echo $!'
+_DETACH_SCRIPT = f'"$@" >{_LOG_FILE} 2>&1 & echo $!'
 """Starts a detached process, because Ray kills a worker's children when the worker exits."""
 
 
@@ -77,7 +77,7 @@ class OperationStore:
         _check_path(root)
         self.remove_expired()
         upload_id, directory = self._create_entry(owner)
-        (directory / _ROOT).write_text(root)
+        (directory / _ROOT_NAME_FILE).write_text(root)
         return upload_id
 
     def extend(self, owner: str, id: str, offset: int, chunk: bytes) -> int:
@@ -88,18 +88,18 @@ class OperationStore:
         """
         return self._append(self.file(owner, id), offset, chunk)
 
-    def extend_folder(self, owner: str, id: str, path: str, offset: int, chunk: bytes) -> int:
+    def append_folder_chunk(self, owner: str, id: str, path: str, offset: int, chunk: bytes) -> int:
         """Appends a chunk to one file of a folder upload, and returns the file's new size.
 
         Raises BadInput if ``path`` is invalid, in addition to the errors that ``extend`` raises.
         """
         directory = self._owned_directory(owner, id)
-        if not (directory / _ROOT).exists():
+        if not (directory / _ROOT_NAME_FILE).exists():
             raise NotFound(f"upload {id} is not a folder", "Create one with POST /folders.")
         _check_path(path)
-        if not Path(path).is_relative_to(root := (directory / _ROOT).read_text()):
+        if not Path(path).is_relative_to(root := (directory / _ROOT_NAME_FILE).read_text()):
             raise BadInput(f"path {path} is outside folder {root}", f"Start the path with {root}.")
-        file = directory / _FOLDER / path
+        file = directory / _FOLDER_SUBDIR / path
         if file.is_dir() or any(parent.is_file() for parent in file.parents):
             raise BadInput(
                 f"path {path} conflicts with an existing file or folder", "Rename one of them."
@@ -124,7 +124,7 @@ class OperationStore:
 
     def file(self, owner: str, id: str) -> Path:
         """Returns the path of an uploaded file or an operation's output. Raises NotFound."""
-        file = next(self._owned_directory(owner, id).glob(f"{_FILE}/*"), None)
+        file = next(self._owned_directory(owner, id).glob(f"{_FILE_SUBDIR}/*"), None)
         if file is None:
             raise NotFound(f"no file found for {id}", "Only successful operations produce a file.")
         return file
@@ -132,9 +132,11 @@ class OperationStore:
     def rows(self, by: str, id: str) -> Path:
         """Returns the path of an uploaded file or folder. Raises NotFound."""
         directory = self._owned_directory(by, id)
-        if not (directory / _ROOT).exists():
+        if not (directory / _ROOT_NAME_FILE).exists():
             return self.file(by, id)
-        if not (path := directory / _FOLDER / (directory / _ROOT).read_text()).exists():
+        if not (
+            path := directory / _FOLDER_SUBDIR / (directory / _ROOT_NAME_FILE).read_text()
+        ).exists():
             raise NotFound(f"uploaded folder {id} is empty", "Upload its files first.")
         return path
 
@@ -145,16 +147,18 @@ class OperationStore:
         """
         self.remove_expired()
         active_owners = [
-            (entry / _OWNER).read_text() for entry in self._folders() if self._is_running(entry)
+            (entry / _OWNER_FILE).read_text()
+            for entry in self._entry_directories()
+            if self._is_running(entry)
         ]
-        if len(active_owners) >= _MOST or active_owners.count(owner) >= _MAX_PER_CALLER:
+        if len(active_owners) >= _MAX_OPERATIONS or active_owners.count(owner) >= _MAX_PER_CALLER:
             message = (
                 f"too many concurrent operations: {active_owners.count(owner)} started by you, "
                 f"{len(active_owners)} in total"
             )
             raise Unavailable(message, "Try again after an operation finishes.")
         operation_id, directory = self._create_entry(owner)
-        write_json_atomically(directory / REQUEST, request)
+        write_json_atomically(directory / REQUEST_FILE, request)
         environment = {n: value for n, value in os.environ.items() if n != "TONDO_URL"}
         command = ["nice", "-n", "10", sys.executable, "-m", _WORKER_MODULE, str(directory)]
         pid = subprocess.run(
@@ -168,7 +172,7 @@ class OperationStore:
         ).stdout.decode()
         with suppress(psutil.NoSuchProcess):  # already exited
             started_at = psutil.Process(int(pid)).create_time()
-            (directory / _PROCESS).write_text(f"{int(pid)} {started_at}")
+            (directory / _PID_FILE).write_text(f"{int(pid)} {started_at}")
         return operation_id
 
     def result(self, owner: str, id: str) -> Any:
@@ -193,17 +197,17 @@ class OperationStore:
         directory = self._owned_directory(owner, id)
         if (process := self._process(directory)) is None:
             return False
-        (directory / _CANCELLED).touch()
+        (directory / _CANCEL_MARKER_FILE).touch()
         kill_tree(process)
         return True
 
     def was_cancelled(self, id: str) -> bool:
         """Returns whether an operation was canceled by its owner."""
-        return (self.folder / id / _CANCELLED).exists()
+        return (self.folder / id / _CANCEL_MARKER_FILE).exists()
 
     def _check_free_space(self, size: int) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)
-        if shutil.disk_usage(self.folder).free < size + _SPARE:
+        if shutil.disk_usage(self.folder).free < size + _RESERVED_BYTES:
             hint = "Ask an operator to free space, or retry tomorrow after old uploads expire."
             raise Unavailable("the platform's disk is almost full", hint)
 
@@ -211,7 +215,7 @@ class OperationStore:
         entry_id = uuid4().hex
         directory = self.folder / entry_id
         directory.mkdir(parents=True, mode=0o700)
-        (directory / _OWNER).write_text(owner)
+        (directory / _OWNER_FILE).write_text(owner)
         return entry_id, directory
 
     def _owned_directory(self, owner: str, entry_id: str) -> Path:
@@ -219,7 +223,7 @@ class OperationStore:
         if (
             not _ID_PATTERN.fullmatch(entry_id)
             or not directory.is_dir()
-            or (directory / _OWNER).read_text() != owner
+            or (directory / _OWNER_FILE).read_text() != owner
         ):
             raise NotFound(
                 f"upload or operation {entry_id} not found",
@@ -227,7 +231,7 @@ class OperationStore:
             )
         return directory
 
-    def _folders(self) -> Iterator[Path]:
+    def _entry_directories(self) -> Iterator[Path]:
         return self.folder.iterdir() if self.folder.exists() else iter(())
 
     def _is_running(self, directory: Path) -> bool:
@@ -236,7 +240,7 @@ class OperationStore:
     def _process(self, directory: Path) -> psutil.Process | None:
         """Returns an operation's process, or None if it has exited."""
         try:
-            pid, _, started_at = (directory / _PROCESS).read_text().partition(" ")
+            pid, _, started_at = (directory / _PID_FILE).read_text().partition(" ")
             process = psutil.Process(int(pid))
             is_same_process = process.create_time() == float(started_at)  # pids can be reused
             return process if is_same_process and process.status() != psutil.STATUS_ZOMBIE else None
@@ -246,7 +250,7 @@ class OperationStore:
     def remove_expired(self) -> bool:
         """Removes expired entries and returns whether there were any. Safe to run concurrently."""
         old_directories = [
-            directory for directory in self._folders() if _age_s(directory) > _RETENTION_S
+            directory for directory in self._entry_directories() if _age_s(directory) > _RETENTION_S
         ]
         expired_directories = [
             directory for directory in old_directories if not self._is_running(directory)
@@ -258,9 +262,11 @@ class OperationStore:
 
 def entry_file_path(folder: Path, name: str) -> Path:
     """Returns a sanitized path for an uploaded file or an operation's output file."""
-    directory = folder / _FILE
+    directory = folder / _FILE_SUBDIR
     directory.mkdir(exist_ok=True)
-    return directory / (_UNSAFE_CHARACTERS.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
+    return directory / (
+        _UNSAFE_CHARACTERS.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE_SUBDIR
+    )
 
 
 def _check_path(path: str) -> None:

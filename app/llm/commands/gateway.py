@@ -12,7 +12,7 @@ import typer
 from tondo.app.client.session import current_client, platform
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.llm.commands import prompts
-from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, echo, print_note, show_list
 
 if TYPE_CHECKING:
     from tondo.app.installation.gateway_home import LlmHome
@@ -30,10 +30,10 @@ keys = typer.Typer(help="Manage gateway API keys.", no_args_is_help=True)
 app.add_typer(keys, name="keys")
 prompts.register(app)
 
-Name = Annotated[str, typer.Argument(help="The name of the key.")]
+KeyNameArgument = Annotated[str, typer.Argument(help="The name of the key.")]
 
 
-def _home() -> LlmHome:
+def _gateway_home() -> LlmHome:
     from tondo.app.installation.gateway_home import LlmHome
 
     return LlmHome.of(platform())
@@ -42,40 +42,40 @@ def _home() -> LlmHome:
 @app.command()
 def init() -> None:
     """Create the default gateway configuration file."""
-    home = _home()
-    say(f"wrote {home.config}" if _write_config(home) else f"{home.config} already exists")
+    home = _gateway_home()
+    echo(f"wrote {home.config}" if _write_config(home) else f"{home.config} already exists")
 
 
 def _write_config(home: LlmHome) -> bool:
     """Creates the default configuration file. Returns False if the file already exists."""
-    from tondo.app.installation.audit_log.record import PLATFORM, audit_attempt
+    from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import write_default_config
 
     if home.config.exists():
         return False
-    with audit_attempt(platform(), PLATFORM, GATEWAY.name, "init"):
+    with audit_attempt(platform(), PLATFORM_KIND, GATEWAY.name, "init"):
         return write_default_config(home)
 
 
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
-    from tondo.app.installation.audit_log.record import PLATFORM, audit_failures
+    from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_failures
     from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import deploy_gateway, load_config
-    from tondo.app.llm.service.trials import PolicyTrial
+    from tondo.app.llm.service.trials import PolicyTester
 
-    home = _home()
+    home = _gateway_home()
     if _write_config(home):
-        note(f"wrote {home.config}")
+        print_note(f"wrote {home.config}")
     # Fail early: Ray would retry the replicas for minutes without naming the missing model.
-    with audit_failures(platform(), PLATFORM, GATEWAY.name, "start"):
+    with audit_failures(platform(), PLATFORM_KIND, GATEWAY.name, "start"):
         for policy in load_config(home.config).policies.values():
-            PolicyTrial(policy)
+            PolicyTester(policy)
     cluster = start_service(platform(), GATEWAY, partial(deploy_gateway, platform()))
-    say(f"the gateway is ready at {cluster.http}/llm/v1")
+    echo(f"the gateway is ready at {cluster.http}/llm/v1")
 
 
 @app.command()
@@ -86,7 +86,7 @@ def stop() -> None:
     from tondo.app.llm.service.assembly import stop_gateway
 
     stop_service(platform(), GATEWAY, partial(stop_gateway, platform()))
-    say("the gateway is stopped")
+    echo("the gateway is stopped")
 
 
 @app.command()
@@ -143,9 +143,9 @@ def try_on_file(
 ) -> None:
     """Test a policy on each line of a file. Nothing is sent to a model."""
     from tondo.app.llm.service.assembly import load_config
-    from tondo.app.llm.service.trials import PolicyTrial
+    from tondo.app.llm.service.trials import PolicyTester
 
-    policies = load_config(_home().config).policies
+    policies = load_config(_gateway_home().config).policies
     if policy not in policies:
         raise NotFound(
             f"policy {policy!r} not found",
@@ -155,7 +155,7 @@ def try_on_file(
         lines = file.read_text().splitlines()
     except (OSError, UnicodeDecodeError) as error:
         raise BadInput(f"{file} cannot be read: {error}") from None
-    trial = PolicyTrial(policies[policy])
+    trial = PolicyTester(policies[policy])
     rows: list[GuardrailTestLine] = [{"line": n, **trial(line)} for n, line in enumerate(lines, 1)]
     columns: Columns[GuardrailTestLine] = {
         "LINE": lambda row: row["line"],
@@ -185,9 +185,11 @@ def audit(output: OutputOption = Output.table) -> None:
     """Check the audit log for changed or removed records."""
     from tondo.genai_gateway.records.audit import verify_audit
 
-    verdicts = {path.name: verify_audit(path) for path in sorted(_home().audit.glob("*.jsonl"))}
+    verdicts = {
+        path.name: verify_audit(path) for path in sorted(_gateway_home().audit.glob("*.jsonl"))
+    }
     rows: list[LlmAuditFile] = [
-        {"file": name, "records": v.records, "whole": v.whole, "brokenAt": v.broken_at or None}
+        {"file": name, "records": v.records, "whole": v.is_intact, "brokenAt": v.broken_at or None}
         for name, v in verdicts.items()
     ]
     columns: Columns[LlmAuditFile] = {
@@ -196,7 +198,7 @@ def audit(output: OutputOption = Output.table) -> None:
         "WHOLE": lambda row: "yes" if row["whole"] else f"no, from line {row['brokenAt']}",
     }
     show_list(rows, columns, output, none="The audit log is empty.")
-    if not all(verdict.whole for verdict in verdicts.values()):
+    if not all(verdict.is_intact for verdict in verdicts.values()):
         raise Unavailable(
             "records in the audit log were changed or removed",
             "Compare the files with a backup, and check who can write to them.",
@@ -205,7 +207,7 @@ def audit(output: OutputOption = Output.table) -> None:
 
 @keys.command()
 def create(
-    name: Name,
+    name: KeyNameArgument,
     project: Annotated[str, typer.Option(help="The project to charge usage to.")] = "default",
     user: Annotated[str, typer.Option(help="Also charge usage to this user's budget.")] = "",
     models: Annotated[str, typer.Option(help="Allowed models, as comma-separated patterns.")] = "*",
@@ -233,8 +235,8 @@ def create(
         tokens_per_minute=tokens_per_minute,
         days=days,
     )
-    note(f"Created key {name}. Save it now; it will not be shown again:")
-    say(secret)
+    print_note(f"Created key {name}. Save it now; it will not be shown again:")
+    echo(secret)
 
 
 @keys.command("list")
@@ -253,10 +255,10 @@ def list_keys(output: OutputOption = Output.table) -> None:
 
 
 @keys.command()
-def revoke(name: Name) -> None:
+def revoke(name: KeyNameArgument) -> None:
     """Revoke an API key. This takes effect within a second."""
     current_client().revoke_llm_key(name)
-    say(f"revoked key {name}")
+    echo(f"revoked key {name}")
 
 
 def _split_commas(text: str) -> list[str]:

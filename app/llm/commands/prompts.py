@@ -15,11 +15,11 @@ from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
-    as_yaml,
-    note,
-    say,
+    echo,
+    format_yaml,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 _MAX_DISPLAY_ROWS = 20
 prompts = typer.Typer(help="Manage stored prompts and their versions.", no_args_is_help=True)
-Reference = Annotated[str, typer.Argument(help="NAME or NAME@VERSION", metavar="PROMPT")]
+PromptArgument = Annotated[str, typer.Argument(help="NAME or NAME@VERSION", metavar="PROMPT")]
 
 
 def register(app: typer.Typer) -> None:
@@ -51,7 +51,7 @@ def add(
     """Store a prompt as a new version, unless its content is unchanged."""
     from tondo.app.llm.service.prompt_files import read_prompt
 
-    say(f"{current_client().add_prompt(name, read_prompt(file))} is stored")
+    echo(f"{current_client().add_prompt(name, read_prompt(file))} is stored")
 
 
 @prompts.command()
@@ -61,7 +61,7 @@ def promote(
 ) -> None:
     """Label a prompt version. Requests use the version labeled production by default."""
     current_client().promote_prompt(prompt, label)
-    say(f"assigned label {label} to {prompt}")
+    echo(f"assigned label {label} to {prompt}")
 
 
 @prompts.command("list")
@@ -81,10 +81,10 @@ def list_prompts(output: OutputOption = Output.table) -> None:
 
 
 @prompts.command()
-def show(prompt: Reference, output: OutputOption = Output.table) -> None:
+def show(prompt: PromptArgument, output: OutputOption = Output.table) -> None:
     """Show the content of a prompt version."""
     data = current_client().prompt(prompt)
-    show_one(data, output, lambda: as_yaml(data))
+    show_result(data, output, lambda: format_yaml(data))
 
 
 def evaluate(
@@ -113,27 +113,32 @@ def evaluate(
     import asyncio
 
     from tondo.app.installation.audit_log.record import audit_attempt
-    from tondo.app.llm.service.assembly import open_runs
-    from tondo.app.llm.service.evaluation import GRADERS, GraderConfig, read_cases, score_versions
-    from tondo.app.llm.service.gateway_client import LlmClient, llm_address
+    from tondo.app.llm.service.assembly import open_run_store
+    from tondo.app.llm.service.evaluation import (
+        GRADER_NAMES,
+        GraderConfig,
+        read_cases,
+        score_versions,
+    )
+    from tondo.app.llm.service.gateway_client import LlmClient, gateway_url_and_key
     from tondo.app.llm.service.prompt_files import read_schema
 
-    if grader not in GRADERS:
-        raise Usage(f"unknown grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
+    if grader not in GRADER_NAMES:
+        raise Usage(f"unknown grader {grader!r}", f"Choose from {', '.join(GRADER_NAMES)}.")
     for option, value, required_grader in (
         ("--schema", schema, "schema"),
         ("--judge", judge, "judge"),
         ("--rubric", rubric, "judge"),
     ):
         if value and grader != required_grader:
-            note(f"warning: {option} has no effect without --grader {required_grader}")
+            print_note(f"warning: {option} has no effect without --grader {required_grader}")
     grader_config = GraderConfig(grader, read_schema(schema) if schema else None, judge, rubric)
     templates = [_load_template(version) for version in versions]
     test_cases = read_cases(cases, grader_config, templates)
 
     async def run_evaluation() -> list[VersionScore]:
-        async with LlmClient(*llm_address(platform())) as client:
-            now, run_store = platform().clock.now(), open_runs(platform())
+        async with LlmClient(*gateway_url_and_key(platform())) as client:
+            now, run_store = platform().clock.now(), open_run_store(platform())
             return await score_versions(
                 templates, test_cases, grader_config, client, run_store, now, model or ()
             )
@@ -188,7 +193,7 @@ def batch(
     from tondo.app.installation.cluster import connect
     from tondo.app.installation.other_nodes import nodes_without_home
     from tondo.app.llm.service.batch import RowRequest, run_llm_batch
-    from tondo.app.llm.service.gateway_client import llm_address
+    from tondo.app.llm.service.gateway_client import gateway_url_and_key
 
     if bool(prompt) == bool(model and column):
         raise Usage(
@@ -200,15 +205,17 @@ def batch(
     template = _load_template(prompt) if prompt else None
     request = RowRequest(model=model, column=column, embeds=embed)
     if template:
-        request = RowRequest(template.name, str(template.version), model, variables=template.takes)
-    address, cluster = llm_address(platform()), platform().cluster()
+        request = RowRequest(
+            template.name, str(template.version), model, variables=template.input_names
+        )
+    address, cluster = gateway_url_and_key(platform()), platform().cluster()
     assert cluster is not None
     connect(cluster)
     run_locally = bool(nodes_without_home(platform().home))  # the other nodes cannot read the file
     row_count, failed_count = run_llm_batch(
         file, out, request, address, workers, at_once, here=run_locally
     )
-    say(f"wrote {row_count} rows to {out}, {failed_count} of them with an error")
+    echo(f"wrote {row_count} rows to {out}, {failed_count} of them with an error")
     if row_count and failed_count == row_count:
         raise AppError("all rows failed", f"See the 'error' column in {out}.")
 
@@ -232,7 +239,7 @@ def _show_worst_responses(rows: Sequence[PromptEvaluation]) -> None:
     )
     if not worst_cases:
         return
-    say("")
+    echo("")
     columns: Columns[_VersionCaseResult] = {
         "VERSION": lambda row: row["version"],
         "CASE": lambda row: ", ".join(f"{n}={value}" for n, value in row["variables"].items()),
@@ -242,7 +249,7 @@ def _show_worst_responses(rows: Sequence[PromptEvaluation]) -> None:
     }
     show_list(worst_cases[:_MAX_DISPLAY_ROWS], columns, Output.table, none="")
     if len(worst_cases) > _MAX_DISPLAY_ROWS or len(results) > len(worst_cases):
-        note(f"Use -o json to see all {len(results)} responses.")
+        print_note(f"Use -o json to see all {len(results)} responses.")
 
 
 def _evaluation_row(result: VersionScore, cases: Sequence[Mapping[str, Any]]) -> PromptEvaluation:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import yaml
 
-from tondo.app.access.keys import write_private
+from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import load_provider_secrets, save_provider_secrets
 from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.errors import NotFound, SettingsError, Unavailable
@@ -19,7 +19,7 @@ from tondo.app.installation.cluster import NAMESPACE, Cluster, require_connectio
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.other_nodes import home_placement
-from tondo.app.installation.settings import CONFIGS
+from tondo.app.installation.settings import CONFIG_DIR
 from tondo.app.llm.results.gateway import LlmModel
 from tondo.app.llm.service.ledger import start_ledger
 from tondo.features.values.yaml_text import read_yaml_text
@@ -28,15 +28,15 @@ from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, FileKeys, KeyAuthenticator
+from tondo.genai_gateway.keys import Caller, FileKeyStore, KeyAuthenticator
 from tondo.genai_gateway.money.ledger import Ledger
-from tondo.genai_gateway.prompts.evaluation import RunStore
+from tondo.genai_gateway.prompts.evaluation import EvaluationRunStore
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.records.audit import AuditFile
-from tondo.genai_gateway.records.metrics import Meters, MetricsRecorder
+from tondo.genai_gateway.records.metrics import MetricsRecorder, MetricsSink
 from tondo.genai_gateway.records.spans import SpanRecorder, open_tracer, otel_provider_name
 
-_DEFAULT_CONFIG = CONFIGS / "llm.yaml"
+_DEFAULT_CONFIG_FILE = CONFIG_DIR / "llm.yaml"
 
 
 def load_config(path: Path) -> GatewayConfig:
@@ -57,34 +57,34 @@ def write_default_config(home: LlmHome) -> bool:
     """Creates the default configuration file. Returns False if the file already exists."""
     if home.config.exists():
         return False
-    write_private(home.config, _DEFAULT_CONFIG.read_text())
+    write_private_file(home.config, _DEFAULT_CONFIG_FILE.read_text())
     return True
 
 
 def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
     from tondo.app.llm.service.ledger import open_ledger
-    from tondo.features.system.ray_internals import listen_on_own_address
-    from tondo.genai_gateway.on_ray import RayMeters
+    from tondo.features.system.ray_internals import bind_to_node_address
+    from tondo.genai_gateway.on_ray import RayMetricsSink
     from tondo.serving.web.response_buffering import enable_write_coalescing
-    from tondo.serving.web.shell import FastLane
+    from tondo.serving.web.shell import FastPathMiddleware
 
-    listen_on_own_address()
+    bind_to_node_address()
     platform = open_primary_platform(home)
     load_provider_secrets(platform.home.provider_secrets)
-    app = create_gateway_app(platform, replica, open_ledger(platform.settings), RayMeters())
+    app = create_gateway_app(platform, replica, open_ledger(platform.settings), RayMetricsSink())
     enable_write_coalescing()
-    FastLane.open(app)
+    FastPathMiddleware.open(app)
     return app
 
 
 def create_gateway_app(
-    platform: Platform, replica: str, ledger: Ledger, meters: Meters
+    platform: Platform, replica: str, ledger: Ledger, meters: MetricsSink
 ) -> GatewayApp:
     """Builds the gateway app from the platform's configuration and the given ledger and meters."""
     files, clock = LlmHome.of(platform), SystemClock()
     metrics = MetricsRecorder(meters)
-    keys = FileKeys([files.keys, platform.home.keys], clock)
+    keys = FileKeyStore([files.keys, platform.home.keys], clock)
     is_auth_disabled = platform.settings.http.auth == "off"
     anonymous_caller = (
         Caller("anonymous", "default", is_everywhere=True) if is_auth_disabled else None
@@ -102,7 +102,7 @@ def create_gateway_app(
         recorders=(audit_file, metrics, span_recorder),
         clock=clock,
         every_second=(metrics.flush,),
-        prompts=open_prompts(platform),
+        prompts=open_prompt_store(platform),
     )
     return open_gateway(config, parts)
 
@@ -116,14 +116,14 @@ def _with_default_features(config: GatewayConfig, platform: Platform) -> Gateway
     return replace(config, features=FeaturesConfig(cluster.http, secret_ref, private=True))
 
 
-def open_prompts(platform: Platform) -> PromptStore:
+def open_prompt_store(platform: Platform) -> PromptStore:
     """Opens the platform's prompt store."""
     return PromptStore(LlmHome.of(platform).prompts)
 
 
-def open_runs(platform: Platform) -> RunStore:
+def open_run_store(platform: Platform) -> EvaluationRunStore:
     """Opens the store of evaluation runs."""
-    return RunStore(LlmHome.of(platform).evaluations)
+    return EvaluationRunStore(LlmHome.of(platform).evaluations)
 
 
 def describe_models(config: GatewayConfig) -> list[LlmModel]:

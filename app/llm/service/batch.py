@@ -11,16 +11,16 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.llm.service.answers import ResponseLog, RowResponse
 from tondo.app.llm.service.gateway_client import LlmClient
-from tondo.features.offline.outputs import scratch_beside, write_tables
-from tondo.features.reading.files import data_files
+from tondo.app.llm.service.responses import ResponseLog, RowResponse
+from tondo.features.offline.outputs import sibling_scratch_dir, write_tables
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import WholeFiles
+from tondo.features.reading.table import MultiFileTable
 from tondo.genai_gateway.errors import GatewayError
 
-ANSWER, ERROR = "answer", "error"
-_ROW = "__row"
+ANSWER, ERROR_COLUMN = "answer", "error"
+_ROW_NUMBER_COLUMN = "__row"
 _BATCH_SIZE = 256
 # The number of inputs per embedding request.
 _EMBEDDING_BATCH_SIZE = 32
@@ -72,16 +72,16 @@ def run_llm_batch(
         raise BadInput(
             f"output folder {out} already exists", "Choose another folder, or remove it."
         )
-    files = data_files([source])
-    rows = WholeFiles.of(files, {}, Format())
+    files = list_data_files([source])
+    rows = MultiFileTable.from_files(files, {}, Format())
     if request.column and request.column not in rows.schema.names:
         raise BadInput(
             f"{source} has no column {request.column}",
             f"Choose from {', '.join(rows.schema.names)}.",
         )
-    log = ResponseLog.beside(out, {"request": asdict(request), "rows": _fingerprint(source)})
+    log = ResponseLog.for_output(out, {"request": asdict(request), "rows": _fingerprint(source)})
     completed_rows = {row for row, response in log.answers().items() if not response.error}
-    with scratch_beside(out) as folder:
+    with sibling_scratch_dir(out) as folder:
         path = folder / "rows.parquet"
         pending_count = write_tables(path, _pending_rows(rows, completed_rows))
         if here or pending_count <= _BATCH_SIZE:  # small batches don't justify starting an actor
@@ -105,9 +105,9 @@ def run_llm_batch(
 def _run_on_ray(path: Path, row_count: int, concurrency: int, arguments: tuple[Any, ...]) -> None:
     import ray
 
-    from tondo.features.on_ray.runner import quiet_ray_data
+    from tondo.features.on_ray.runner import silence_ray_data
 
-    quiet_ray_data()
+    silence_ray_data()
     # Workers send requests concurrently, so more than one per core only wastes memory.
     cores = int(ray.cluster_resources().get("CPU", 1))
     workers = max(1, min(cores, concurrency, -(-row_count // _BATCH_SIZE)))
@@ -130,36 +130,41 @@ def _fingerprint(source: Path) -> list[Any]:
     return [(str(f.absolute()), f.stat().st_size, f.stat().st_mtime_ns) for f in files]
 
 
-def _number_rows(rows: WholeFiles) -> Iterator[pa.Table]:
+def _add_row_numbers(rows: MultiFileTable) -> Iterator[pa.Table]:
     start = 0
     for table in rows.tables():
-        yield table.append_column(_ROW, pa.array(range(start, start + table.num_rows), pa.int64()))
+        yield table.append_column(
+            _ROW_NUMBER_COLUMN, pa.array(range(start, start + table.num_rows), pa.int64())
+        )
         start += table.num_rows
 
 
-def _pending_rows(rows: WholeFiles, completed_rows: set[int]) -> Iterator[pa.Table]:
+def _pending_rows(rows: MultiFileTable, completed_rows: set[int]) -> Iterator[pa.Table]:
     """Yields the rows that still need a response, with their row numbers."""
-    for table in _number_rows(rows):
+    for table in _add_row_numbers(rows):
         mask = pa.array(
-            [number not in completed_rows for number in table[_ROW].to_pylist()], pa.bool_()
+            [number not in completed_rows for number in table[_ROW_NUMBER_COLUMN].to_pylist()],
+            pa.bool_(),
         )
         yield table.filter(mask)
 
 
 def _output_tables(
-    rows: WholeFiles, responses_by_row: Mapping[int, RowResponse], is_embedding: bool
+    rows: MultiFileTable, responses_by_row: Mapping[int, RowResponse], is_embedding: bool
 ) -> Iterator[pa.Table]:
     output_type = pa.list_(pa.float32()) if is_embedding else pa.string()
-    for table in _number_rows(rows):
-        responses = [responses_by_row[number] for number in table[_ROW].to_pylist()]
-        yield _append_responses(table.drop_columns([_ROW]), responses, output_type)
+    for table in _add_row_numbers(rows):
+        responses = [responses_by_row[number] for number in table[_ROW_NUMBER_COLUMN].to_pylist()]
+        yield _append_responses(table.drop_columns([_ROW_NUMBER_COLUMN]), responses, output_type)
 
 
 def _append_responses(
     table: pa.Table, responses: list[RowResponse], output_type: pa.DataType
 ) -> pa.Table:
     table = table.append_column(ANSWER, pa.array([each.answer for each in responses], output_type))
-    return table.append_column(ERROR, pa.array([each.error for each in responses], pa.string()))
+    return table.append_column(
+        ERROR_COLUMN, pa.array([each.error for each in responses], pa.string())
+    )
 
 
 class LlmBatchWorker:
@@ -176,7 +181,7 @@ class LlmBatchWorker:
     def __call__(self, batch: pa.Table) -> pa.Table:
         """Logs a response for each row and returns the row numbers."""
         asyncio.run(self._process_rows(batch.to_pylist()))
-        return batch.select([_ROW])
+        return batch.select([_ROW_NUMBER_COLUMN])
 
     async def _process_rows(self, rows: list[dict[str, Any]]) -> None:
         semaphore, chunk_size = (
@@ -197,7 +202,7 @@ class LlmBatchWorker:
                     await asyncio.gather(*(process_chunk([row]) for row in rows))
                     return
                 for row, response in zip(rows, responses, strict=True):
-                    self._log.add(row[_ROW], response)
+                    self._log.add(row[_ROW_NUMBER_COLUMN], response)
 
             chunks = (rows[start : start + chunk_size] for start in range(0, len(rows), chunk_size))
             await asyncio.gather(*map(process_chunk, chunks))

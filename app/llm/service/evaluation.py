@@ -15,24 +15,24 @@ import yaml
 
 from tondo.app.errors import BadInput
 from tondo.app.llm.service.gateway_client import LlmClient
-from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json, unquoted_to_strings
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.prompts.evaluation import (
-    Comparison,
     EvaluationRun,
-    GradedAnswer,
+    EvaluationRunStore,
+    GradedOutput,
     Grader,
-    RunStore,
-    compare,
-    conforms_to,
+    ScoreDifference,
+    compare_scores,
+    create_llm_judge,
+    create_schema_grader,
     evaluate,
-    exact,
-    judged_by,
-    matches,
+    grade_exact_match,
+    grade_regex_match,
 )
 from tondo.genai_gateway.prompts.template import PromptTemplate
 
-GRADERS = ("exact", "regex", "schema", "judge")
+GRADER_NAMES = ("exact", "regex", "schema", "judge")
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,19 +44,19 @@ class GraderConfig:
     judge: str = ""
     rubric: str = ""
 
-    def grader(self, client: LlmClient) -> Grader:
+    def build_grader(self, client: LlmClient) -> Grader:
         """Builds the grader. Raises BadInput if a required setting is missing."""
         if self.name == "schema":
             if self.schema is None:
                 raise BadInput("the schema grader requires a JSON schema", "Add --schema FILE.")
-            return conforms_to(dict(self.schema))
+            return create_schema_grader(dict(self.schema))
         if self.name == "judge":
             if not (self.judge and self.rubric):
                 raise BadInput(
                     "the judge grader requires a model and a rubric", "Add --judge and --rubric."
                 )
-            return judged_by(client.ask, self.judge, self.rubric)
-        return exact if self.name == "exact" else matches
+            return create_llm_judge(client.ask, self.judge, self.rubric)
+        return grade_exact_match if self.name == "exact" else grade_regex_match
 
     def measure(self, cases: Sequence[Mapping[str, Any]]) -> str:
         """Returns a 16-digit SHA-256 fingerprint of the cases and grader settings."""
@@ -70,9 +70,9 @@ class VersionScore:
     """A prompt version's evaluation run, graded responses and baseline comparison."""
 
     run: EvaluationRun
-    answers: Sequence[GradedAnswer]
+    answers: Sequence[GradedOutput]
     against: EvaluationRun | None
-    comparison: Comparison | None
+    comparison: ScoreDifference | None
 
 
 async def score_versions(
@@ -80,7 +80,7 @@ async def score_versions(
     cases: Sequence[Mapping[str, Any]],
     grader_config: GraderConfig,
     client: LlmClient,
-    store: RunStore,
+    store: EvaluationRunStore,
     now: int,
     models: Sequence[str] = (),
 ) -> list[VersionScore]:
@@ -89,7 +89,7 @@ async def score_versions(
     ``models`` overrides the prompt's model, and every version runs on every model. The first run is
     the baseline for the rest, and is compared with another version's latest run on the same cases.
     """
-    fingerprint, grader = grader_config.measure(cases), grader_config.grader(client)
+    fingerprint, grader = grader_config.measure(cases), grader_config.build_grader(client)
     results: list[VersionScore] = []
     for template, model in product(templates, models or ("",)):
         build_request = partial(_build_request, template, model)
@@ -114,7 +114,7 @@ async def score_versions(
         ]
         baseline = results[0].run if results else previous_runs[-1] if previous_runs else None
         store.add(run)
-        comparison = compare(scores, baseline.scores) if baseline else None
+        comparison = compare_scores(scores, baseline.scores) if baseline else None
         results.append(VersionScore(run, responses, baseline, comparison))
     return results
 
@@ -160,8 +160,10 @@ def read_cases(
         if grader_config.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected output", _CASE_FORMAT_HINT)
         variables = case["variables"]
-        variables |= {name: as_json(variables[name]) for name in variables.keys() - text_variables}
-    return [as_written(case) for case in cases]
+        variables |= {
+            name: unquoted_to_json(variables[name]) for name in variables.keys() - text_variables
+        }
+    return [unquoted_to_strings(case) for case in cases]
 
 
 _CASE_FORMAT_HINT = 'Format each case as {"variables": {"flight": "UA1"}, "expected": "yes"}.'

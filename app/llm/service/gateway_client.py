@@ -85,7 +85,7 @@ class LlmClient:
         return _parse_response(response, extract)
 
 
-def llm_address(platform: Platform) -> tuple[str, str]:
+def gateway_url_and_key(platform: Platform) -> tuple[str, str]:
     """Returns the gateway URL and operator key. Raises Unavailable if the platform is down."""
     cluster = platform.cluster()
     if cluster is None:

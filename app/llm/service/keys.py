@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Unpack
 
-from tondo.app.access.keys import exclusive_file_lock, write_private
+from tondo.app.access.keys import exclusive_file_lock, write_private_file
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.llm.results.gateway import ListedLlmKey, LlmKeyOptions
 from tondo.features.values.naming import did_you_mean
 from tondo.genai_gateway.errors import ConfigurationError
-from tondo.genai_gateway.keys import digest, parse_key_entry
+from tondo.genai_gateway.keys import hash_api_key, parse_key_entry
 
-_PREFIX = "tondo_"
+_SECRET_PREFIX = "tondo_"
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,8 +37,8 @@ class LlmKeyFile:
 
         Raises BadInput if an option is invalid, and Conflict if the name is taken.
         """
-        secret = _PREFIX + secrets.token_urlsafe(32)
-        entry: ListedLlmKey = {"name": name, "sha256": digest(secret), **limits}
+        secret = _SECRET_PREFIX + secrets.token_urlsafe(32)
+        entry: ListedLlmKey = {"name": name, "sha256": hash_api_key(secret), **limits}
         try:
             parse_key_entry(dict(entry))
         except (ConfigurationError, TypeError) as error:
@@ -64,4 +64,4 @@ class LlmKeyFile:
             self._write(remaining_entries)
 
     def _write(self, entries: list[ListedLlmKey]) -> None:
-        write_private(self.path, json.dumps(entries, indent=1))
+        write_private_file(self.path, json.dumps(entries, indent=1))

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tondo.genai_gateway.money.redis import RedisLedgerConfig
 
 
-def redis_location(settings: Settings) -> RedisLedgerConfig | None:
+def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
     """Returns the ledger's Redis configuration, or None if the platform does not use Redis.
 
     The event log's server is preferred because it persists every write.
@@ -40,7 +40,7 @@ def start_ledger(platform: Platform) -> None:
     """Starts the actor that owns the ledger file, unless the ledger is in Redis."""
     from tondo.genai_gateway import on_ray
 
-    if redis_location(platform.settings) is None:
+    if redis_ledger_config(platform.settings) is None:
         path, prepare = (
             LlmHome.of(platform).ledger,
             partial(open_primary_platform, str(platform.home.root)),
@@ -52,7 +52,7 @@ def open_ledger(settings: Settings) -> Ledger:
     """Opens the ledger for a replica on the cluster."""
     from tondo.genai_gateway.on_ray import RayLedger, find_ledger
 
-    redis_config = redis_location(settings)
+    redis_config = redis_ledger_config(settings)
     if redis_config is None:
         return RayLedger(find_ledger(NAMESPACE))
     from tondo.genai_gateway.money.redis import RedisLedger
@@ -66,19 +66,19 @@ def read_balances(platform: Platform) -> list[Balance]:
     Reads from Redis if configured, otherwise from the ledger actor or, if the actor is not running,
     from its SQLite file. Raises Unavailable if the ledger is unreachable.
     """
-    redis_config = redis_location(platform.settings)
+    redis_config = redis_ledger_config(platform.settings)
     if redis_config is not None:
         try:
-            return asyncio.run(_read_redis(redis_config))
+            return asyncio.run(_read_redis_balances(redis_config))
         except GatewayError as error:
             raise Unavailable(error.what, error.hint) from None
     cluster = platform.cluster()
-    if cluster is not None and cluster.alive():
-        from tondo.genai_gateway.on_ray import balances
+    if cluster is not None and cluster.is_alive():
+        from tondo.genai_gateway.on_ray import fetch_balances
 
         connect(cluster)
         with suppress(ValueError):
-            return balances(NAMESPACE)
+            return fetch_balances(NAMESPACE)
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
@@ -89,7 +89,7 @@ def read_balances(platform: Platform) -> list[Balance]:
         return asyncio.run(ledger.balances())
 
 
-async def _read_redis(redis_config: RedisLedgerConfig) -> list[Balance]:
+async def _read_redis_balances(redis_config: RedisLedgerConfig) -> list[Balance]:
     from tondo.genai_gateway.money.redis import RedisLedger
 
     ledger = RedisLedger(redis_config)

@@ -8,7 +8,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text, unquoted_to_json, unquoted_to_strings
 
 _STRING_KEYS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
 """Request settings and JSON schema keywords whose values are strings."""
@@ -18,15 +18,17 @@ def read_prompt(file: Path) -> Any:
     """Parses a prompt file, converting defaults to their declared types. Raises BadInput."""
     prompt = _read_yaml(file)
     if not isinstance(prompt, dict):
-        return as_written(prompt)
+        return unquoted_to_strings(prompt)
     variables = prompt.get("variables")
     for variable in variables.values() if isinstance(variables, dict) else ():
         if isinstance(variable, dict):
-            typed_fields = ["longest"] if _is_text(variable) else ["longest", "default"]
-            variable |= {name: as_json(variable[name]) for name in typed_fields if name in variable}
+            typed_fields = ["longest"] if _is_text_variable(variable) else ["longest", "default"]
+            variable |= {
+                name: unquoted_to_json(variable[name]) for name in typed_fields if name in variable
+            }
     if "settings" in prompt:
         prompt["settings"] = _resolve_scalars(prompt["settings"])
-    return as_written(prompt)
+    return unquoted_to_strings(prompt)
 
 
 def read_schema(file: Path) -> Any:
@@ -34,7 +36,7 @@ def read_schema(file: Path) -> Any:
     return _resolve_scalars(_read_yaml(file))
 
 
-def _is_text(variable: dict[str, Any]) -> bool:
+def _is_text_variable(variable: dict[str, Any]) -> bool:
     return variable.get("type") in (None, "text")
 
 
@@ -43,11 +45,11 @@ def _resolve_scalars(data: Any) -> Any:
     if isinstance(data, list):
         return [_resolve_scalars(item) for item in data]
     if not isinstance(data, dict):
-        return as_json(data)
+        return unquoted_to_json(data)
     has_strings = data.get("type") not in ("boolean", "integer", "number")
     string_keys = _STRING_KEYS | ({"enum", "const", "default"} if has_strings else set())
     return {
-        key: as_written(value)
+        key: unquoted_to_strings(value)
         if key in string_keys and not isinstance(value, dict)
         else _resolve_scalars(value)
         for key, value in data.items()

@@ -14,20 +14,20 @@ from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.ledger import read_balances
 from tondo.features.durations import DAY
 from tondo.genai_gateway.money.ledger import Meter
-from tondo.genai_gateway.records.spending import Spending
+from tondo.genai_gateway.records.spending import SpendingStore
 
-_NANO = 1e9
+_NANODOLLARS_PER_USD = 1e9
 _DIMENSIONS: dict[str, CostDimension] = {name: name for name in get_args(CostDimension)}
 
 
-def accounts(platform: Platform, with_unlimited: bool = True) -> list[LlmAccount]:
+def list_accounts(platform: Platform, with_unlimited: bool = True) -> list[LlmAccount]:
     """Returns each account's spending, reservations and limit. Raises Unavailable.
 
     With ``with_unlimited``, also includes this month's costs for keys and projects without a limit.
     """
     rows: list[LlmAccount] = []
     for balance in read_balances(platform):
-        scale = _NANO if balance.unit == "usd" else 1
+        scale = _NANODOLLARS_PER_USD if balance.unit == "usd" else 1
         rows.append(
             {
                 "account": balance.account,
@@ -46,7 +46,7 @@ def accounts(platform: Platform, with_unlimited: bool = True) -> list[LlmAccount
             account = f"{kind} {total[kind]}"
             if account not in ledger_accounts:
                 spent_usd, limit = (
-                    total["nano_usd"] / _NANO,
+                    total["nano_usd"] / _NANODOLLARS_PER_USD,
                     _monthly_budget(platform, kind, total[kind]),
                 )
                 rows.append(
@@ -97,10 +97,10 @@ def project_accounts(
         kind, _, name = account.partition(" ")
         return name in visible_keys if kind == "key" else name.partition("/")[0] in projects
 
-    return [row for row in accounts(platform, with_unlimited) if is_visible(row["account"])]
+    return [row for row in list_accounts(platform, with_unlimited) if is_visible(row["account"])]
 
 
-def spending(
+def summarize_costs(
     platform: Platform, by: Sequence[str], days: int, projects: Collection[str] | None = None
 ) -> list[LlmCost]:
     """Returns requests, tokens and costs for the last ``days``, grouped by ``by``.
@@ -126,12 +126,12 @@ def spending(
                 "requests": total["requests"],
                 "inputTokens": total["input_tokens"],
                 "outputTokens": total["output_tokens"],
-                "usd": total["nano_usd"] / _NANO,
+                "usd": total["nano_usd"] / _NANODOLLARS_PER_USD,
             }
         )
     return rows
 
 
-def _open_spending(platform: Platform) -> Spending:
+def _open_spending(platform: Platform) -> SpendingStore:
     home = LlmHome.of(platform)
-    return Spending(home.spending, home.audit)
+    return SpendingStore(home.spending, home.audit)

@@ -16,13 +16,13 @@ from tondo.genai_gateway.conversation import ChatRequest
 from tondo.genai_gateway.errors import BadRequest, Blocked, ConfigurationError
 from tondo.genai_gateway.guardrails.detector import Detector, run_detectors
 from tondo.genai_gateway.guardrails.injection import injection_score
-from tondo.genai_gateway.guardrails.personal import personal_detector
+from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy
-from tondo.genai_gateway.guardrails.positions import visit_request
-from tondo.genai_gateway.guardrails.secrets import secrets_detector
+from tondo.genai_gateway.guardrails.secrets import create_secrets_detector
 from tondo.genai_gateway.guardrails.steps import Guard, GuardrailReport, InputVisitor
-from tondo.genai_gateway.money.tokens import text_of
+from tondo.genai_gateway.guardrails.visitor import visit_request
+from tondo.genai_gateway.money.tokens import part_text
 from tondo.genai_gateway.surfaces.chat import ChatSurface
 
 _SEED, _SAMPLE_COUNT, _THRESHOLD = 7, 1_000, 0.5
@@ -46,7 +46,7 @@ _VALUE_GENERATORS: tuple[tuple[str, str, tuple[str, ...], _ValueFactory], ...] =
 _DISPLAY_NAMES = {5: "ip, version 6", 7: "phone, in Europe"}
 
 
-class PolicyTrial:
+class PolicyTester:
     """Compiles a guardrail policy once so that it can be tested on many messages.
 
     Raises SettingsError if a required model is unavailable.
@@ -68,7 +68,7 @@ class PolicyTrial:
         try:
             request = _parse_request(line)
             guarded_request = visit_request(request, visitor)
-            output = " | ".join(filter(None, map(text_of, guarded_request.parts())))
+            output = " | ".join(filter(None, map(part_text, guarded_request.parts())))
             outcome = "passed" if guarded_request == request else "changed"
         except Blocked as error:
             output, outcome = error.what, "refused"
@@ -110,11 +110,11 @@ def measure_detectors() -> list[DetectorAccuracy]:
         positives = [
             (_SENTENCE_TEMPLATES[i % 4].format(value), value) for i, value in enumerate(values)
         ]
-        detect = partial(_detects, personal_detector((name,)), kind)
+        detect = partial(_is_detected, create_pii_detector((name,)), kind)
         rows.append(
             _measure_detector(_DISPLAY_NAMES.get(n, name), source, detect, positives, negatives)
         )
-    secret_detector = secrets_detector()
+    secret_detector = create_secrets_detector()
     rows.append(
         _measure_detector(
             "secrets", source, lambda text, _: bool(secret_detector.find(text)), [], negatives
@@ -125,7 +125,7 @@ def measure_detectors() -> list[DetectorAccuracy]:
     )
 
 
-def _detects(detector: Detector, kind: str, text: str, value: str) -> bool:
+def _is_detected(detector: Detector, kind: str, text: str, value: str) -> bool:
     """Checks whether a detector finds exactly ``value``, or anything if ``value`` is empty."""
     spans = [(f.start, f.end) for f in run_detectors((detector,), text) if f.kind == kind]
     start = text.find(value)

@@ -11,15 +11,19 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.expired_rows import expired_join_remarks
+from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join, select_runner
-from tondo.app.data.service.load_lock import load_lock
-from tondo.app.data.service.origins import Origin, origin_summary_entry, origins_from_summary
+from tondo.app.data.service.load_lock import project_ingest_lock
+from tondo.app.data.service.origins import RowLineage, origin_summary_entry, origins_from_summary
 from tondo.app.data.service.retrieval import cast_spine_file
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.audit_log.record import audit_attempt, audit_failures
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import TABLE_PROJECT, batch_table, predictions_table
+from tondo.app.installation.table_owners import (
+    TABLE_PROJECT_KEY,
+    predictions_table,
+    resolve_batch_table,
+)
 from tondo.app.models.results import BatchPredictionResult
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
@@ -27,25 +31,25 @@ from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
-    SUFFIXES,
+    OUTPUT_SUFFIXES,
     check_output,
-    scratch_at,
-    scratch_beside,
+    remote_scratch_dir,
+    sibling_scratch_dir,
     write_tables,
 )
-from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
-from tondo.features.reading.column import Remarks
+from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.system.storage import open_storage
 from tondo.serving.batch import OUTPUT_COLUMNS, BatchModel, check_columns, predict_file
-from tondo.training.gallery import ModelVersion, check_whole
+from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
 
 _RUN_ID_PATTERN = re.compile(r"[\w.-]+")
-_FILE_SUFFIXES = (*SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
+_FILE_SUFFIXES = (*OUTPUT_SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 
 
 def predict_rows(
@@ -73,7 +77,7 @@ def predict_rows(
         with platform.catalog() as catalog:
             reading_project = _output_project(catalog, project, version.family)
         spine = _resolve_table_name(platform, project, spine)
-        spine = batch_table(platform, reading_project, spine) or spine
+        spine = resolve_batch_table(platform, reading_project, spine) or spine
     write_predictions = partial(
         _write_predictions, platform, version, spine, time_column, run, advance
     )
@@ -116,7 +120,7 @@ def _write_predictions(
 ) -> BatchPredictionResult:
     if not _RUN_ID_PATTERN.fullmatch(run_id):
         raise BadInput(f"{run_id!r} is not a valid run ID", "Use letters, digits, dots and dashes.")
-    check_whole(version)
+    check_not_pruned(version)
     digest = version.package(part)
     artifact_path = platform.artifacts().path
     package = load_package(artifact_path(digest), digest)
@@ -130,8 +134,8 @@ def _write_predictions(
             raise Conflict(message, "Pass a different ID with --run.")
         path.parent.mkdir(parents=True, exist_ok=True)
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
-    with scratch_beside(path) as folder:
-        rows, joined_path, remarks = Path(spine), folder / "joined.parquet", Remarks()
+    with sibling_scratch_dir(path) as folder:
+        rows, joined_path, remarks = Path(spine), folder / "joined.parquet", ConversionWarnings()
         if is_lake_table(spine):
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
@@ -145,11 +149,11 @@ def _write_predictions(
         value_remarks = [
             *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
             *empty_feature_remarks(plan, joined_path),
-            *expired_join_remarks(platform, plan, rows, time_column, join_report.snapshots),
+            *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
             *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
         ]
         conflicts = list(
-            stored_remarks(
+            stored_data_remarks(
                 (view_plan.view for view_plan in plan.views), lake, join_report.snapshots
             )
         )
@@ -160,10 +164,10 @@ def _write_predictions(
             with platform.catalog() as catalog:
                 _check_source_timestamps(catalog, destination, predictions)
             markers = {
-                TABLE_PROJECT: project,
+                TABLE_PROJECT_KEY: project,
                 **_build_lineage_entries(lake, spine, destination, version.family),
             }
-            with load_lock(quota := StorageQuota.of(platform, project)):
+            with project_ingest_lock(quota := StorageQuota.for_project(platform, project)):
                 quota.check_tables([predictions])
                 lake.create(TableSpec(destination, predictions.schema.remove_metadata()))
                 lake.append(destination, predictions, digest=run_id, summary=markers)
@@ -175,7 +179,7 @@ def _write_predictions(
         "digest": model.digest,
         "run": run_id,
         "snapshots": dict(join_report.snapshots),
-        "remarks": [*remarks.texts(), *value_remarks, *conflicts],
+        "remarks": [*remarks.messages(), *value_remarks, *conflicts],
     }
 
 
@@ -210,7 +214,7 @@ def _build_lineage_entries(
     If the table contains predictions from a release that did not record lineage, an empty origin is
     added for those rows.
     """
-    entries = origin_summary_entry(Origin(spine if is_lake_table(spine) else "", family=family))
+    entries = origin_summary_entry(RowLineage(spine if is_lake_table(spine) else "", family=family))
     if output_table in lake.tables():
         table = lake.describe(output_table)
         if (
@@ -218,7 +222,7 @@ def _build_lineage_entries(
             and OUTPUT_COLUMNS[1] in table.schema.names
             and not origins_from_summary(table.summary)
         ):
-            entries |= origin_summary_entry(Origin())
+            entries |= origin_summary_entry(RowLineage())
     return entries
 
 
@@ -239,6 +243,6 @@ def _predict(
     runner, exchange_location = select_runner(platform, "predictions", rows, on_progress)
     if not exchange_location:
         return predict_file(model, joined_path, out, joined_path.parent, runner)
-    with scratch_at(exchange_location) as scratch_dir:
+    with remote_scratch_dir(exchange_location) as scratch_dir:
         open_storage(scratch_dir).upload(joined_path, joined_path.name)
         return predict_file(model, f"{scratch_dir}/{joined_path.name}", out, scratch_dir, runner)

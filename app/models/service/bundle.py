@@ -15,16 +15,16 @@ import orjson
 
 from tondo.app.access.signing import Signature, sign
 from tondo.app.errors import BadInput, DamagedData, TondoError
-from tondo.training.package.digest import files_of
+from tondo.training.package.digest import list_files
 
-FORMAT = 1
-MOST_BYTES = 20_000_000_000
+BUNDLE_FORMAT_VERSION = 1
+MAX_BUNDLE_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MAX_RECORD_BYTES = 50_000_000
 _RECORD_FILE, _SIGNATURE_FILE = "tondo-version.json", "signature.json"
 _SIGNATURE_PREFIX = b"tondo model version\n"
 """A prefix of the signed data, so the signature cannot be reused for another purpose."""
-_SUFFIX = ".tondo"
+_BUNDLE_SUFFIX = ".tondo"
 """The recommended file extension for bundles."""
 _ZIP_MAGIC = b"PK\x03\x04"
 _REEXPORT_HINT = "Export the version again, and compare the files' checksums after copying."
@@ -55,8 +55,8 @@ class Bundle:
     def extract(self, folder: Path) -> None:
         """Extracts only the files listed in the record into an empty folder."""
         sizes = self.record["files"]
-        if sum(sizes.values()) > MOST_BYTES:
-            raise BadInput(f"the uncompressed size exceeds {MOST_BYTES / 1e9:.0f} GB")
+        if sum(sizes.values()) > MAX_BUNDLE_BYTES:
+            raise BadInput(f"the uncompressed size exceeds {MAX_BUNDLE_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
             if not _is_safe_path(name) or self._archive.getinfo(name).file_size != size:
                 raise DamagedData(f"entry {name!r} does not match the signed manifest")
@@ -68,7 +68,7 @@ class Bundle:
 
 def is_bundle(file: Path) -> bool:
     """Detects a bundle by its extension or content. Corrupt bundles also match."""
-    if file.suffix == _SUFFIX:
+    if file.suffix == _BUNDLE_SUFFIX:
         return True
     if not file.is_file():
         return False
@@ -92,10 +92,10 @@ def write_bundle(
         if artifact.is_file():
             files[name] = artifact
         else:
-            paths = files_of(artifact)
+            paths = list_files(artifact)
             files |= {f"{name}/{path.relative_to(artifact).as_posix()}": path for path in paths}
     sizes = {name: path.stat().st_size for name, path in files.items()}
-    content = orjson.dumps({"format": FORMAT, **record, "files": sizes})
+    content = orjson.dumps({"format": BUNDLE_FORMAT_VERSION, **record, "files": sizes})
     signature = sign(key_file, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr(_RECORD_FILE, content)
@@ -131,15 +131,16 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     content = _read_entry(archive, _RECORD_FILE)
     try:
         signature = Signature(**orjson.loads(_read_entry(archive, _SIGNATURE_FILE)))
-        is_signature_valid = signature.fits(_SIGNATURE_PREFIX + content)
+        is_signature_valid = signature.is_valid_for(_SIGNATURE_PREFIX + content)
     except (TypeError, ValueError):
         is_signature_valid = False
     if not is_signature_valid:
         raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
-    if record["format"] != FORMAT:
+    if record["format"] != BUNDLE_FORMAT_VERSION:
         raise BadInput(
-            f"unsupported format {record['format']}, expected {FORMAT}", "Upgrade Tondo."
+            f"unsupported format {record['format']}, expected {BUNDLE_FORMAT_VERSION}",
+            "Upgrade Tondo.",
         )
     return Bundle(record, signature.key, archive)
 

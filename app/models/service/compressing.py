@@ -17,12 +17,16 @@ from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.run_folder import hold_run_lock
-from tondo.app.runs.service.served_training import SERVED_AT, compatible_versions, logged_features
+from tondo.app.runs.service.served_training import (
+    SERVED_AT_COLUMN,
+    compatible_versions,
+    logged_features,
+)
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.compression.variants import ORIGINAL, Variant, build_variants, select_variant
-from tondo.training.gallery import ModelVersion, check_whole
+from tondo.training.gallery import ModelVersion, check_not_pruned
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs
@@ -46,7 +50,7 @@ def compress(
     ``max_loss`` limits the loss in the primary metric (default: 0.5% of its value). ``register``
     saves the variant as a child version. Raises the same errors as ``restore_run_inputs``.
     """
-    check_whole(version)
+    check_not_pruned(version)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     if package.parts:
         raise BadInput(
@@ -93,7 +97,7 @@ def _served_features(platform: Platform, plan: ServicePlan) -> pa.Table | None:
     _, rows = logged_features(platform.lake(), plan, versions)
     if rows is None or not rows.num_rows:
         return None
-    return rows.sort_by([(SERVED_AT, "descending")]).slice(0, _MAX_SERVED_ROWS)
+    return rows.sort_by([(SERVED_AT_COLUMN, "descending")]).slice(0, _MAX_SERVED_ROWS)
 
 
 def _register_variant(

@@ -10,17 +10,17 @@ from tondo.app.installation.compose import Platform
 from tondo.app.models.results import ModelDifference
 from tondo.app.models.service.rebuild import restore_run_inputs
 from tondo.app.runs.service.trainers import in_process_trainer
-from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.system.progress import ProgressCallback
 from tondo.training import steps
 from tondo.training.comparison import MIN_UNSEEN_ROWS, unseen_rows
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.numbers import paired_difference
-from tondo.training.gallery import ModelVersion, check_whole
-from tondo.training.label_change import Label, label_change
+from tondo.training.gallery import ModelVersion, check_not_pruned
+from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.learned_rows import load_seen_rows
-from tondo.training.metrics import MEASURES, Outcomes
+from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes
 from tondo.training.package import Package, load_package
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
@@ -40,10 +40,10 @@ def measure_difference(
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
     old_label, new_label = (
-        Label(model_version.target, model_version.lineage.training_set)
+        VersionLabel(model_version.target, model_version.lineage.training_set)
         for model_version in (older, newer)
     )
-    if reason := label_change(old_label, new_label, platform.home.training_sets):
+    if reason := describe_label_change(old_label, new_label, platform.home.training_sets):
         message = f"{older.name} and {newer.name} are not comparable, because {reason}"
         raise BadInput(message, "Compare versions that were trained on the same label.")
     packages = {v.name: _load_version_package(platform.artifacts(), v) for v in (first, second)}
@@ -62,7 +62,7 @@ def measure_difference(
         test_split = (run.model.prepare or steps.prepare)(context).test
         older_package = packages[older.name]
         output_spec = packages[newer.name].manifest.answer
-        if older_package.manifest.answer != output_spec or not covers(
+        if older_package.manifest.answer != output_spec or not plan_covers(
             run.frame.plan, older_package.plan
         ):
             message = f"{older.name} has different outputs or features than {newer.name}"
@@ -74,12 +74,13 @@ def measure_difference(
             message = f"{older.name} may have been trained on the test rows of {newer.name}"
             raise BadInput(message, "Train a version with a more recent test set.")
         rows = [
-            _score(packages[version.name], test_split).take(unseen_indexes)
+            _score_test_split(packages[version.name], test_split).take(unseen_indexes)
             for version in (first, second)
         ]
     metric = newer.primary_metric
     first_value, second_value = [
-        MEASURES[output_spec.kind][metric](model_version, output_spec) for model_version in rows
+        METRIC_FUNCTIONS[output_spec.kind][metric](model_version, output_spec)
+        for model_version in rows
     ]
     change, margin = paired_difference(rows[0], rows[1], output_spec, metric)
     assert first_value is not None  # difference() raises if either is undefined
@@ -97,11 +98,11 @@ def measure_difference(
 
 
 def _load_version_package(artifacts: ArtifactStore, version: ModelVersion) -> Package:
-    check_whole(version)
+    check_not_pruned(version)
     return load_package(artifacts.path(version.digest), version.digest)
 
 
-def _score(package: Package, test_split: Split) -> Outcomes:
+def _score_test_split(package: Package, test_split: Split) -> Outcomes:
     return outcomes(
         test_split, package.open_runtime().predict(package.prepare_table(test_split.table))
     )

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tondo.app.access.signing import installation_public_key, validate_public_key
 from tondo.app.catalog.model_versions import find_version
-from tondo.app.catalog.run_status import gate_failure, has_active_run
+from tondo.app.catalog.run_status import gate_failure_reason, has_active_run
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
@@ -25,7 +25,7 @@ from tondo.app.models.service.bundle import (
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.system.progress import ProgressCallback
-from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
+from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.digest import tree_digest
@@ -43,9 +43,9 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
         if has_active_run(catalog, version):
             message = f"the training run for {version.name} has not finished, so gates are pending"
             raise Conflict(message, "Wait for the run to finish.")
-        failure = gate_failure(catalog, version)
-    check_whole(version)
-    paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
+        failure = gate_failure_reason(catalog, version)
+    check_not_pruned(version)
+    paths = {name: platform.artifacts().path(digest) for name, digest in _artifact_digests(version)}
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
         file = Path(folder, "version")
         record: BundleRecord = {"version": to_data(version), "held": failure}
@@ -115,7 +115,7 @@ def import_version(
             folder = Path(scratch_dir)
             bundle.extract(folder)
             _check_artifacts(exported_version, folder)
-            for name, _ in _artifacts(exported_version):
+            for name, _ in _artifact_digests(exported_version):
                 platform.artifacts().put(folder / name)
     with control(platform, "tondo models import") as control_service:
         gallery = controlled_gallery(platform, control_service)
@@ -126,7 +126,7 @@ def import_version(
     return {"version": version.name, "digest": version.digest, "origin": origin}
 
 
-def _artifacts(version: ModelVersion) -> list[tuple[str, str]]:
+def _artifact_digests(version: ModelVersion) -> list[tuple[str, str]]:
     """Returns the names and digests of a version's artifacts."""
     artifacts = [("package", version.digest), ("evaluation", version.evaluation)]
     return [(name, digest) for name, digest in artifacts if digest]
@@ -134,7 +134,7 @@ def _artifacts(version: ModelVersion) -> list[tuple[str, str]]:
 
 def _check_artifacts(version: ModelVersion, folder: Path) -> None:
     """Raises DamagedData if the artifacts or predictions differ from the signed version."""
-    for name, digest in _artifacts(version):
+    for name, digest in _artifact_digests(version):
         if not (folder / name).exists() or tree_digest(folder / name) != digest:
             raise DamagedData(f"the {name} does not match its signed digest")
     with_retries(lambda: validate_in_child(folder / "package", version.digest))

@@ -12,13 +12,13 @@ from functools import cache, partial
 from typing import Any
 
 from tondo.app.catalog.run_status import ACTIVE_PHASES
-from tondo.app.catalog.specs import SPECS, DeploymentSpec
+from tondo.app.catalog.specs import SPEC_TYPES, DeploymentSpec
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.service.served_log import logged_version_filter
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import ModelPruningCandidate, ModelPruningResult
-from tondo.app.runs.service.runs import current_state
+from tondo.app.runs.service.runs import refresh_run_state
 from tondo.app.times import format_time
 from tondo.features.durations import DAY
 from tondo.training.gallery import Gallery, ModelVersion, having, reasons_to_keep
@@ -53,24 +53,24 @@ class PruningPlan:
     left: Mapping[str, int]
 
     @property
-    def to_prune(self) -> list[PruningCandidate]:
+    def versions_to_prune(self) -> list[PruningCandidate]:
         """The versions whose packages will be deleted."""
         return [candidate for candidate in self.old if not candidate.kept_for]
 
     @property
-    def sizes(self) -> dict[str, int]:
+    def package_sizes(self) -> dict[str, int]:
         """The size in bytes of each package to delete, by digest."""
         return {
             **self.left,
-            **{candidate.version.digest: candidate.bytes for candidate in self.to_prune},
+            **{candidate.version.digest: candidate.bytes for candidate in self.versions_to_prune},
         }
 
     def data(self) -> ModelPruningResult:
         """Returns the plan in JSON form, with the total bytes to free."""
         return {
             "versions": [candidate.data() for candidate in self.old],
-            "packages": len(self.sizes),
-            "bytes": sum(self.sizes.values()),
+            "packages": len(self.package_sizes),
+            "bytes": sum(self.package_sizes.values()),
         }
 
 
@@ -131,7 +131,7 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     find_usage = _usage_lookup(platform)
     names = [
         (version.family, version.version)
-        for candidate in plan.to_prune
+        for candidate in plan.versions_to_prune
         if not find_usage(version := candidate.version)
     ]
     with control(platform, caller) as control_service:
@@ -142,7 +142,7 @@ def prune(platform: Platform, plan: PruningPlan, caller: str) -> int:
     # Copying a home resets file times, so require an age of at most one day.
     cutoff = max(plan.before, platform.clock.now() - DAY)
     with platform.gallery() as gallery:
-        for digest, size in plan.sizes.items():
+        for digest, size in plan.package_sizes.items():
             if not _referencing_versions(gallery, digest) and artifacts.remove(digest, cutoff):
                 freed_bytes += size
     return freed_bytes
@@ -156,9 +156,9 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     features.
     """
     with platform.catalog() as catalog:
-        resources = catalog.list(*(kind for kind in SPECS if kind != "Run"))
+        resources = catalog.list(*(kind for kind in SPEC_TYPES if kind != "Run"))
         runs = [
-            current_state(platform, run) for run in catalog.list_by_phase("Run", *ACTIVE_PHASES)
+            refresh_run_state(platform, run) for run in catalog.list_by_phase("Run", *ACTIVE_PHASES)
         ]
     active_runs = {
         active_run.resource.spec["model"]: active_run.resource.address
@@ -167,7 +167,7 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
     }
     deployment_specs = [s.resource.spec for s in resources if s.resource.kind == "Deployment"]
     families = {
-        DeploymentSpec.model_validate(spec).served_as: spec["family"] for spec in deployment_specs
+        DeploymentSpec.model_validate(spec).served_name: spec["family"] for spec in deployment_specs
     }
     has_served = cache(partial(logged_version_filter, platform.lake()))
     consumers: dict[Any, str] = {}
@@ -177,7 +177,7 @@ def _usage_lookup(platform: Platform) -> Callable[[ModelVersion], str]:
         family = spec.get("family") or families.get(spec.get("model", ""))
         versions = [
             *((family, number) for number in _version_numbers([spec, detail])),
-            *_digests(detail),
+            *_iter_package_digests(detail),
         ]
         consumers |= dict.fromkeys(versions, stored_resource.resource.address)
 
@@ -205,13 +205,13 @@ def _version_numbers(data: Any) -> Iterator[int]:
         yield from _version_numbers(child)
 
 
-def _digests(data: Any) -> Iterator[str]:
+def _iter_package_digests(data: Any) -> Iterator[str]:
     """Yields all package digests in a status, including those of previously deployed models."""
     if isinstance(data, Mapping):
         if isinstance(data.get("digest"), str):
             yield data["digest"].partition("/")[0]
         for child in data.values():
-            yield from _digests(child)
+            yield from _iter_package_digests(child)
 
 
 def _referencing_versions(gallery: Gallery, digest: str) -> list[str]:

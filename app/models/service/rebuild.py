@@ -18,32 +18,34 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.results import RebuiltModel
 from tondo.app.projects.service.loading.paths import load_library, load_model
-from tondo.app.runs.service.compute_usage import track_usage, unrecorded_file
+from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
 from tondo.app.runs.service.model_files import model_file, uploaded_project
 from tondo.app.runs.service.request import new_run_id
 from tondo.app.runs.service.trainers import create_trainer
 from tondo.app.runs.service.training_quota import training_slot
-from tondo.app.runs.service.user_errors import user_errors
+from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.join import local_join
+from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import load_training_set
-from tondo.features.offline.training_set import rebuild as rebuild_set
+from tondo.features.offline.training_set import rebuild_training_set as rebuild_set
 from tondo.features.reading.files import file_digest
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.system.project_folders import import_folders
+from tondo.features.system.project_folders import find_import_roots
 from tondo.training.canvas import CanvasModel
-from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, build_student
+from tondo.training.compression.distillation import SERVED_ROWS_KEY, STUDENT_OF_KEY, build_student
 from tondo.training.dataset import TrainingFrame
-from tondo.training.earlier_baseline import with_legacy_baseline
 from tondo.training.gallery import MemoryGallery, ModelVersion
+from tondo.training.legacy_baseline import with_legacy_baseline
 from tondo.training.package import Package, load_package
+from tondo.training.package.own_code.archive import read_metadata
 from tondo.training.package.parity import RECORDED_TOLERANCE
+from tondo.training.package.runtimes import FILES
 from tondo.training.package.samples import recorded_scores
 from tondo.training.package.validation import difference_from_recorded
-from tondo.training.provenance import CodeState, code_state, environment
+from tondo.training.provenance import CodeState, code_state, library_versions
 from tondo.training.run import RunInputs, RunPorts, run_steps
-from tondo.training.trainers.estimators.opaque import trust_probes
+from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
 from tondo.training.trainers.named_outputs import rebuild_mode
 
 
@@ -92,8 +94,8 @@ def retraining_slot(platform: Platform, version: ModelVersion, run: RecordedRun)
     """
     with (
         training_slot(platform, version.family, new_run_id(version.family)),
-        track_usage(unrecorded_file(platform.home, platform.clock, version.family)),
-        user_errors(import_folders(run.file)[1]),
+        track_usage(new_standalone_usage_file(platform.home, platform.clock, version.family)),
+        locate_user_errors(find_import_roots(run.file)[1]),
     ):
         yield
 
@@ -107,11 +109,11 @@ def _restore_train_step(
 ) -> CanvasModel:
     """Restores the version's ``train`` step, including the teacher if the model was distilled."""
     parameters = version.lineage.parameters
-    if STUDENT_OF not in parameters:
+    if STUDENT_OF_KEY not in parameters:
         return model
     with platform.gallery() as gallery:
-        teacher = gallery.get(version.family, parameters[STUDENT_OF])
-    if SERVED_ROWS in parameters:
+        teacher = gallery.get(version.family, parameters[STUDENT_OF_KEY])
+    if SERVED_ROWS_KEY in parameters:
         raise _missing_input_error(
             version,
             "the variant was trained on served rows, which are not retained",
@@ -126,9 +128,13 @@ def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
     """Yields the original model file, from the recorded commit or an unchanged working tree."""
     lineage = version.lineage
     file = model_file(platform, version.family, uploaded_project(platform.home, lineage.run_id))
-    project = import_folders(file)[1]
+    project = find_import_roots(file)[1]
     with tempfile.TemporaryDirectory(prefix="tondo-rebuild-") as folder:
-        if lineage.commit and not lineage.dirty and _check_out(project, lineage.commit, folder):
+        if (
+            lineage.commit
+            and not lineage.dirty
+            and _extract_commit(project, lineage.commit, folder)
+        ):
             path = Path(folder) / file.relative_to(project)
             if path.exists() and code_state(path.parent).digest == lineage.code_digest:
                 yield path
@@ -143,7 +149,7 @@ def _restore_code(platform: Platform, version: ModelVersion) -> Iterator[Path]:
         yield file
 
 
-def _check_out(project: Path, commit: str, folder: str) -> bool:
+def _extract_commit(project: Path, commit: str, folder: str) -> bool:
     """Extracts the project at a commit into a folder; returns False if Git fails."""
     command = ["git", "-C", str(project), "archive", "--format=tar", commit, "."]
     try:
@@ -181,7 +187,7 @@ def _restore_rows(platform: Platform, version: ModelVersion, folder: Path) -> Pa
         )
     if training_set.path.exists() and file_digest(training_set.path) == training_set.digest:
         return training_set.path
-    rebuild_set(training_set, folder / "data.parquet", local_join(platform.lake()))
+    rebuild_set(training_set, folder / "data.parquet", create_local_join(platform.lake()))
     return folder / "data.parquet"
 
 
@@ -191,7 +197,7 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
         path = platform.artifacts().path(version.digest)
         return load_package(path, version.digest).plan
     except (NotFound, DamagedData):
-        library = load_library(import_folders(file)[1], platform.known_views())
+        library = load_library(find_import_roots(file)[1], platform.all_view_versions())
         plan = resolve(platform.with_table_schemas(library), version.service)
     fingerprints = {view_plan.role: view_plan.view.fingerprint for view_plan in plan.views}
     changed_views = [
@@ -223,7 +229,11 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
-        with trust_probes(version.framework != "python"), rebuild_mode():
+        with (
+            trust_probes(version.framework != "python"),
+            reuse_fallback_reason(_fallback_reason(platform, version)),
+            rebuild_mode(),
+        ):
             outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
         if package.digest != version.digest:
@@ -239,10 +249,21 @@ def rebuild(platform: Platform, version: ModelVersion, advance: ProgressCallback
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
 
 
+def _fallback_reason(platform: Platform, version: ModelVersion) -> str:
+    """Returns the stored reason that a version's estimator was not converted, or ""."""
+    if version.framework != "python":
+        return ""
+    try:
+        package = load_package(platform.artifacts().path(version.digest), version.digest)
+    except (NotFound, DamagedData):
+        return ""
+    return str(read_metadata(package.path / FILES["python"]).get("why", ""))
+
+
 def _digest_mismatch_error(
     platform: Platform, version: ModelVersion, new_package: Package
 ) -> DamagedData:
-    recorded_env, current_env = version.lineage.environment, environment()
+    recorded_env, current_env = version.lineage.environment, library_versions()
     # Ignore libraries that were not recorded, since their earlier versions are unknown.
     env_changes = [
         f"{name} {recorded_env[name]} → {current_env.get(name, 'missing')}"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import orjson
 
-from tondo.app.catalog.model_versions import find_version, main_metrics
+from tondo.app.catalog.model_versions import find_version, overall_test_metrics
 from tondo.app.catalog.production import gate_block_reason
 from tondo.app.catalog.run_status import has_active_run
 from tondo.app.catalog.specs import CHAMPION
@@ -48,10 +48,10 @@ if TYPE_CHECKING:
     from tondo.training.package import Package
 
 _TIME_FIELDS = frozenset({"created", "expires"})
-_NEWEST_FIRST = _TIME_FIELDS | {"version"}
+_DESCENDING_FIELDS = _TIME_FIELDS | {"version"}
 
 
-def versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
+def list_versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
     """Lists model versions by family and number, optionally for one family."""
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
@@ -187,7 +187,7 @@ def write_evaluation_page(
     return write_page(out, platform.artifacts().path(version.evaluation), version, costs)
 
 
-def compare(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric]:
+def compare_metrics(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric]:
     """Returns the metrics of two versions side by side."""
     keys = [(m.name, m.split, m.segment) for version in (left, right) for m in version.metrics]
     rows: list[ComparedModelMetric] = []
@@ -242,7 +242,7 @@ def move_alias(
     return {**alias_move, "remarks": [warning]} if warning else alias_move
 
 
-def label(
+def update_labels(
     platform: Platform, reference: str, labels: Mapping[str, str | None], who: str
 ) -> ModelLabels:
     """Updates a version's labels and returns the full set. A value of None removes the label."""
@@ -334,7 +334,7 @@ def search(
             for field_name, operator, operand in parsed_conditions
         ),
         sort_key,
-        descending=sort_key in HIGHER_IS_BETTER | _NEWEST_FIRST,
+        descending=sort_key in HIGHER_IS_BETTER | _DESCENDING_FIELDS,
         limit=limit,
         after=cursor,
     )
@@ -343,14 +343,14 @@ def search(
         return [
             {
                 **row,
-                "metrics": main_metrics(operand),
+                "metrics": overall_test_metrics(operand),
                 "parameters": dict(operand.lineage.parameters),
             }
             for row, operand in zip(rows(gallery, versions), versions, strict=True)
         ]
 
 
-def lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
+def version_lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
     """Returns a version's inputs and the versions derived from it."""
     parents = [f"{version.family}:{number}" for number in version.lineage.parents]
     sources: ModelSources = {**_provenance(version.lineage), "parents": parents}

@@ -14,12 +14,12 @@ from tondo.app.catalog.resources import (
 )
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 
-_SUFFIX = ".served"
+_DEFAULT_MONITOR_SUFFIX = ".served"
 
 
 def default_monitor_name(deployment: str) -> str:
     """Returns the name of a deployment's default monitor."""
-    return f"{deployment}{_SUFFIX}"
+    return f"{deployment}{_DEFAULT_MONITOR_SUFFIX}"
 
 
 def plan_monitor_changes(

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from tondo.app.monitoring.results.quality import ModelHealthFinding
-from tondo.app.slo.policy.service_levels import FROZEN_TIERS
+from tondo.app.slo.policy.service_levels import ROLLOUT_FREEZE_TIERS
 from tondo.features.durations import DAY
 from tondo.training.gallery import ModelVersion
 
@@ -45,7 +45,7 @@ class HealthFinding:
         return {"about": self.about, "good": self.is_good, "what": self.what, "hint": self.hint}
 
 
-def score(findings: Sequence[HealthFinding]) -> float:
+def health_score(findings: Sequence[HealthFinding]) -> float:
     """Returns the fraction of checks that passed."""
     return round(sum(finding.is_good for finding in findings) / len(findings), 2)
 
@@ -123,7 +123,7 @@ def assess_deployment(
         budget_left = max(1 - facts.spent, 0.0)
         text = f"{budget_left:.0%} of the error budget is left"
         yield HealthFinding("promise", budget_left > 0, text, "Run tondo slo.")
-    if facts.tier in FROZEN_TIERS:
+    if facts.tier in ROLLOUT_FREEZE_TIERS:
         safeguards = {"rollout": facts.has_rollout, "fallback": facts.has_fallback}
         missing_safeguards = " and no ".join(
             name for name, is_set in safeguards.items() if not is_set

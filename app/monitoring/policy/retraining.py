@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tondo.features.durations import DAY, HOUR, days
 
-WATCHING, ACTED, WAITED = "Watching", "Acted", "Waited"
+WATCHING, ACTED_CONDITION, WAITED_CONDITION = "Watching", "Acted", "Waited"
 """A rule's phase, and the conditions that record its last action and last skipped action."""
 
 
@@ -50,34 +50,38 @@ class Retrain:
 
 
 @dataclass(frozen=True, slots=True)
-class Hold:
+class KeepModel:
     """A decision to keep the current model, and optionally to send an alert."""
 
     why: str
     alert: bool = False
 
 
-Decision = Retrain | Hold
+RetrainingDecision = Retrain | KeepModel
 
 
-def decide(
+def decide_retraining(
     evidence: DriftEvidence, history: Sequence[int], policy: RetrainingPolicy, now: int
-) -> Decision:
+) -> RetrainingDecision:
     """Decides whether to retrain. ``history`` lists the start times of past runs (UTC µs)."""
     if evidence.stale:
         reason = "retraining was skipped because any drift may be caused by missing data"
-        return Hold(f"no fresh events from {', '.join(evidence.stale)}: {reason}")
+        return KeepModel(f"no fresh events from {', '.join(evidence.stale)}: {reason}")
     if not evidence.compared:
-        return Hold("cannot check for drift: too few rows in the window")
+        return KeepModel("cannot check for drift: too few rows in the window")
     if not evidence.drifted:
-        return Hold(f"none of {evidence.compared} columns drifted")
+        return KeepModel(f"none of {evidence.compared} columns drifted")
     suffix = f" and {len(evidence.drifted) - 3} more" if len(evidence.drifted) > 3 else ""
     names = f"{', '.join(evidence.drifted[:3])}{suffix}"
     drift_summary = f"{len(evidence.drifted)} of {evidence.compared} columns drifted ({names})"
     if evidence.share < policy.min_share:
-        return Hold(f"{drift_summary}, below the policy's threshold of {policy.min_share:.0%}")
+        return KeepModel(f"{drift_summary}, below the policy's threshold of {policy.min_share:.0%}")
     limit_reason = rate_limit_reason(history, policy, now)
-    return Hold(f"{drift_summary}, but {limit_reason}") if limit_reason else Retrain(drift_summary)
+    return (
+        KeepModel(f"{drift_summary}, but {limit_reason}")
+        if limit_reason
+        else Retrain(drift_summary)
+    )
 
 
 def rate_limit_reason(history: Sequence[int], policy: RetrainingPolicy, now: int) -> str:

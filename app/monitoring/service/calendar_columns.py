@@ -11,7 +11,7 @@ from tondo.features.definitions.plan import RequestPlan, ServicePlan
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.language.expressions import Call, uses_query_time, walk
 
-_CYCLES = {
+_CYCLE_LENGTHS = {
     "second": MINUTE,
     "minute": HOUR,
     "hour": DAY,
@@ -44,11 +44,11 @@ def _cycle_lengths(request: RequestPlan) -> dict[str, float]:
         if any(request.schema.get(input_name) != "time" for input_name in fields):
             continue
         lengths = [
-            _CYCLES[node.op]
+            _CYCLE_LENGTHS[node.op]
             for node in walk(expr)
-            if isinstance(node, Call) and node.op in _CYCLES
+            if isinstance(node, Call) and node.op in _CYCLE_LENGTHS
             # The month or year of a field, such as a date of birth, does not follow the clock.
-            if uses_query_time(node) or _CYCLES[node.op] <= _CYCLES["weekday"]
+            if uses_query_time(node) or _CYCLE_LENGTHS[node.op] <= _CYCLE_LENGTHS["weekday"]
         ]
         lengths += [cycles[input_name] for input_name in inputs if input_name in cycles]
         if lengths and not (fields and uses_query_time(expr)):

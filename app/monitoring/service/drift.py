@@ -22,28 +22,28 @@ from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import (
-    Decision,
     DriftEvidence,
-    Hold,
+    KeepModel,
     Retrain,
+    RetrainingDecision,
     RetrainingPolicy,
-    decide,
+    decide_retraining,
 )
 from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck, DriftOmissions
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.freshness import Freshness, check_freshness
-from tondo.app.monitoring.service.indirect_texts import (
+from tondo.app.monitoring.service.indirect_strings import (
     compare_string_columns,
     indirect_string_columns,
 )
 from tondo.app.monitoring.service.input_ledger import InputHistograms
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
-from tondo.app.monitoring.service.served_rows import input_histograms, served_rows
-from tondo.app.monitoring.service.watched_version import watched_version
+from tondo.app.monitoring.service.served_rows import input_histograms, read_served_rows
+from tondo.app.monitoring.service.watched_version import resolve_monitored_version
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import to_micros_array
 from tondo.features.errors import DamagedData
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
@@ -58,19 +58,19 @@ from tondo.serving.monitoring import (
 )
 from tondo.serving.monitoring import check as compare
 from tondo.serving.monitoring.input_counts import (
-    SCORE,
+    SCORE_COLUMN,
     histogram_from_counts,
     reference_histogram,
     score_name,
 )
 from tondo.training.package import Package, load_package
-from tondo.training.package.baseline import binned_values
-from tondo.training.package.columns import text_outputs
+from tondo.training.package.baseline import values_for_binning
+from tondo.training.package.columns import string_output_categories
 from tondo.training.package.scoring import score_table
 
-_MAX_NAMES = 10
+_MAX_LISTED_NAMES = 10
 """The maximum number of drifted columns, and of segments per column, listed in a summary."""
-Window = tuple[int, int]
+DriftWindow = tuple[int, int]
 """A half-open interval [start, end) in UTC µs."""
 
 
@@ -86,7 +86,7 @@ class DriftResult:
     monitor: str
     family: str
     version: int
-    window: Window
+    window: DriftWindow
     rows: int
     report: DriftReport
     freshness: tuple[Freshness, ...] = ()
@@ -173,12 +173,12 @@ class DriftResult:
 
 
 def _join_names(names: Sequence[str]) -> str:
-    suffix = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-    return ", ".join(names[:_MAX_NAMES]) + suffix
+    suffix = f" and {len(names) - _MAX_LISTED_NAMES} more" if len(names) > _MAX_LISTED_NAMES else ""
+    return ", ".join(names[:_MAX_LISTED_NAMES]) + suffix
 
 
 def check_drift(
-    platform: Platform, monitor: str, window: Window, on_progress: ProgressCallback
+    platform: Platform, monitor: str, window: DriftWindow, on_progress: ProgressCallback
 ) -> DriftResult:
     """Compares a window's features and scores with the monitored version's training data.
 
@@ -188,7 +188,7 @@ def check_drift(
         resource = catalog.get("Monitor", monitor).resource
         spec = MonitorSpec.model_validate(resource.spec)
         with platform.gallery() as gallery:
-            version, remarks = watched_version(catalog, gallery, resource)
+            version, remarks = resolve_monitored_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     on_progress("read", 0, 2)
     string_columns = [
@@ -217,7 +217,7 @@ def check_drift(
             folder, set_id = platform.home.training_sets, version.lineage.training_set
             training_rows = reference_rows(folder, set_id, _column_name(spec.segment))
         calendar_features = _skipped_calendar_columns(
-            package, spec, int(np.ptp(micros(table[time_column]))) if rows else 0
+            package, spec, int(np.ptp(to_micros_array(table[time_column]))) if rows else 0
         )
         report = compare_rows(package, table, spec, training_rows, calendar_features)
     freshness: tuple[Freshness, ...] = ()
@@ -308,12 +308,12 @@ def compare_rows(
         cause = re.search(r" \(caused by [^()]*\)$", error.what)
         failure = f"the model fails for some rows{cause[0] if cause else ''}"
         return replace(report, score_failure=failure)
-    categories = text_outputs(package.manifest.columns)
+    categories = string_output_categories(package.manifest.columns)
     window_histograms = {
         name: bins.count(
             scores[name]
             if name in scores
-            else binned_values(rows, name, categories.get(name), bins.has_texts)
+            else values_for_binning(rows, name, categories.get(name), bins.has_texts)
         )
         for name, bins in reference.items()
     }
@@ -343,7 +343,7 @@ def _reference_histograms(
 
 
 def _is_monitored(name: str, spec: MonitorSpec) -> bool:
-    return any(_matches(name, _column_name(pattern)) for pattern in spec.columns)
+    return any(_matches_pattern(name, _column_name(pattern)) for pattern in spec.columns)
 
 
 def _drift_policy(spec: MonitorSpec) -> DriftPolicy:
@@ -365,16 +365,16 @@ def select_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
     names = list(columns)
     patterns = sorted({_column_name(pattern) for pattern in patterns})
     for pattern in patterns:
-        if not any(_matches(name, pattern) for name in names):
+        if not any(_matches_pattern(name, pattern) for name in names):
             raise BadInput(
                 f"cannot monitor {pattern!r}: expected a numeric feature "
                 "or a string feature that the model reads",
                 did_you_mean(pattern, names, "columns"),
             )
-    return [name for name in names if any(_matches(name, pattern) for pattern in patterns)]
+    return [name for name in names if any(_matches_pattern(name, pattern) for pattern in patterns)]
 
 
-def _matches(name: str, pattern: str) -> bool:
+def _matches_pattern(name: str, pattern: str) -> bool:
     """Returns whether a column name matches a pattern.
 
     A pattern that matches a list column also matches each of its elements.
@@ -406,7 +406,7 @@ def rules_for_monitor(
     return rules
 
 
-def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Decision]:
+def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, RetrainingDecision]:
     """Evaluates the monitor's rules on a drift result and returns the decisions by rule name."""
     with platform.catalog() as catalog:
         labeled_kinds = ("Deployment", "ModelFamily", "Monitor", "Project")
@@ -421,14 +421,16 @@ def evaluate_rules(platform: Platform, result: DriftResult) -> dict[str, Decisio
     is_retraining = any(isinstance(rule_decision, Retrain) for rule_decision in decisions.values())
     quota_error = TrainingQuotas(platform).over(result.family) if is_retraining else ""
     return {
-        name: Hold(f"{rule_decision.why}; but {quota_error}")
+        name: KeepModel(f"{rule_decision.why}; but {quota_error}")
         if quota_error and isinstance(rule_decision, Retrain)
         else rule_decision
         for name, rule_decision in decisions.items()
     }
 
 
-def apply_rule(rule: RuleSpec, result: DriftResult, history: Sequence[int], now: int) -> Decision:
+def apply_rule(
+    rule: RuleSpec, result: DriftResult, history: Sequence[int], now: int
+) -> RetrainingDecision:
     """Evaluates a rule. ``history`` lists the start times (UTC µs) of the rule's past runs."""
     policy = RetrainingPolicy(
         min_share=rule.min_share,
@@ -436,17 +438,17 @@ def apply_rule(rule: RuleSpec, result: DriftResult, history: Sequence[int], now:
         budget=rule.budget,
         window=rule.budget_window,
     )
-    decision = decide(result.evidence, history, policy, now)
+    decision = decide_retraining(result.evidence, history, policy, now)
     if rule.then == "alert" and result.evidence.stale:
-        return Hold(decision.why, alert=not rule.dry_run)
+        return KeepModel(decision.why, alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.then != "retrain":
-        return Hold(f"{decision.why}; the rule is alert-only", alert=not rule.dry_run)
+        return KeepModel(f"{decision.why}; the rule is alert-only", alert=not rule.dry_run)
     if isinstance(decision, Retrain) and rule.dry_run:
-        return Hold(f"{decision.why}; training was skipped (dry run)")
+        return KeepModel(f"{decision.why}; training was skipped (dry run)")
     return decision
 
 
-def run_reason(rule: str, decision: Decision) -> str:
+def run_reason(rule: str, decision: RetrainingDecision) -> str:
     """Returns the reason to record for a rule-triggered training run."""
     return f"Rule/{rule}: {decision.why}"
 
@@ -459,11 +461,11 @@ def run_start_times(stored_resources: Iterable[StoredResource], rule: str) -> li
 
 
 def _read_window(
-    platform: Platform, package: Package, version: int, spec: MonitorSpec, window: Window
+    platform: Platform, package: Package, version: int, spec: MonitorSpec, window: DriftWindow
 ) -> tuple[pa.Table, str]:
     """Returns a window's served or labeled feature rows, and the timestamp column's name."""
     if spec.rows == "served":
-        return served_rows(platform.lake(), package, version, window), "at"
+        return read_served_rows(platform.lake(), package, version, window), "at"
     from tondo.training.spine import build_spine, spine_columns, spine_table
 
     model, lake = load_project_model(platform, model_file(platform, spec.family)), platform.lake()
@@ -484,7 +486,7 @@ def _score_rows(package: Package, rows: pa.Table) -> dict[str, Any]:
 
 
 def _is_score(name: str) -> bool:
-    return name.partition("[")[0] == SCORE
+    return name.partition("[")[0] == SCORE_COLUMN
 
 
 def _to_column_drift(feature: FeatureDrift) -> ColumnDrift:

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import events_of
+from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
 
 
@@ -40,7 +40,7 @@ def check_freshness(
     latest_arrivals: dict[str, int | None] = {}
     for source in sources:
         if source.name not in latest_arrivals:
-            column, events = source.available_at, events_of(source, lake)
+            column, events = source.available_at, open_event_table(source, lake)
             time_filters = (Condition(column, ">=", as_of - max_age), Condition(column, "<", as_of))
             times = events.scan(events.latest(), [column], time_filters).column(column)
             latest_arrivals[source.name] = pc.max(times.cast(pa.int64())).as_py()

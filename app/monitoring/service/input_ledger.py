@@ -15,9 +15,13 @@ from tondo.app.installation.small_database import transaction
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.monitoring.input_counts import Counts, NamedCounts
 
-_MIN_SPANS = 3
+_MIN_BUCKETS = 3
 """The minimum number of time buckets per query, which limits rounding error at the edges."""
-_SPANS = ((5 * MINUTE, _MIN_SPANS * HOUR), (HOUR, _MIN_SPANS * DAY), (DAY, 90 * DAY))
+_BUCKET_RETENTIONS = (
+    (5 * MINUTE, _MIN_BUCKETS * HOUR),
+    (HOUR, _MIN_BUCKETS * DAY),
+    (DAY, 90 * DAY),
+)
 """The (bucket length, retention) of each time resolution, in µs.
 
 Each resolution is retained until the next coarser one can cover the same period.
@@ -71,7 +75,7 @@ class InputLedger:
             db.execute("BEGIN IMMEDIATE")  # make the read-modify-write atomic
             for digest, (names, counts) in merged_counts.items():
                 _sync_columns(db, digest, names)
-                for bucket_size, _ in _SPANS:
+                for bucket_size, _ in _BUCKET_RETENTIONS:
                     bucket_key, total = (
                         (digest, bucket_size, now // bucket_size * bucket_size),
                         counts,
@@ -92,9 +96,14 @@ class InputLedger:
         coarse.
         """
         bucket_size = next(
-            (bucket_size for bucket_size, retention in _SPANS if start >= now - retention), DAY
+            (
+                bucket_size
+                for bucket_size, retention in _BUCKET_RETENTIONS
+                if start >= now - retention
+            ),
+            DAY,
         )
-        if end - start < _MIN_SPANS * bucket_size or not self.path.exists():
+        if end - start < _MIN_BUCKETS * bucket_size or not self.path.exists():
             return None
         with transaction(self.path, _SCHEMA) as db:
             columns = db.execute(_COLUMNS_QUERY, (digest, DAY)).fetchone()
@@ -126,7 +135,7 @@ class InputLedger:
                 buckets = db.execute(
                     f"{query} ORDER BY at", (digest, bucket_size, start)
                 ).fetchall()
-                if len(buckets) >= _MIN_SPANS:
+                if len(buckets) >= _MIN_BUCKETS:
                     break
         names = orjson.loads(columns[0]) if columns else []
         return [
@@ -151,7 +160,7 @@ def _sync_columns(db: sqlite3.Connection, digest: str, names: tuple[str, ...]) -
 def _delete_expired(db: sqlite3.Connection, now: int) -> None:
     """Deletes expired time buckets, and the column lists of models with no remaining data."""
     clause = "FROM spans WHERE length = ? AND at < ?"
-    for bucket_size, retention in _SPANS:
+    for bucket_size, retention in _BUCKET_RETENTIONS:
         digests = db.execute(
             f"SELECT DISTINCT digest {clause}", (bucket_size, now - retention)
         ).fetchall()

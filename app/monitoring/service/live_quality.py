@@ -28,20 +28,20 @@ from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.join import local_join
+from tondo.features.offline.join import create_local_join
 from tondo.features.offline.labels import Label, label_plan
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
-from tondo.features.online.consistency import AT
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel, Spine
 from tondo.training.dataset import label_values
-from tondo.training.metrics import Outcomes, measure
-from tondo.training.package.answer import PREDICTION, SINGLE, Answer
+from tondo.training.metrics import Outcomes, compute_metrics
+from tondo.training.package.answer import PREDICTION, SCALAR_KINDS, Answer
 from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
-_ROW, _LABEL = "__row", "__outcome"
+_ROW_COLUMN, _LABEL_COLUMN = "__row", "__outcome"
 _UNMEASURABLE_REMARK = (
     "the version's output type does not match the model file's labels, or its package is missing"
 )
@@ -113,8 +113,8 @@ def _join_labels(
     """Returns each log row's label, encoded as for training, or null if it is unknown."""
     spine, rows = model.spine, spine_from_log(log, plan)
     if spine.served:
-        rows = pa.table({spine.served: request_ids(log), AT: log.column("at")})
-    rows = rows.append_column(_ROW, pa.array(np.arange(log.num_rows)))
+        rows = pa.table({spine.served: request_ids(log), REQUEST_TIME_COLUMN: log.column("at")})
+    rows = rows.append_column(_ROW_COLUMN, pa.array(np.arange(log.num_rows)))
     source = with_table_schema(_label_source(spine), lake)
     fields = (*plan.key_columns, *plan.request_columns)
     # Float fields, such as a distance, cannot be join keys.
@@ -125,7 +125,7 @@ def _join_labels(
             f"{spine.place} has no column that can be joined to predictions",
             "Set served= in the model's spine to the request ID column.",
         )
-    names = {name: f"{_LABEL}{name}" for name in spine.labels()}
+    names = {name: f"{_LABEL_COLUMN}{name}" for name in spine.labels()}
     with tempfile.TemporaryDirectory() as folder:
         for name, value in spine.labels().items():
             path = Path(folder) / f"{len(rows.column_names)}.parquet"
@@ -138,9 +138,9 @@ def _join_labels(
                 names[name],
                 spine.where,
             )
-            local_join(lake)(label_plan(label), rows, path, time_column=AT)
+            create_local_join(lake)(label_plan(label), rows, path, time_column=REQUEST_TIME_COLUMN)
             rows = pq.read_table(path)
-    rows = rows.sort_by(_ROW).combine_chunks()
+    rows = rows.sort_by(_ROW_COLUMN).combine_chunks()
     return label_column(model, {name: rows.column(column) for name, column in names.items()})
 
 
@@ -186,7 +186,7 @@ def _output_type(platform: Platform, model: CanvasModel, version: int) -> Answer
     if package is not None:
         output_type = package.manifest.answer
         return output_type if output_type.kind == model.answer_kind != "retrieval" else None
-    return Answer(model.answer_kind) if model.answer_kind in SINGLE else None
+    return Answer(model.answer_kind) if model.answer_kind in SCALAR_KINDS else None
 
 
 def _calibration_error(platform: Platform, family: str, version: int) -> float:
@@ -217,7 +217,7 @@ def _measure_versions(
         labeled_indices = pa.array(np.flatnonzero(mask & has_label))
         metrics, expected_values = dict[str, float | None](), dict[str, float | None]()
         if output_type is not None and len(labeled_indices):
-            metrics = measure(
+            metrics = compute_metrics(
                 _to_outcomes(log.take(labeled_indices), labels.take(labeled_indices), output_type),
                 output_type,
             )

@@ -15,11 +15,11 @@ from tondo.app.monitoring.policy.model_health import (
     DeploymentFacts,
     assess_deployment,
     assess_version,
-    score,
+    health_score,
 )
 from tondo.app.monitoring.results.quality import ModelHealth
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.slo.policy.service_levels import WINDOW, SloCounts, budget_usage
+from tondo.app.slo.policy.service_levels import SLO_WINDOW, SloCounts, budget_usage
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.offline.training_set import RECORD_FILE
 from tondo.training.gallery import ModelVersion
@@ -42,7 +42,7 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
         facts_by_family = _deployment_facts(platform.home, resources, monitor_phases, now)
         for name in [family] if family else gallery.families():
             version = find_version(gallery, name)
-            owner = _owner(resources, version)
+            owner = _find_owner(resources, version)
             record_path = platform.home.training_sets / version.lineage.training_set / RECORD_FILE
             is_rebuildable = bool(version.lineage.training_set) and record_path.exists()
             gate_failure = gate_block_reason(catalog, gallery, version)
@@ -50,11 +50,11 @@ def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
             if facts := facts_by_family.get(name):
                 findings += assess_deployment(facts, name, version.service, now)
             data = [finding.data() for finding in findings]
-            rows.append({"model": version.name, "health": score(findings), "findings": data})
+            rows.append({"model": version.name, "health": health_score(findings), "findings": data})
     return sorted(rows, key=lambda row: (row["health"], row["model"]))
 
 
-def _owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:
+def _find_owner(resources: Mapping[str, Resource], version: ModelVersion) -> str:
     family = resources.get(f"ModelFamily/{version.family}")
     project = resources.get(f"Project/{family.project}") if family else None
     owners = (
@@ -72,7 +72,7 @@ def _deployment_facts(
     now: int,
 ) -> dict[str, DeploymentFacts]:
     """Returns each deployment's safeguards and monitoring results, by family."""
-    counts = SloLedger(home.levels).recent_counts(WINDOW, now)
+    counts = SloLedger(home.levels).recent_counts(SLO_WINDOW, now)
     projects, facts = project_specs(resources.values()), dict[str, DeploymentFacts]()
     for model, (resource, spec) in deployed_models(resources.values()).items():
         project, family = projects[resource.project], resources.get(f"ModelFamily/{spec.family}")

@@ -15,8 +15,8 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
 from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.retries import backoff
-from tondo.app.slo.policy.service_levels import WINDOW
+from tondo.app.retries import backoff_delay
+from tondo.app.slo.policy.service_levels import SLO_WINDOW
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, MINUTE
 
@@ -43,7 +43,7 @@ class PeriodicChecks:
         if changes := plan_monitor_changes(resources, self.catalog.list("Monitor")):
             self.catalog.write(changes, _ACTOR)
         now = self.platform.clock.now()
-        request_counts = SloLedger(self.platform.home.levels).recent_counts(WINDOW, now)
+        request_counts = SloLedger(self.platform.home.levels).recent_counts(SLO_WINDOW, now)
         active_deployments = {
             deployment.name
             for model, deployment in served_models(resources).items()
@@ -70,7 +70,7 @@ class PeriodicChecks:
         return True
 
 
-def failed_attempts(home: Home, service: str) -> int:
+def count_failed_attempts(home: Home, service: str) -> int:
     """Counts a feature service's consecutive failed consistency checks.
 
     The latest attempt is excluded, because it may still be running.
@@ -82,7 +82,7 @@ def _next_check_time(home: Home, service: str, deployed_at: int) -> int:
     """Returns when a service's next check is due (UTC µs), backing off after failures."""
     attempts, attempted_at = _read_attempts(home, service)
     if attempts:
-        return attempted_at + backoff(attempts - 1, _RETRY_DELAY, DAY)
+        return attempted_at + backoff_delay(attempts - 1, _RETRY_DELAY, DAY)
     last_check = latest_check(home, service)
     return (deployed_at if last_check is None else last_check["at"]) + DAY
 

@@ -13,14 +13,14 @@ from tondo.features.offline.training_set import load_training_set
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import Histogram
 from tondo.serving.monitoring.input_counts import reference_histogram
-from tondo.training.package.baseline import binned_values, bins_of, text_bins, with_codes
+from tondo.training.package.baseline import bins_of, text_bins, values_for_binning, with_codes
 from tondo.training.package.columns import input_values
 
 MAX_SEGMENTS = 50
 """The maximum number of segments. The segments with the most training rows are selected."""
 Histograms = Mapping[str, Histogram]
-Edges = tuple[float, ...]
-StringBins = tuple[tuple[str, ...], Edges]
+BinEdges = tuple[float, ...]
+StringBins = tuple[tuple[str, ...], BinEdges]
 """A string column's categories and the bin edges for their integer codes."""
 
 
@@ -68,7 +68,7 @@ def segment_histograms(
     windows = {
         name: {
             c: baselines[name][c].count(
-                binned_values(rows, c, string_bins[0] if string_bins else None, True)
+                values_for_binning(rows, c, string_bins[0] if string_bins else None, True)
             )
             for c, string_bins in columns.items()
         }

@@ -27,10 +27,10 @@ from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
-from tondo.features.offline.events import events_of
-from tondo.features.offline.join import columns_read, read_snapshots
-from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
-from tondo.features.offline.upkeep import MaintainedLake
+from tondo.features.offline.events import open_event_table
+from tondo.features.offline.join import columns_by_source, resolve_snapshots
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
+from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.online import consistency
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.rejoined import rejoin_events
@@ -39,7 +39,7 @@ from tondo.features.system.progress import ProgressCallback
 from tondo.serving.prediction_logs.records import fixed_columns
 
 
-def check(
+def check_consistency(
     platform: Platform, library: Library, service: str, advance: ProgressCallback
 ) -> ConsistencyCheck:
     """Compares a service's logged feature values with an offline recomputation.
@@ -47,7 +47,7 @@ def check(
     Uses the view definitions that the serving model was trained on. Raises NotFound if no
     predictions have been logged for the service.
     """
-    service = platform.called("FeatureService", service)
+    service = platform.resolve_name("FeatureService", service)
     plan, lake = resolve(library, service), platform.lake()
     advance("flushing the logs", 0, 3)
     flush_to_lake(platform, library)
@@ -72,7 +72,7 @@ def _rows_by_plan(
     platform: Platform, lake: MaintainedLake, plan: ServicePlan
 ) -> Iterator[tuple[ServicePlan, LoggedRows]]:
     """Groups logged rows by feature plan. Versions without a package use the current plan."""
-    plans = {plan.fingerprint: (plan, set[served_log.Version]())}
+    plans = {plan.fingerprint: (plan, set[served_log.FamilyVersion]())}
     with platform.gallery() as gallery:
         for version in served_log.served_versions(lake, plan.name):
             model_plans = served_log.load_version_plans(platform.artifacts(), gallery, version)
@@ -87,10 +87,10 @@ def _rows_by_plan(
 def _compare_with_offline(
     clock: Clock, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
 ) -> consistency.ConsistencyReport:
-    snapshots = read_snapshots(plan, lake)
+    snapshots = resolve_snapshots(plan, lake)
     sources = {
-        name: partial(events_of(source, lake).pieces, snapshots[source.table])
-        for name, (source, _) in columns_read(plan).items()
+        name: partial(open_event_table(source, lake).pieces, snapshots[source.table])
+        for name, (source, _) in columns_by_source(plan).items()
     }
     log_rows = consistency.comparable_rows(plan, lake, log_rows, clock.now())
     return consistency.check_in_chunks(plan, sources, log_rows, partial(rejoin_events, lake))
@@ -189,7 +189,7 @@ def get_prediction_record(
     entry = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
     states = zip(names, entry["states"], entry["substitutes"], strict=True)
-    offline_values = _recompute(platform, lake, row) if has_recomputed else {}
+    offline_values = _recompute_features(platform, lake, row) if has_recomputed else {}
     return {
         "request": request,
         "model": f"{entry['family']}:{entry['version']}",
@@ -213,7 +213,9 @@ def get_prediction_record(
     }
 
 
-def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, RecomputedFeature]:
+def _recompute_features(
+    platform: Platform, lake: Lake, row: pa.Table
+) -> dict[str, RecomputedFeature]:
     """Recomputes each feature from only the events that were online when it was served."""
     version = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
@@ -236,7 +238,7 @@ def _recompute(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Recom
     )
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
-        comparison = consistency.compare(
+        comparison = consistency.compare_column(
             output.column, log_rows, offline_values.column(output.column)
         )
         is_match = comparison.mismatches == 0 if comparison.rows else None
@@ -253,5 +255,7 @@ def _read_entity_events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.
         for column, value in zip(view.view.entity.keys, keys.values(), strict=True)
         if value is not None
     ]
-    events = events_of(source, lake)
-    return events.scan(events.latest(), [*view.source_columns, PARTITION, OFFSET], filters)
+    events = open_event_table(source, lake)
+    return events.scan(
+        events.latest(), [*view.source_columns, PARTITION_COLUMN, OFFSET_COLUMN], filters
+    )

@@ -7,20 +7,20 @@ from collections.abc import Sequence
 import pyarrow as pa
 
 from tondo.app.data.service.prediction_table import prediction_tables
-from tondo.app.data.service.served_log import NOT_SHADOW, sample_windows, spine_from_log
+from tondo.app.data.service.served_log import NON_SHADOW_FILTER, sample_windows, spine_from_log
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedger
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
-from tondo.features.offline.upkeep import MaintainedLake
-from tondo.features.online.consistency import AT
+from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package import Package
 
 
-def served_rows(
+def read_served_rows(
     lake: MaintainedLake, package: Package, version: int, window: tuple[int, int]
 ) -> pa.Table:
     """Returns the features, entity keys and request fields logged in a window (UTC µs).
@@ -38,7 +38,7 @@ def served_rows(
         )
     # Skip empty tables, which may belong to versions with an incompatible schema.
     rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
-    spine = spine_from_log(rows, plan).drop_columns([AT])
+    spine = spine_from_log(rows, plan).drop_columns([REQUEST_TIME_COLUMN])
     for name in spine.column_names:
         rows = rows.append_column(name, spine.column(name))
     return rows
@@ -60,7 +60,12 @@ def read_predictions(
         lake.scan(
             name,
             columns=columns,
-            where=[NOT_SHADOW, *where, Condition("at", ">=", start), Condition("at", "<", end)],
+            where=[
+                NON_SHADOW_FILTER,
+                *where,
+                Condition("at", ">=", start),
+                Condition("at", "<", end),
+            ],
         )
         for name in prediction_tables(lake, table_name(family))
         if set(columns) <= set(lake.describe(name).schema.names)
@@ -68,7 +73,7 @@ def read_predictions(
     ]
 
 
-def keep_inputs(platform: Platform) -> None:
+def collect_input_histograms(platform: Platform) -> None:
     """Collects the replicas' input histograms and stores them in the ledger.
 
     Raises Unavailable if any replica did not respond, after saving the other counts.
@@ -97,7 +102,7 @@ def input_histograms(
     (start, end), warning = window, ""
     ends_now = platform.clock.now() - end < MINUTE
     try:
-        keep_inputs(platform)
+        collect_input_histograms(platform)
     except Exception as error:  # fall back to the counts that are already stored
         warning = f"the latest requests may be missing: {error}"
     now = platform.clock.now()

@@ -14,7 +14,7 @@ from tondo.app.monitoring.policy.default_monitors import default_monitor_name
 from tondo.training.gallery import Gallery, ModelVersion
 
 
-def watched_version(
+def resolve_monitored_version(
     catalog: Catalog, gallery: Gallery, monitor: Resource
 ) -> tuple[ModelVersion, list[str]]:
     """Returns a monitor's baseline version, plus notes on deployments serving other versions.

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.definitions import build_library, refresh_nested_definitions
-from tondo.app.catalog.differences import changed_fields
-from tondo.app.catalog.history import earlier_generation
-from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.differences import diff_planned_changes
+from tondo.app.catalog.history import find_earlier_generation
+from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, resource_from_definition
 from tondo.app.catalog.results import (
     ChangeSet,
@@ -20,9 +20,9 @@ from tondo.app.catalog.results import (
 )
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.client import Control, control
-from tondo.app.control.others_changes import plan_against_catalog
-from tondo.app.control.service import apply_arguments
-from tondo.app.control.warnings.units import UnitCheck
+from tondo.app.control.concurrent_changes import plan_against_catalog
+from tondo.app.control.service import build_apply_arguments
+from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -31,8 +31,8 @@ from tondo.app.projects.results import ProjectDiff
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings
 from tondo.app.projects.service.loading.paths import check_against_tables, load_path
-from tondo.app.projects.service.references import unknown_references
-from tondo.app.projects.service.unmatched_names import unmatched_names
+from tondo.app.projects.service.references import unknown_reference_warnings
+from tondo.app.projects.service.unmatched_names import unmatched_name_warnings
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -58,7 +58,7 @@ class PlannedChange:
         """Returns a field-level diff for each changed resource."""
         with self.platform.catalog() as catalog:
             current_resources = [stored.resource for stored in catalog.list()]
-        return changed_fields(self.planned["changes"], current_resources, self.resources)
+        return diff_planned_changes(self.planned["changes"], current_resources, self.resources)
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
         """Updates the catalog and adds new source columns to their tables.
@@ -99,10 +99,12 @@ class PlannedChange:
         This lets two teams apply the same template at the same time.
         """
         with self.platform.catalog() as catalog:
-            resources = with_own_names(self.resources, catalog.resources(), self.platform.identity)
+            resources = assign_stored_names(
+                self.resources, catalog.resources(), self.platform.identity
+            )
         if {each.address for each in resources} == {each.address for each in self.resources}:
             return None
-        arguments = {**self.arguments, **apply_arguments(resources, self.arguments["whole"])}
+        arguments = {**self.arguments, **build_apply_arguments(resources, self.arguments["whole"])}
         change_set = _plan_change(self.platform, self.commands, resources, arguments)
         return replace(change_set, why=self.why)
 
@@ -116,7 +118,9 @@ def open_change(
 ) -> Iterator[PlannedChange]:
     """Yields a plan for validated resources. It can be applied inside the ``with`` block."""
     with control(platform, lock_holder) as commands:
-        yield _plan_change(platform, commands, resources, apply_arguments(resources, full_projects))
+        yield _plan_change(
+            platform, commands, resources, build_apply_arguments(resources, full_projects)
+        )
 
 
 @contextmanager
@@ -126,12 +130,12 @@ def open_undo(
     """Yields an earlier generation's number and a plan that restores its spec."""
     with control(platform, lock_holder) as commands:
         with platform.catalog() as catalog:
-            target_generation, resource = earlier_generation(catalog, kind, name, generation)
+            target_generation, resource = find_earlier_generation(catalog, kind, name, generation)
             resources = refresh_nested_definitions(
                 resource, [stored.resource for stored in catalog.list()]
             )
-        check(platform, resources)
-        arguments = {**apply_arguments(resources, []), "is_undo": True}
+        validate_against_tables(platform, resources)
+        arguments = {**build_apply_arguments(resources, []), "is_undo": True}
         change_set = _plan_change(platform, commands, resources, arguments)
         yield (
             target_generation,
@@ -175,7 +179,10 @@ def _with_local_warnings(
     platform: Platform, resources: Sequence[Resource], change_set: ChangeSet
 ) -> ChangeSet:
     """Adds warnings that the control plane cannot compute: unknown names and missing history."""
-    warnings = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
+    warnings = [
+        *unknown_reference_warnings(platform, resources),
+        *unmatched_name_warnings(platform, resources),
+    ]
     warnings += _inferred_schema_warnings(platform, resources)
     return _with_warnings(with_history_notes(platform, resources, change_set), warnings)
 
@@ -192,7 +199,7 @@ def _inferred_schema_warnings(platform: Platform, resources: Sequence[Resource])
             library = Library()
             library.add(view)
             typed_view = platform.with_table_schemas(library).view(view.name)
-            yield from UnitCheck((), [resource_from_definition(typed_view)]).warnings()
+            yield from UnitChecker((), [resource_from_definition(typed_view)]).warnings()
 
 
 def plan_resources(
@@ -207,7 +214,7 @@ def diff_resources(
 ) -> ProjectDiff:
     """Compares ``resources`` with the catalog, field by field."""
     change_set, current_resources = _plan_locally(platform, resources, full_projects)
-    changes = changed_fields(change_set["changes"], current_resources, resources)
+    changes = diff_planned_changes(change_set["changes"], current_resources, resources)
     return {
         "changes": changes,
         "warnings": change_set["warnings"],
@@ -244,14 +251,14 @@ def _plan_locally(
 
 def preview_library(platform: Platform, path: Path) -> Library:
     """Loads a project's definitions with the names and schemas they would have once applied."""
-    resources = load_path(path, platform.known_views()).resources
+    resources = load_path(path, platform.all_view_versions()).resources
     with platform.catalog() as catalog:
-        qualified_resources = with_own_names(resources, catalog.resources())
+        qualified_resources = assign_stored_names(resources, catalog.resources())
         library = build_library(qualified_resources, catalog.replaced("FeatureView"))
     return platform.with_table_schemas(library)
 
 
-def check(platform: Platform, resources: Sequence[Resource]) -> None:
+def validate_against_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     """Validates resources against the lake's tables. Raises DefinitionError or Conflict."""
     check_new_tables(platform, resources)
     check_against_tables(resources, platform.with_table_schemas, platform.check_source)

@@ -64,7 +64,7 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
                 continue
             stored_family = catalog.find("ModelFamily", family)
             if not (
-                visibility.includes(stored_family.resource)
+                visibility.is_visible(stored_family.resource)
                 if stored_family
                 else visibility.is_complete
             ):
@@ -94,12 +94,14 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
 
 def _view_notes(platform: Platform, view: FeatureView) -> Iterator[str]:
     # Imported lazily so that plans without tables don't load the Parquet libraries.
-    from tondo.features.offline.column_history import missing_history
+    from tondo.features.offline.column_history import missing_history_remarks
     from tondo.features.offline.lake import with_table_schema
-    from tondo.features.offline.load_review import added_rows, review_facts
+    from tondo.features.offline.load_review import added_rows_reader, review_facts
 
     lake, table = platform.lake(), view.source.table
-    yield from missing_history(view, lake)
+    yield from missing_history_remarks(view, lake)
     if view.source.has_facts and (snapshot := lake.describe(table).snapshot):
         stored_source = with_table_schema(replace(view.source, schema=None), lake)
-        yield from review_facts(added_rows(lake, table, None, snapshot), stored_source, [view])
+        yield from review_facts(
+            added_rows_reader(lake, table, None, snapshot), stored_source, [view]
+        )

@@ -23,7 +23,7 @@ def leftover_warnings(
     addresses = {resource.address for resource in resources}
     leftovers: dict[str, list[Resource]] = defaultdict(list)
     for resource in filter(
-        Visibility(platform.identity, current_resources).includes, current_resources
+        Visibility(platform.identity, current_resources).is_visible, current_resources
     ):
         if resource.address not in addresses and (file := files.get(_file_id(resource))):
             leftovers[file].append(resource)

@@ -6,18 +6,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.kinds import KINDS
-from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.namespaces import GLOBAL_KINDS
-from tondo.app.catalog.reads import addresses_read, is_within
+from tondo.app.catalog.reads import input_addresses, is_under_any_root
 from tondo.app.catalog.resources import Resource, read_document
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
+from tondo.app.operations.change_permissions import ChangePermissions, required_role_for_kind
 from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
-from tondo.app.operations.reach import ChangePermissions, required_role_for_kind
 from tondo.app.projects.service.applying import PlannedChange
 from tondo.serving.errors import Forbidden
 
@@ -39,7 +39,9 @@ def resolve_resources(
     for project in {document.project for document in resources}:
         require_role(caller, Role.VIEWER, project)
     former_resources, resolved_resources = _former_resources(platform, caller), []
-    for resource in with_own_names(resources, current_resources.values(), caller, former_resources):
+    for resource in assign_stored_names(
+        resources, current_resources.values(), caller, former_resources
+    ):
         existing_resource = current_resources.get(resource.address)
         resolved_resources.append(
             replace(
@@ -49,7 +51,7 @@ def resolve_resources(
         )
         if existing_resource is not None:
             require_role(caller, Role.VIEWER, resource_project(existing_resource, {}))
-    if caller.may(Role.OPERATOR, EVERYWHERE):
+    if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return resolved_resources
     _check_external_locations(platform.settings, caller, resolved_resources)
     applied_resources = [*former_resources, *current_resources.values()]
@@ -60,7 +62,7 @@ def resolve_resources(
     )
     for resource in resolved_resources:
         for role, project in permissions.needs(resource):
-            is_read = project != EVERYWHERE or role is Role.VIEWER
+            is_read = project != ALL_PROJECTS or role is Role.VIEWER
             if is_read and not caller.may(Role.VIEWER, project):
                 raise Forbidden(
                     f"{resource.address} refers to a table or resource outside of your projects",
@@ -76,7 +78,7 @@ def _parse_document(document: Any, index: int) -> Resource:
 
 def _former_resources(platform: Platform, caller: Identity) -> list[Resource]:
     """Returns deleted and replaced resources, whose names stay reserved for their projects."""
-    if caller.may(Role.OWNER, EVERYWHERE):
+    if caller.may(Role.OWNER, ALL_PROJECTS):
         return []
     with platform.catalog() as catalog:
         kinds = (kind for kind in KINDS if kind not in GLOBAL_KINDS)
@@ -90,8 +92,8 @@ def _check_external_locations(
     allowed_prefixes = [
         prefix.strip() for prefix in settings.lake.outside.split(",") if prefix.strip()
     ]
-    for address in set[str]().union(*map(addresses_read, resources)):
-        if not is_within(address, allowed_prefixes):
+    for address in set[str]().union(*map(input_addresses, resources)):
+        if not is_under_any_root(address, allowed_prefixes):
             raise Forbidden(
                 f"{caller.name} does not have permission to read {address}",
                 "Ask an operator to apply it or to add the location to the lake.outside setting.",
@@ -104,7 +106,7 @@ def _resources_by_address(catalog: Catalog) -> dict[str, Resource]:
 
 def authorize_change(platform: Platform, caller: Identity, change: PlannedChange) -> None:
     """Raises Forbidden unless the caller has permission to make every change in the plan."""
-    if caller.may(Role.OPERATOR, EVERYWHERE):
+    if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return
     with platform.catalog() as catalog:
         current_resources = _resources_by_address(catalog)
@@ -132,6 +134,6 @@ def authorize_change(platform: Platform, caller: Identity, change: PlannedChange
             )
         elif item["kind"] == "ModelFamily" and item["name"] in families:
             # The new family would take over the versions already registered under this name.
-            require_role(caller, Role.OWNER, former_owners.get(address, EVERYWHERE))
+            require_role(caller, Role.OWNER, former_owners.get(address, ALL_PROJECTS))
         for role, project in permissions.needs(resources[address]) if address in resources else ():
             require_role(caller, role, project)

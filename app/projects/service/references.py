@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 
 from tondo.app.catalog.dependents import REFERENCE_FIELDS, reference_field, referenced_resource
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.version_facts import referenced_metrics
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -16,7 +16,7 @@ from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search
 
 
-def unknown_references(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+def unknown_reference_warnings(platform: Platform, resources: Sequence[Resource]) -> list[str]:
     """Returns a warning for each reference to a missing family, view, monitor or metric.
 
     These are not errors: a model can be trained or imported after its deployment is applied.
@@ -32,7 +32,7 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
         (resource, *reference)
         for resource in resources
         if (reference := referenced_resource(resource))
-        and not _exists(projects, resource, *reference)
+        and not _reference_exists(projects, resource, *reference)
     ]
     lines = [
         _reference_warning(projects, *reference) for reference in missing_references[:_MAX_WARNINGS]
@@ -49,9 +49,11 @@ _MAX_WARNINGS = 5
 _REFERENCED_KINDS = ("FeatureView", *{kind for kind, _ in REFERENCE_FIELDS.values()})
 
 
-def _exists(projects: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
+def _reference_exists(
+    projects: Mapping[str, str], resource: Resource, kind: str, name: str
+) -> bool:
     address = f"{kind}/{name}"
-    if is_pattern(name):
+    if is_glob_pattern(name):
         return any(fnmatchcase(each, address) for each in _addresses_in_scope(projects, resource))
     return address in projects
 
@@ -64,7 +66,7 @@ def _addresses_in_scope(projects: Mapping[str, str], resource: Resource) -> Iter
 def _reference_warning(
     projects: Mapping[str, str], resource: Resource, kind: str, name: str
 ) -> str:
-    is_scoped = is_pattern(name) and resource.project
+    is_scoped = is_glob_pattern(name) and resource.project
     addresses = _addresses_in_scope(projects, resource) if is_scoped else projects
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
     prefix = location_prefix(resource, "spec", reference_field(resource)[1])

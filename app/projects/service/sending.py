@@ -42,14 +42,14 @@ def pack_project(project: Path) -> Iterator[Path]:
         yield file
 
 
-def unpack(file: Path, folder: Path, project: str) -> None:
+def extract_project(file: Path, folder: Path, project: str) -> None:
     """Extracts a project archive into a new folder. Raises BadInput for an invalid archive.
 
     If the archive has no project file, one is created with the name ``project``.
     """
     folder.mkdir(parents=True)
     try:
-        _extract(file, folder)
+        _extract_archive(file, folder)
     except BaseException:
         shutil.rmtree(folder)
         raise
@@ -58,7 +58,7 @@ def unpack(file: Path, folder: Path, project: str) -> None:
         (folder / PROJECT_FILES[0]).write_text(yaml.safe_dump(document))
 
 
-def _extract(file: Path, folder: Path) -> None:
+def _extract_archive(file: Path, folder: Path) -> None:
     try:
         with tarfile.open(file) as archive:
             size = 0

@@ -8,28 +8,28 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.app.times import read_duration_or_zero
+from tondo.app.times import parse_duration_or_zero
 from tondo.features.durations import SECOND, Duration, duration
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
-from tondo.features.values.yaml_text import as_written, parse_unquoted, read_yaml_text
+from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text, unquoted_to_strings
 
 _STRING_SETTINGS = ("baselines", "without")
 """Settings whose values are always parsed as strings, even if they look like numbers."""
 _INTEGER_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 
 
-def read_settings(raw_values: Mapping[str, str]) -> dict[str, Any]:
+def parse_training_settings(raw_values: Mapping[str, str]) -> dict[str, Any]:
     """Parses values into numbers, booleans or strings. Raises BadInput for an invalid value."""
-    return {name: _read_setting(name, text) for name, text in raw_values.items()}
+    return {name: _parse_setting(name, text) for name, text in raw_values.items()}
 
 
-def _read_setting(name: str, text: str) -> Any:
+def _parse_setting(name: str, text: str) -> Any:
     try:
         value = read_yaml_text(text)
     except yaml.YAMLError as error:
         raise BadInput(f"invalid setting value: {error}", "Put the value in quotes.") from None
     if name in _STRING_SETTINGS:
-        return as_written(value)
+        return unquoted_to_strings(value)
     if not text.strip():
         raise BadInput(f"the setting {name} has no value", f"Use {name}=VALUE, or omit it.")
     value = parse_unquoted(value)
@@ -38,12 +38,12 @@ def _read_setting(name: str, text: str) -> Any:
             f"invalid setting {name}={text}: expected an integer",
             f"Use an integer, such as {name}=100.",
         )
-    return _read_half_life(value) if name == "half_life" and value else value
+    return _parse_half_life(value) if name == "half_life" and value else value
 
 
-def _read_half_life(value: Any) -> Any:
+def _parse_half_life(value: Any) -> Any:
     if isinstance(value, str):
-        return Duration(read_duration_or_zero(value))
+        return Duration(parse_duration_or_zero(value))
     if type(value) is int and (0 < value < SECOND or is_round_in_another_unit(value)):
         raise BadInput(
             f"half_life={value} has no unit, so it is read as microseconds ({duration(value)})",

@@ -19,7 +19,11 @@ from tondo.app.catalog.served_models import (
     services_by_family,
 )
 from tondo.app.catalog.specs import ProjectSpec
-from tondo.app.catalog.version_facts import example_facts, referenced_metrics, threshold_warnings
+from tondo.app.catalog.version_facts import (
+    example_variables,
+    referenced_metrics,
+    threshold_warnings,
+)
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.installation.compose import Platform
@@ -28,28 +32,31 @@ from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.definitions.sources import Source
 from tondo.features.values.naming import did_you_mean, short_name
 from tondo.training.gallery import read_reference
-from tondo.training.kinds import KINDS
+from tondo.training.kinds import OUTPUT_KINDS
 
-Field = tuple[str | int, ...]
+FieldPath = tuple[str | int, ...]
 _CHECKED_KINDS = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
 _FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "onnx", "python")
-_METRICS = sorted({metric for kind in KINDS.values() for metric in kind.metrics})
+_STANDARD_METRICS = sorted({metric for kind in OUTPUT_KINDS.values() for metric in kind.metrics})
 
 
-def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+def unmatched_name_warnings(platform: Platform, resources: Sequence[Resource]) -> list[str]:
     """Returns a warning, with its location, for each name that matches nothing.
 
     These are not errors, since the target may be added later. Raises DefinitionError for impossible
     conditions.
     """
-    candidates = [each for each in resources if each.kind in _CHECKED_KINDS and _has_names(each)]
+    candidates = [
+        each for each in resources if each.kind in _CHECKED_KINDS and _has_references(each)
+    ]
     if not candidates:
         return []
     with platform.catalog() as catalog, platform.gallery() as registry:
         current_resources, trained_families = catalog.resources(), set(registry.families())
     visibility = Visibility(platform.identity, current_resources)
     merged_resources = {
-        each.address: each for each in (*filter(visibility.includes, current_resources), *resources)
+        each.address: each
+        for each in (*filter(visibility.is_visible, current_resources), *resources)
     }
     tables = platform.tables() if visibility.is_complete else None
     checker = _NameChecker(
@@ -62,13 +69,13 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
     for resource in candidates:
         if resource.kind == "Chain":
             lines += check_chain(resource, checker.fields)
-        for field, problem in checker.problems(resource):
+        for field, problem in checker.find_problems(resource):
             prefix = location_prefix(resource, "spec", *field)
             lines.append(f"{prefix}{resource.address}: {problem}")
     return lines
 
 
-def _has_names(resource: Resource) -> bool:
+def _has_references(resource: Resource) -> bool:
     """Checks whether a resource contains references that require a catalog lookup."""
     spec = resource.spec
     if resource.kind == "Project":
@@ -80,12 +87,12 @@ def _has_names(resource: Resource) -> bool:
     return resource.kind != "Schedule" or bool(spec.get("upstream"))
 
 
-def _metrics_of(family: Resource) -> Sequence[str]:
+def _family_metrics(family: Resource) -> Sequence[str]:
     """Returns a family's standard metrics. Only multi-output specs state their output kind."""
-    if family.spec.get("answer") in KINDS:
-        return KINDS[family.spec["answer"]].metrics
-    kinds = (kind for kind in KINDS.values() if family.spec.get("metric") in kind.metrics)
-    return next((kind.metrics for kind in kinds), _METRICS)
+    if family.spec.get("answer") in OUTPUT_KINDS:
+        return OUTPUT_KINDS[family.spec["answer"]].metrics
+    kinds = (kind for kind in OUTPUT_KINDS.values() if family.spec.get("metric") in kind.metrics)
+    return next((kind.metrics for kind in kinds), _STANDARD_METRICS)
 
 
 def _has_retention(project: Resource) -> bool:
@@ -120,7 +127,7 @@ class _NameChecker:
                     fields[model] = {**plan.request_columns, **plan.key_columns}
         return fields
 
-    def problems(self, resource: Resource) -> Iterator[tuple[Field, str]]:
+    def find_problems(self, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
         """Yields a field path and a warning for each unknown name in a resource."""
         checks = {
             "Deployment": self._check_deployment,
@@ -136,17 +143,17 @@ class _NameChecker:
     def _names_of_kind(self, kind: str) -> list[str]:
         return [each.name for each in self.resources if each.kind == kind]
 
-    def _check_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_deployment(self, deployment: Resource) -> Iterator[tuple[FieldPath, str]]:
         """Warns if a probability model's fallback constant is outside [0, 1]."""
         family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
         specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
-        if any(spec.get("metric") in KINDS["probability"].metrics for spec in specs):
+        if any(spec.get("metric") in OUTPUT_KINDS["probability"].metrics for spec in specs):
             yield (
                 ("fallback",),
                 f"{family} predicts probabilities, but its fallback is {constant:g}.",
             )
 
-    def _check_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_project(self, project: Resource) -> Iterator[tuple[FieldPath, str]]:
         members = (each for each in self.resources if each.project == project.name)
         names = {short_name(each.name) for each in members}
         for pattern in project.spec.get("shared", ()):
@@ -157,19 +164,19 @@ class _NameChecker:
             hint = "Use keep_predictions for prediction logs, and keep= in sources."
             yield ("retention",), f"retention has no effect. {hint}"
 
-    def _check_quota(self, quota: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_quota(self, quota: Resource) -> Iterator[tuple[FieldPath, str]]:
         pattern, projects = quota.spec["given"], self._names_of_kind("Project")
         if pattern != "*" and not any(fnmatchcase(name, pattern) for name in projects):
             hint = did_you_mean(pattern, projects, "projects")
             yield ("given",), f"{pattern!r} matches no project yet. {hint}"
 
-    def _check_schedule(self, schedule: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_schedule(self, schedule: Resource) -> Iterator[tuple[FieldPath, str]]:
         for family, _ in map(read_reference, schedule.spec["upstream"]):
             if family not in self.families:
                 hint = did_you_mean(family, self.families, "models")
                 yield ("upstream",), f"upstream model {family!r} not found. {hint}"
 
-    def _check_rule(self, rule: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_rule(self, rule: Resource) -> Iterator[tuple[FieldPath, str]]:
         labels = set(rule.spec["labels"].items())
         scopes = family_scopes(self.resources).values()
         if labels and not any(labels <= scope.labels for scope in scopes):
@@ -188,9 +195,11 @@ class _NameChecker:
         """Warns about standard metrics that do not apply to any model the rule matches."""
         pattern = rule.spec["given"]
         families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
-        metrics = sorted({metric for family in families for metric in _metrics_of(family)})
+        metrics = sorted({metric for family in families for metric in _family_metrics(family)})
         for name in (
-            sorted(referenced_metrics(rule.spec["only_if"]) & {*_METRICS}) if metrics else ()
+            sorted(referenced_metrics(rule.spec["only_if"]) & {*_STANDARD_METRICS})
+            if metrics
+            else ()
         ):
             if name not in metrics:
                 yield f"model {pattern} is evaluated with {', '.join(metrics)}, not {name}."
@@ -200,18 +209,22 @@ class _NameChecker:
         values["owner"] = {each.owner for each in self.resources}
         choices = values | {f"champion.{name}": options for name, options in values.items()}
         try:
-            evaluate(condition, example_facts(), choices)
+            evaluate(condition, example_variables(), choices)
         except BadInput as error:
             yield f"{error.what}. {error.hint}"
         yield from threshold_warnings(condition)
         # Once there are versions, their metrics are checked. Models may add metrics of their own.
         for name in (
-            () if self.has_versions else sorted(referenced_metrics(condition) - {*_METRICS})
+            ()
+            if self.has_versions
+            else sorted(referenced_metrics(condition) - {*_STANDARD_METRICS})
         ):
-            if matches := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
+            if matches := difflib.get_close_matches(
+                name.lower(), _STANDARD_METRICS, n=1, cutoff=0.65
+            ):
                 yield f"no version has the metric {name!r} yet. Did you mean {matches[0]}?"
 
-    def _check_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
+    def _check_experiment(self, experiment: Resource) -> Iterator[tuple[FieldPath, str]]:
         model, deployments = experiment.spec["model"], deployed_models(self.resources)
         if model not in deployments:
             hint = did_you_mean(model, deployments, "models")

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import QuotaSpec
-from tondo.app.quotas.policy.usage import quotas_of
+from tondo.app.quotas.policy.usage import quotas_for_project
 from tondo.features.durations import DAY, MINUTE, SECOND
 
 GB = 1_000_000_000
-RAISE_QUOTA = "ask an operator to raise the quota"
+RAISE_QUOTA_HINT = "ask an operator to raise the quota"
 DataQuotas = Mapping[str, QuotaSpec]
 """A project's row and storage quotas, keyed by resource address."""
 
@@ -65,11 +65,11 @@ class QuotaViolation:
     is_too_large: bool = False
 
 
-def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
+def project_data_quotas(quotas: Iterable[Resource], project: str) -> DataQuotas:
     """Returns the row and storage quotas that apply to a project."""
     return {
         address: quota
-        for address, quota in sorted(quotas_of(quotas, project).items())
+        for address, quota in sorted(quotas_for_project(quotas, project).items())
         if quota.stored_gb is not None or quota.rows_per_day is not None
     }
 
@@ -99,11 +99,11 @@ def _check_row_limit(
         return None
     if limit == 0:
         message = f"project {project} is not allowed to ingest rows ({address})"
-        return QuotaViolation(message, f"{RAISE_QUOTA.capitalize()}.")
+        return QuotaViolation(message, f"{RAISE_QUOTA_HINT.capitalize()}.")
     if rows > limit:
         return QuotaViolation(
             f"{rows:,} rows exceed the daily limit of {limit:,} for project {project} ({address})",
-            f"Retrying will not help. Send fewer rows, or {RAISE_QUOTA}.",
+            f"Retrying will not help. Send fewer rows, or {RAISE_QUOTA_HINT}.",
             is_too_large=True,
         )
     wait_s = _retry_after_seconds(usage, limit - rows, now)
@@ -111,7 +111,7 @@ def _check_row_limit(
     return QuotaViolation(
         f"project {project} has received {usage.rows:,} of {limit:,} rows in the last 24 hours "
         f"({address}); {rows:,} more would exceed the quota",
-        f"Try again in {f'{hours} h ' if hours else ''}{minutes} min, or {RAISE_QUOTA}.",
+        f"Try again in {f'{hours} h ' if hours else ''}{minutes} min, or {RAISE_QUOTA_HINT}.",
         wait_s,
     )
 
@@ -137,16 +137,18 @@ def _check_storage_limit(
     if size:
         message += f"; another {_format_gb(size)} GB would exceed the quota"
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
-        hint = f"Try again in a minute, after recent events are compressed, or {RAISE_QUOTA}."
+        hint = f"Try again in a minute, after recent events are compressed, or {RAISE_QUOTA_HINT}."
         return QuotaViolation(message, hint, MINUTE // SECOND)
     if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
         hint = (
             f"Replaced rows use {_format_gb(usage.replaced_bytes)} GB until their "
             "snapshots expire "
-            f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
+            f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA_HINT}."
         )
         return QuotaViolation(message, hint)
-    hint = f"Retrying will not help. Set keep= on a source to expire old rows, or {RAISE_QUOTA}."
+    hint = (
+        f"Retrying will not help. Set keep= on a source to expire old rows, or {RAISE_QUOTA_HINT}."
+    )
     return QuotaViolation(message, hint)
 
 

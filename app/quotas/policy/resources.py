@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.errors import QuotaTooSmall
-from tondo.app.quotas.policy.usage import quotas_of
+from tondo.app.quotas.policy.usage import quotas_for_project
 from tondo.features.definitions.sources import Source
 from tondo.serving.inputs.policy import DEFAULT_TIER
 
@@ -21,9 +21,9 @@ _QUOTA_FIELDS: Mapping[str, str] = {
     "Source": "sources",
 }
 """The quota field that limits each resource kind."""
-PARTITIONS = "partitions"
+PARTITIONS_FIELD = "partitions"
 DEFAULT_RESOURCE_LIMITS: Mapping[str, int] = {
-    PARTITIONS: 256,
+    PARTITIONS_FIELD: 256,
     "monitors": 10_000,
     "schedules": 1_000,
     "sources": 10_000,
@@ -61,7 +61,7 @@ def check_tiers(old_resources: Iterable[Resource], new_resources: Sequence[Resou
     old_tiers = _project_tiers(old_resources)
     quotas = [resource for resource in new_resources if resource.kind == "Quota"]
     for name, tier in _project_tiers(new_resources).items():
-        for address, quota in quotas_of(quotas, name).items():
+        for address, quota in quotas_for_project(quotas, name).items():
             if quota.tier is not None and tier < min(quota.tier, old_tiers.get(name, 4)):
                 raise QuotaTooSmall(
                     f"project {name} is limited to tier {quota.tier} ({address}), "
@@ -88,7 +88,7 @@ def _project_tiers(resources: Iterable[Resource]) -> dict[str, int]:
     return tiers
 
 
-def _default_monitors(resources: Sequence[Resource]) -> set[str]:
+def _default_monitor_addresses(resources: Sequence[Resource]) -> set[str]:
     """Returns the addresses of the automatically created monitors, one per deployed version."""
     deployment_specs = (resource.spec for resource in resources if resource.kind == "Deployment")
     version_counts = Counter(
@@ -105,21 +105,21 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
 def _count_resources(resources: Sequence[Resource]) -> _ResourceCounts:
     """Counts resources by project and quota field, including stream partitions."""
     counts: _ResourceCounts = Counter()
-    exempt_addresses = _default_monitors(resources)
+    exempt_addresses = _default_monitor_addresses(resources)
     for resource in resources:
         if resource.address in exempt_addresses:
             continue
         if field := _QUOTA_FIELDS.get(resource.kind):
             counts[resource.project, field] += 1
         if isinstance(source := resource.definition, Source) and source.stream:
-            counts[resource.project, PARTITIONS] += source.partitions
+            counts[resource.project, PARTITIONS_FIELD] += source.partitions
     return counts
 
 
 def _find_violations(resources: Sequence[Resource]) -> Iterator[_LimitViolation]:
     quotas = [resource for resource in resources if resource.kind == "Quota"]
     counts = _count_resources(resources)
-    quotas_by_project = {project: quotas_of(quotas, project) for project, _ in counts}
+    quotas_by_project = {project: quotas_for_project(quotas, project) for project, _ in counts}
     for (project, field), count in counts.items():
         values = {name: getattr(quota, field) for name, quota in quotas_by_project[project].items()}
         explicit_limits = {name: limit for name, limit in values.items() if limit is not None}

@@ -11,14 +11,14 @@ from tondo.app.catalog.resources import Resource, StoredResource
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.features.durations import DAY, HOUR, SECOND
 
-WINDOW = 30 * DAY
+USAGE_WINDOW = 30 * DAY
 """The rolling window over which training hours are summed."""
-_CPU, _GPU = "cpuSeconds", "gpuSeconds"
+_CPU_SECONDS_KEY, _GPU_SECONDS_KEY = "cpuSeconds", "gpuSeconds"
 
 
 @dataclass(frozen=True, slots=True)
 class TrainingUsage:
-    """A project's active training runs, and its CPU and GPU hours within ``WINDOW``."""
+    """A project's active training runs, and its CPU and GPU hours within ``USAGE_WINDOW``."""
 
     trainings: int = 0
     cpu_hours: float = 0.0
@@ -33,7 +33,7 @@ class TrainingUsage:
         }
 
 
-def quotas_of(quotas: Iterable[Resource], project: str) -> Mapping[str, QuotaSpec]:
+def quotas_for_project(quotas: Iterable[Resource], project: str) -> Mapping[str, QuotaSpec]:
     """Returns the quotas that apply to a project, by address."""
     specs = {quota.address: QuotaSpec.model_validate(quota.spec) for quota in quotas}
     return {name: spec for name, spec in specs.items() if fnmatchcase(project, spec.given)}
@@ -43,9 +43,10 @@ def training_usage(
     runs: Iterable[StoredResource], open_runs: Collection[str], now: int
 ) -> TrainingUsage:
     """Sums the usage of a project's runs. ``open_runs`` are the unfinished runs."""
-    recent_details = [run.status.detail for run in runs if run.created_at >= now - WINDOW]
+    recent_details = [run.status.detail for run in runs if run.created_at >= now - USAGE_WINDOW]
     cpu_seconds, gpu_seconds = (
-        sum(detail.get(name) or 0.0 for detail in recent_details) for name in (_CPU, _GPU)
+        sum(detail.get(name) or 0.0 for detail in recent_details)
+        for name in (_CPU_SECONDS_KEY, _GPU_SECONDS_KEY)
     )
     return TrainingUsage(len(open_runs), cpu_seconds * SECOND / HOUR, gpu_seconds * SECOND / HOUR)
 

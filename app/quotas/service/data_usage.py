@@ -18,34 +18,34 @@ from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.quotas.policy.data import GB, DataUsage, project_data_quotas
 from tondo.app.quotas.service.footprints import FootprintCache
-from tondo.features.definitions.sources import DEAD_LETTERS, Source
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, iter_batch_loads
-from tondo.features.offline.upkeep import MaintainedLake
+from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.stream.log import EventLog
-from tondo.serving.prediction_logs.buffer import family_table, table_name
+from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 
 _EVENT_SAMPLE_SIZE = 32
 
 
 @dataclass(frozen=True, slots=True)
-class _Partition:
+class _LogPartition:
     """An event log partition and its end offset at measurement time."""
 
     log: EventLog
     number: int
     end: int
 
-    def events_since(self, start: int) -> int:
+    def count_events_since(self, start: int) -> int:
         return max(self.end - self.log.offset_at(self.number, start), 0)
 
     def bytes_after(self, committed_offset: int, start: int) -> int:
         """Estimates the size of events after ``committed_offset`` and timestamp ``start``."""
         # Duplicates never reach the lake, so without a time bound they would count forever.
-        count = min(self.end - committed_offset, self.events_since(start))
+        count = min(self.end - committed_offset, self.count_events_since(start))
         if count <= 0:
             return 0
         sample = self.log.read(self.number, self.end - count, _EVENT_SAMPLE_SIZE)
@@ -82,7 +82,7 @@ class _ProjectDataSources:
             revision,
             frozenset(source.table for source in _owned_sources(sources, "table", project)),
             frozenset(source.table for _, source in sources),
-            _prediction_logs(catalog),
+            _projects_by_log_table(catalog),
             _owned_sources(sources, "stream", project),
             frozenset(
                 source.stream for source in _owned_sources(current_sources, "stream", project)
@@ -133,14 +133,16 @@ class UsageMeter:
         (lake, footprints), definitions = self._lake, self._load_definitions(project)
         ingested_tables, prediction_logs = dict[str, Footprint](), list[Footprint]()
         for name, version in lake.versions().items():
-            table, log_table = name.removesuffix(DEAD_LETTERS), family_table(name)
+            table, log_table = name.removesuffix(DEAD_LETTERS_SUFFIX), base_table_name(name)
             if name in definitions.tables or table in definitions.tables:
                 ingested_tables[name] = footprints.get(name, version)
             elif definitions.logs.get(log_table) == project:
                 prediction_logs.append(footprints.get(name, version))
             elif table in definitions.all_tables or log_table in definitions.logs:
                 continue
-            elif (footprint := footprints.get(name, version)).marks.get(TABLE_PROJECT) == project:
+            elif (footprint := footprints.get(name, version)).marks.get(
+                TABLE_PROJECT_KEY
+            ) == project:
                 ingested_tables[name] = footprint
         return ingested_tables, prediction_logs
 
@@ -174,12 +176,12 @@ class UsageMeter:
             or (log_dir / str(source.stream)).exists()
         ]
 
-    def _partitions(self, source: Source) -> list[_Partition]:
+    def _partitions(self, source: Source) -> list[_LogPartition]:
         key = (str(source.stream), source.partitions)
         if key not in self._logs:
             self._logs[key] = self._platform.event_log(*key)
         log = self._logs[key]
-        return [_Partition(log, number, log.end(number)) for number in range(source.partitions)]
+        return [_LogPartition(log, number, log.end(number)) for number in range(source.partitions)]
 
 
 def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
@@ -187,7 +189,9 @@ def data_usage_by_project(platform: Platform, quota: Resource) -> dict[str, dict
     with platform.catalog() as catalog:
         projects = {resource.project for resource in catalog.resources("Source", "ModelFamily")}
     with closing(UsageMeter(platform)) as meter:
-        usages = {name: meter.measure(name) for name in projects if data_quotas_of([quota], name)}
+        usages = {
+            name: meter.measure(name) for name in projects if project_data_quotas([quota], name)
+        }
         return {
             name: {"rowsPerDay": usage.rows, "storedGb": round(usage.bytes / GB, 6)}
             for name, usage in usages.items()
@@ -206,7 +210,7 @@ def quota_pinned_snapshots(platform: Platform) -> frozenset[int]:
     lake, start, snapshot_ids = platform.lake(), platform.clock.now() - DAY, set[int | None]()
     with closing(UsageMeter(platform)) as meter:
         for project in projects:
-            limits = (quota.rows_per_day for quota in data_quotas_of(quotas, project).values())
+            limits = (quota.rows_per_day for quota in project_data_quotas(quotas, project).values())
             for table in meter.tables(project)[0] if any(limits) else ():
                 for previous_snapshot, load, _ in iter_batch_loads(lake.history(table)):
                     snapshot_ids.update((previous_snapshot, load.id) if load.at >= start else ())
@@ -236,23 +240,25 @@ def _owned_sources(sources: Iterable[tuple[str, Source]], field: str, project: s
     return [source for owner, source in latest_owners.values() if owner == project]
 
 
-def _prediction_logs(catalog: Catalog) -> dict[str, str]:
+def _projects_by_log_table(catalog: Catalog) -> dict[str, str]:
     """Maps each prediction log table to its project."""
     projects = prediction_log_projects(catalog.resources("Chain", "ModelFamily"))
     return {table_name(name): project for name, project in projects.items()}
 
 
-def _rows_since(tables: Sequence[Footprint], partitions: Sequence[_Partition], start: int) -> int:
+def _rows_since(
+    tables: Sequence[Footprint], partitions: Sequence[_LogPartition], start: int
+) -> int:
     batch_rows = sum(table.rows_since(start) for table in tables)
-    return batch_rows + sum(partition.events_since(start) for partition in partitions)
+    return batch_rows + sum(partition.count_events_since(start) for partition in partitions)
 
 
 def _log_bytes(
-    source: Source, partitions: Sequence[_Partition], tables: Mapping[str, Footprint], start: int
+    source: Source, partitions: Sequence[_LogPartition], tables: Mapping[str, Footprint], start: int
 ) -> int:
     from tondo.features.stream.landing import landed_offsets  # loads all file readers
 
-    names = (source.table, f"{source.table}{DEAD_LETTERS}")
+    names = (source.table, f"{source.table}{DEAD_LETTERS_SUFFIX}")
     committed_offsets = landed_offsets(
         [tables[name].marks for name in names if name in tables], source
     )

@@ -20,14 +20,14 @@ from tondo.app.quotas.policy.data import (
     DataUsage,
     IncomingData,
     QuotaViolation,
-    data_quotas_of,
     find_quota_violation,
+    project_data_quotas,
 )
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.errors import OverQuota, TooLargeForQuota
 
-_MAX_AGE = 5 * SECOND
+_MAX_MEASUREMENT_AGE = 5 * SECOND
 _MAX_AGE_FOR_REJECTION = SECOND
 _PAUSE_FACTOR = 10
 """The minimum pause between measurements, as a multiple of the last one's duration."""
@@ -41,13 +41,13 @@ class EventQuotas:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._quotas: dict[str, tuple[str, DataQuotas]] = {}
-        self._budgets: dict[str, _QuotaTracker] = {}
+        self._trackers: dict[str, _QuotaTracker] = {}
 
-    def of(self, catalog: Catalog, project: str) -> DataQuotas:
+    def for_project(self, catalog: Catalog, project: str) -> DataQuotas:
         """Returns a project's data quotas. The result is cached until the catalog changes."""
         revision, cache_entry = catalog.revision(), self._quotas.get(project)
         if cache_entry is None or cache_entry[0] != revision:
-            quotas = data_quotas_of(catalog.resources("Quota"), project)
+            quotas = project_data_quotas(catalog.resources("Quota"), project)
             cache_entry = self._quotas[project] = (revision, quotas)
         return cache_entry[1]
 
@@ -59,20 +59,20 @@ class EventQuotas:
         limit, Conflict if the quota is exhausted, and Unavailable if usage cannot be measured.
         """
         if not quotas:
-            if tracker := self._budgets.get(project):
+            if tracker := self._trackers.get(project):
                 tracker.expire()  # the cached usage will not include these events
             yield
             return
-        tracker = self._budgets.setdefault(project, _QuotaTracker(self._platform, project))
+        tracker = self._trackers.setdefault(project, _QuotaTracker(self._platform, project))
         tracker.reserve(quotas, batch)
         try:
             yield
         finally:
             tracker.finish(batch)
 
-    def close_idle(self) -> None:
+    def close_idle_meters(self) -> None:
         """Closes the usage meters of projects that have stopped sending events."""
-        for tracker in list(self._budgets.values()):
+        for tracker in list(self._trackers.values()):
             tracker.close_if_idle()
 
 
@@ -85,23 +85,25 @@ class _QuotaTracker:
         self._meter = UsageMeter(platform)
         self._lock = threading.Lock()
         self._usage: DataUsage | None = None
-        self._measured_at = self._pause = 0
+        self._measured_at = self._min_interval = 0
         self._is_expired = True
-        self._in_flight = self._unmeasured = IncomingData()
+        self._in_flight = self._unmeasured_data = IncomingData()
 
     def reserve(self, quotas: DataQuotas, batch: IncomingData) -> None:
         with self._lock:
-            violation = self._find_violation(quotas, batch, _MAX_AGE)
+            violation = self._find_violation(quotas, batch, _MAX_MEASUREMENT_AGE)
             if violation is not None:
                 violation = self._find_violation(quotas, batch, _MAX_AGE_FOR_REJECTION)
             if violation is not None:
                 raise _violation_error(violation)
-            self._in_flight = _add(self._in_flight, batch)
-            self._unmeasured = _add(self._unmeasured, batch)
+            self._in_flight = _sum_incoming_data(self._in_flight, batch)
+            self._unmeasured_data = _sum_incoming_data(self._unmeasured_data, batch)
 
     def finish(self, batch: IncomingData) -> None:
         with self._lock:
-            self._in_flight = _add(self._in_flight, IncomingData(-batch.rows, -batch.bytes))
+            self._in_flight = _sum_incoming_data(
+                self._in_flight, IncomingData(-batch.rows, -batch.bytes)
+            )
 
     def expire(self) -> None:
         self._is_expired = True
@@ -121,7 +123,7 @@ class _QuotaTracker:
     ) -> QuotaViolation | None:
         measurement, unmeasured_data, now = (
             self._measure(max_age),
-            self._unmeasured,
+            self._unmeasured_data,
             self._clock.now(),
         )
         usage = replace(
@@ -137,25 +139,25 @@ class _QuotaTracker:
     def _measure(self, max_age: int) -> DataUsage:
         """Returns a recent measurement, or the last successful one if the lake is down."""
         start_time = self._clock.now()
-        is_recent = 0 <= start_time - self._measured_at < max(max_age, self._pause)
+        is_recent = 0 <= start_time - self._measured_at < max(max_age, self._min_interval)
         if self._usage is not None and is_recent and not self._is_expired:
             return self._usage
         self._is_expired = False
         try:
             self._usage = self._meter.measure(self._project)
             # Appends in flight may or may not be in the measurement, so they count until the next.
-            self._unmeasured = self._in_flight
+            self._unmeasured_data = self._in_flight
         except Unavailable as error:
             message = f"cannot check the quota for project {self._project}: {error.what}"
             if self._usage is None:
                 raise Unavailable(message, "No events were appended. Send them again.") from None
             _log.warning("%s", message)
         self._measured_at = self._clock.now()
-        self._pause = _PAUSE_FACTOR * (self._measured_at - start_time)
+        self._min_interval = _PAUSE_FACTOR * (self._measured_at - start_time)
         return self._usage
 
 
-def _add(left: IncomingData, right: IncomingData) -> IncomingData:
+def _sum_incoming_data(left: IncomingData, right: IncomingData) -> IncomingData:
     return IncomingData(left.rows + right.rows, left.bytes + right.bytes)
 
 

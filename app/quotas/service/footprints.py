@@ -9,8 +9,8 @@ import orjson
 
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import Snapshot
-from tondo.features.offline.upkeep import MaintainedLake
-from tondo.features.system.files import atomic_write, unique_temporary
+from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.system.files import atomic_write, unique_temp_path
 
 
 class FootprintCache:
@@ -43,5 +43,5 @@ class FootprintCache:
         path = self._folder / f"{table}.json"
         with suppress(OSError):
             self._folder.mkdir(parents=True, exist_ok=True)
-            with atomic_write(path, unique_temporary(path)) as temp_path:
+            with atomic_write(path, unique_temp_path(path)) as temp_path:
                 temp_path.write_bytes(orjson.dumps(footprint))

@@ -16,14 +16,14 @@ from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import (
     DataQuotas,
     IncomingData,
-    data_quotas_of,
     find_quota_violation,
+    project_data_quotas,
 )
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import RowValidator, TimeRange, plan_ingest
-from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.known_rows import open_duplicate_checker
 from tondo.features.reading.table import TypedRows
 
 
@@ -36,17 +36,19 @@ class StorageQuota:
     quotas: DataQuotas
 
     @classmethod
-    def of(cls, platform: Platform, project: str) -> StorageQuota:
+    def for_project(cls, platform: Platform, project: str) -> StorageQuota:
         """Loads a project's data quotas from the catalog."""
         with platform.catalog() as catalog:
-            return cls(platform, project, data_quotas_of(catalog.resources("Quota"), project))
+            return cls(platform, project, project_data_quotas(catalog.resources("Quota"), project))
 
     @classmethod
-    def of_resource(cls, platform: Platform, kind: str, name: str) -> StorageQuota:
+    def for_resource(cls, platform: Platform, kind: str, name: str) -> StorageQuota:
         """Returns the quotas of the project that owns a resource."""
         with platform.catalog() as catalog:
             stored_resource = catalog.find(kind, name)
-        return cls.of(platform, "" if stored_resource is None else stored_resource.resource.project)
+        return cls.for_project(
+            platform, "" if stored_resource is None else stored_resource.resource.project
+        )
 
     def check(self, addition: IncomingData) -> None:
         """Raises Conflict if the incoming data would exceed a quota."""
@@ -89,7 +91,7 @@ class StorageQuota:
         validator = RowValidator(
             ingest_plan.source, max_event_time, tolerance, ingest_plan.is_first
         )
-        with known_rows(lake, ingest_plan.source, reingest) as stored_rows:
+        with open_duplicate_checker(lake, ingest_plan.source, reingest) as stored_rows:
             tables = (table for file in ingest_plan.todo for table in file.tables())
             accepted_data = _measure_tables(
                 validator.accept(table, "", None if span else stored_rows) for table in tables

@@ -13,10 +13,10 @@ from tondo.app.diagnostics.service.status import is_draining_row
 from tondo.app.errors import NotFound, Unavailable
 
 DELETED = "deleted"
-_POLL_SECONDS = 0.5
+_POLL_INTERVAL_S = 0.5
 
 
-def wait_for(
+def wait_for_condition(
     fetch_resource: Callable[[], ResourceDocument],
     condition: str,
     timeout_s: float,
@@ -34,7 +34,7 @@ def wait_for(
             return
         if time.monotonic() >= deadline:
             raise _timeout_error(resource, condition, timeout_s)
-        time.sleep(_POLL_SECONDS)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def wait_until_deleted(
@@ -67,7 +67,7 @@ def wait_until_deleted(
             error = Unavailable(f"{address} still exists", f"Run: tondo delete {address}")
         if time.monotonic() >= deadline:
             raise error
-        time.sleep(_POLL_SECONDS)
+        time.sleep(_POLL_INTERVAL_S)
 
 
 def _is_condition_met(resource: ResourceDocument, condition: str) -> bool:

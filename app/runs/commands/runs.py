@@ -13,13 +13,13 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     align_columns,
-    as_yaml,
+    echo,
     format_cell,
     format_count,
     format_short_time,
-    say,
+    format_yaml,
     show_list,
-    show_one,
+    show_result,
 )
 from tondo.app.terminal.progress import progress
 
@@ -30,7 +30,7 @@ app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_hel
 
 _MAX_RUNS = 10_000
 """The maximum number of recent runs to filter and sort."""
-Run = Annotated[
+RunArgument = Annotated[
     str,
     typer.Argument(metavar="RUN", help="A run ID, an ID suffix, or the run's model version."),
 ]
@@ -56,15 +56,15 @@ def list_runs(
 
     rows = current_client().runs(model or "", _MAX_RUNS)
     with usage():
-        matches = run_search.select(rows, where or ())
-        matches = run_search.sort(matches, sort) if sort else matches
+        matches = run_search.filter_runs(rows, where or ())
+        matches = run_search.sort_runs(matches, sort) if sort else matches
     columns: Columns[ListedRun] = {
         "RUN": lambda row: row["run"],
         "PHASE": lambda row: row["phase"],
         "VERSION": lambda row: row["version"],
         "METRIC": lambda row: row["metric"],
         "VALUE": lambda row: row["value"],
-        **({sort.upper(): lambda row: run_search.value_of(row, sort)} if sort else {}),
+        **({sort.upper(): lambda row: run_search.get_run_value(row, sort)} if sort else {}),
         "BEGAN": lambda row: format_short_time(row["began"]),
         "SECONDS": lambda row: row["seconds"],
         "BY": lambda row: row["by"],
@@ -74,10 +74,12 @@ def list_runs(
 
 
 @app.command()
-def show(run: Run, output: OutputOption = Output.table) -> None:
+def show(run: RunArgument, output: OutputOption = Output.table) -> None:
     """Show a run's details."""
     data = current_client().run(run)
-    show_one(data, output, lambda: as_yaml({**data, "began": format_short_time(data["began"])}))
+    show_result(
+        data, output, lambda: format_yaml({**data, "began": format_short_time(data["began"])})
+    )
 
 
 @app.command()
@@ -91,11 +93,11 @@ def compare(
 
     runs = [current_client().run(name) for name in names]
     data = run_search.compare(runs)
-    show_one(data, output, lambda: _format_comparison(names, data, show_equal=equal))
+    show_result(data, output, lambda: _format_comparison(names, data, show_equal=equal))
 
 
 @app.command()
-def follow(run: Run, output: OutputOption = Output.table) -> None:
+def follow(run: RunArgument, output: OutputOption = Output.table) -> None:
     """Show a run's progress until it finishes.
 
     Ctrl-C stops this command without canceling the run.
@@ -103,22 +105,22 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
     name = current_client().run(run)["run"]
     with progress(name, in_logs=True) as on_progress:
         row = current_client().follow_run(name, on_progress)
-    show_one(row, output, lambda: _format_status(row))
+    show_result(row, output, lambda: _format_status(row))
 
 
 @app.command()
-def cancel(run: Run, output: OutputOption = Output.table) -> None:
+def cancel(run: RunArgument, output: OutputOption = Output.table) -> None:
     """Cancel a training run without registering a version."""
     from tondo.app.catalog.run_status import ACTIVE_PHASES
 
     run_details = current_client().run(run)
     name = run_details["run"]
     if run_details["phase"] not in ACTIVE_PHASES:
-        say(f"nothing to do: {name} has already finished ({run_details['phase'].lower()})")
+        echo(f"nothing to do: {name} has already finished ({run_details['phase'].lower()})")
         return
     with progress(f"cancel {name}"):
         row = current_client().cancel_run(name)
-    show_one(row, output, lambda: _format_status(row))
+    show_result(row, output, lambda: _format_status(row))
 
 
 def _format_status(row: RunState) -> str:

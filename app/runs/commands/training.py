@@ -17,9 +17,9 @@ from tondo.app.terminal.output import (
     Output,
     OutputOption,
     format_cell,
-    is_confirmed,
-    note,
-    show_one,
+    print_note,
+    prompt_yes_no,
+    show_result,
 )
 from tondo.app.terminal.progress import progress
 
@@ -27,14 +27,14 @@ if TYPE_CHECKING:
     from tondo.app.runs.results import FinishedRun, TrainingResult
 
 
-Family = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
-Project = Annotated[
+FamilyArgument = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
+TrainingProjectOption = Annotated[
     Path | None, typer.Option("--project", help="Project directory. Default: the applied code.")
 ]
-Promote = Annotated[
+PromoteOption = Annotated[
     bool, typer.Option("--promote", help="Make the new version champion if it passes its gates.")
 ]
-Local = Annotated[
+LocalOption = Annotated[
     bool | None,
     typer.Option(
         "--local/--job",
@@ -45,7 +45,7 @@ Local = Annotated[
 ReasonOption = Annotated[str, typer.Option("--why", help="The reason, for the audit log.")]
 
 
-class Step(StrEnum):
+class StepChoice(StrEnum):
     """The steps of a training run."""
 
     prepare = "prepare"
@@ -55,14 +55,14 @@ class Step(StrEnum):
 
 
 def train(
-    model: Family,
+    model: FamilyArgument,
     settings: Annotated[
         list[str] | None,
         typer.Option("--set", metavar="K=V", help="A training parameter; may be repeated."),
     ] = None,
-    project: Project = None,
-    promote: Promote = False,
-    local: Local = None,
+    project: TrainingProjectOption = None,
+    promote: PromoteOption = False,
+    local: LocalOption = None,
     run_id: Annotated[str, typer.Option("--run-id", hidden=True, help="The run ID.")] = "",
     why: ReasonOption = "",
     if_new: Annotated[
@@ -70,10 +70,10 @@ def train(
         typer.Option("--if-new", help="Skip training if data, code and parameters are unchanged."),
     ] = False,
     first: Annotated[
-        Step | None, typer.Option("--from", help="Rerun this step and all later steps.")
+        StepChoice | None, typer.Option("--from", help="Rerun this step and all later steps.")
     ] = None,
     last: Annotated[
-        Step | None, typer.Option("--to", help="Stop after this step and skip registration.")
+        StepChoice | None, typer.Option("--to", help="Stop after this step and skip registration.")
     ] = None,
     sample: Annotated[
         str,
@@ -96,7 +96,7 @@ def train(
         "run": run_id,
     }
     run = run_training("train", model, request, project, is_local=local)
-    show_one(run, output, lambda: format_training_result(run))
+    show_result(run, output, lambda: format_training_result(run))
     suggest_next_command()
 
 
@@ -114,13 +114,15 @@ def run_training(
         is_local = current_client()._is_job_driver()
         if not is_local and (reason := current_client()._why_here(model, request, project)):
             is_local = True
-            note(f"training in this process because {reason} (use --job to train on the cluster)")
+            print_note(
+                f"training in this process because {reason} (use --job to train on the cluster)"
+            )
     with progress(f"{verb} {model}", in_logs=True) as on_progress:
         run = current_client()._run_to_completion(
             model, request, project, on_progress, is_local=is_local, on_interrupt=_cancel_or_detach
         )
     for view in run.get("toMaterialize", ()):
-        note(f"{view} is not in the online store yet. Run: tondo features materialize {view}")
+        print_note(f"{view} is not in the online store yet. Run: tondo features materialize {view}")
     return run
 
 
@@ -128,12 +130,14 @@ def _cancel_or_detach(run_id: str) -> None:
     """Cancels the run, after asking for confirmation if a terminal is attached."""
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
         is_terminal = sys.stdin.isatty() and sys.stderr.isatty()
-        if is_terminal and not is_confirmed(f"\nCancel run {run_id}?"):
-            note(f"The run continues in the background. Follow it: tondo runs follow {run_id}")
+        if is_terminal and not prompt_yes_no(f"\nCancel run {run_id}?"):
+            print_note(
+                f"The run continues in the background. Follow it: tondo runs follow {run_id}"
+            )
             return
-    note("cancelling the run")
+    print_note("cancelling the run")
     run = current_client().cancel_run(run_id)
-    note(f"{run_id}: {run['phase'].lower()}: {run['message']}")
+    print_note(f"{run_id}: {run['phase'].lower()}: {run['message']}")
 
 
 def format_training_result(done: TrainingResult | FinishedRun) -> str:

@@ -16,7 +16,7 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.runs.commands.training import format_training_result
 from tondo.app.runs.service.request import load_run_request
 from tondo.app.runs.service.training import run_in_process
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
 
 
@@ -28,9 +28,9 @@ def main(folder: Path) -> int:
         with progress(title, in_logs=True) as on_progress:
             result = run_in_process(replace(open_platform(), project=STORED), request, on_progress)
     except TondoError as error:
-        note(f"Error: {error.what}\nHint: {error.hint}")
+        print_note(f"Error: {error.what}\nHint: {error.hint}")
         return 1
-    say(format_training_result(result))
+    echo(format_training_result(result))
     return 0
 
 

@@ -10,11 +10,11 @@ import typer
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import parse_pairs
 from tondo.app.runs.commands.training import (
-    Family,
-    Local,
-    Project,
-    Promote,
+    FamilyArgument,
+    LocalOption,
+    PromoteOption,
     ReasonOption,
+    TrainingProjectOption,
     format_training_result,
     run_training,
 )
@@ -24,7 +24,7 @@ from tondo.app.terminal.output import (
     align_columns,
     format_cell,
     format_count,
-    show_one,
+    show_result,
 )
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 _MAX_TRIALS_SHOWN = 10
 
 
-class Method(StrEnum):
+class SearchMethod(StrEnum):
     """The search algorithm."""
 
     tpe = "tpe"
@@ -42,7 +42,7 @@ class Method(StrEnum):
 
 
 def tune(
-    model: Family,
+    model: FamilyArgument,
     settings: Annotated[
         list[str] | None,
         typer.Option(
@@ -54,11 +54,11 @@ def tune(
     ] = None,
     trials: Annotated[int, typer.Option(min=1, help="Number of trials.")] = 50,
     search: Annotated[
-        Method,
+        SearchMethod,
         typer.Option(
             help="Search method: tree-structured Parzen estimator, random, or population-based."
         ),
-    ] = Method.tpe,
+    ] = SearchMethod.tpe,
     asha: Annotated[bool, typer.Option("--asha", help="Stop unpromising trials early.")] = False,
     max_time: Annotated[
         str | None, typer.Option(metavar="DURATION", help="Time limit, e.g. 2h.")
@@ -70,9 +70,9 @@ def tune(
         bool,
         typer.Option("--resume", help="Resume the last search with its original options."),
     ] = False,
-    project: Project = None,
-    promote: Promote = False,
-    local: Local = None,
+    project: TrainingProjectOption = None,
+    promote: PromoteOption = False,
+    local: LocalOption = None,
     why: ReasonOption = "",
     output: OutputOption = Output.table,
 ) -> None:
@@ -94,7 +94,7 @@ def tune(
         },
     }
     result = run_training("tune", model, request, project, is_local=local)
-    show_one(
+    show_result(
         result,
         output,
         lambda: f"{format_tuning_result(result['search'])}\n{format_training_result(result)}",

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tondo.app.errors import BadInput
-from tondo.training.canvas import SPOT, CanvasModel, Resources
+from tondo.training.canvas import SPOT_LABEL, CanvasModel, Resources
 
-_GPU_TYPE = "accelerator_type:"
+_GPU_TYPE_PREFIX = "accelerator_type:"
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,24 +19,28 @@ class NodeCapacity:
     resources: Mapping[str, float]
     labels: Mapping[str, str] = field(default_factory=dict)
 
-    def holds(self, request: Resources) -> bool:
+    def can_fit(self, request: Resources) -> bool:
         """Returns whether the node's total capacity satisfies a resource request."""
         amounts = {"CPU": request.cpus, "GPU": request.gpus, "memory": request.memory}
-        amounts |= {f"{_GPU_TYPE}{request.gpu_type}": 0.001} if request.gpu_type else {}
-        is_spot = self.labels.get(SPOT) == "true"
+        amounts |= {f"{_GPU_TYPE_PREFIX}{request.gpu_type}": 0.001} if request.gpu_type else {}
+        is_spot = self.labels.get(SPOT_LABEL) == "true"
         return request.spot in (None, is_spot) and all(
             self.resources.get(name, 0) >= amount for name, amount in amounts.items()
         )
 
     def text(self) -> str:
         """Describes the node's resources."""
-        gpu_types = [name.removeprefix(_GPU_TYPE) for name in self.resources if _GPU_TYPE in name]
+        gpu_types = [
+            name.removeprefix(_GPU_TYPE_PREFIX)
+            for name in self.resources
+            if _GPU_TYPE_PREFIX in name
+        ]
         capacity = Resources(
             cpus=int(self.resources.get("CPU", 0)),
             gpus=self.resources.get("GPU", 0),
             gpu_type=gpu_types[0] if gpu_types and self.resources.get("GPU") else "",
             memory=int(self.resources.get("memory", 0)),
-            spot=True if self.labels.get(SPOT) == "true" else None,
+            spot=True if self.labels.get(SPOT_LABEL) == "true" else None,
         )
         return _format_resources(capacity)
 
@@ -45,7 +49,7 @@ def check_schedulable(model: CanvasModel, nodes: Sequence[NodeCapacity]) -> None
     """Raises BadInput if a step requests more resources than any node provides."""
     requirements = {"train": model.resources, **model.step_resources}
     for step, resources in requirements.items():
-        if not any(node.holds(resources) for node in nodes):
+        if not any(node.can_fit(resources) for node in nodes):
             capacities = "; ".join(sorted({node.text() for node in nodes}))
             raise BadInput(
                 f"{model.family}: the step {step} requires {_format_resources(resources)}, "

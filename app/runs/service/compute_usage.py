@@ -16,13 +16,13 @@ import orjson
 
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
-from tondo.app.quotas.policy.usage import WINDOW
+from tondo.app.quotas.policy.usage import USAGE_WINDOW
 from tondo.features.system.clock import Clock
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime
 
 USAGE_FILE = "compute.json"
 """The file in a run's folder that stores its compute time."""
-_UNRECORDED_DIR = "compute"
+_STANDALONE_USAGE_DIR = "compute"
 """The folder of ``TIME-RANDOM-FAMILY.json`` usage files for training outside a run."""
 _SAVE_INTERVAL_S = 2.0
 
@@ -35,7 +35,7 @@ class Usage:
 
     def total(self) -> ComputeTime:
         """Returns the compute time used so far."""
-        _process_meter.distribute()
+        _process_meter.distribute_elapsed_time()
         return self._total
 
 
@@ -44,27 +44,27 @@ class _ProcessMeter:
 
     def __init__(self) -> None:
         self._lock, self._meter = threading.RLock(), ComputeMeter()
-        self._distributed, self._running = ComputeTime(), list[Usage]()
+        self._distributed_time, self._active_usages = ComputeTime(), list[Usage]()
 
-    def distribute(self) -> None:
+    def distribute_elapsed_time(self) -> None:
         with self._lock:
             total = self._meter.elapsed()
-            delta, self._distributed = total - self._distributed, total
-            count = len(self._running)
-            for usage in self._running:
+            delta, self._distributed_time = total - self._distributed_time, total
+            count = len(self._active_usages)
+            for usage in self._active_usages:
                 usage._total += ComputeTime(delta.cpu / count, delta.gpu / count)
 
     @contextmanager
     def charge_to(self, usage: Usage) -> Iterator[None]:
         with self._lock:
-            self.distribute()
-            self._running.append(usage)
+            self.distribute_elapsed_time()
+            self._active_usages.append(usage)
         try:
             yield
         finally:
             with self._lock:
-                self.distribute()
-                self._running.remove(usage)
+                self.distribute_elapsed_time()
+                self._active_usages.remove(usage)
 
 
 _process_meter = _ProcessMeter()
@@ -94,25 +94,25 @@ def track_usage(file: Path) -> Iterator[Usage]:
             save()
 
 
-def unrecorded_file(home: Home, clock: Clock, family: str) -> Path:
+def new_standalone_usage_file(home: Home, clock: Clock, family: str) -> Path:
     """Returns a new usage file path for training outside a run, such as a rebuild."""
-    folder, now = home.training / _UNRECORDED_DIR, clock.now()
+    folder, now = home.training / _STANDALONE_USAGE_DIR, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
-    for started_at, _, file in _unrecorded_files(home):
-        if started_at < now - WINDOW:
+    for started_at, _, file in _standalone_usage_files(home):
+        if started_at < now - USAGE_WINDOW:
             file.unlink(missing_ok=True)
     return folder / f"{now}-{token_hex(4)}-{family}.json"
 
 
-def unrecorded_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
+def iter_standalone_usage(home: Home, since: int) -> Iterator[tuple[str, ComputeTime]]:
     """Yields (family, compute time) for training done outside a run since a UTC µs timestamp."""
-    for started_at, family, file in _unrecorded_files(home):
+    for started_at, family, file in _standalone_usage_files(home):
         if started_at >= since and (compute_time := load_usage(file)) is not None:
             yield family, compute_time
 
 
-def _unrecorded_files(home: Home) -> Iterator[tuple[int, str, Path]]:
-    for file in (home.training / _UNRECORDED_DIR).glob("[0-9]*-*-*.json"):
+def _standalone_usage_files(home: Home) -> Iterator[tuple[int, str, Path]]:
+    for file in (home.training / _STANDALONE_USAGE_DIR).glob("[0-9]*-*-*.json"):
         started_at, _, family = file.stem.split("-", 2)
         yield int(started_at), family, file
 

@@ -12,9 +12,9 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.language.expressions import Call
 from tondo.features.offline.lake import Lake
-from tondo.features.offline.text_constants import ConstantCheck
+from tondo.features.offline.text_constants import LiteralCheck
 from tondo.features.offline.training_set import load_training_set
-from tondo.features.offline.value_origins import ColumnReader, NameScope
+from tondo.features.offline.value_origins import NameScope, TableScanner
 from tondo.features.values.dtypes import from_arrow
 from tondo.training.canvas import CanvasModel
 from tondo.training.spine import spine_table
@@ -28,7 +28,7 @@ def model_constant_remarks(
     Checks the model's features, columns, labels and filter. ``folder`` contains the training set.
     """
     training_set = load_training_set(folder)
-    checker = ConstantCheck(lake, training_set.snapshots)
+    checker = LiteralCheck(lake, training_set.snapshots)
     outputs = checker.add_plan(plan, training_set.path)
     for name, expr in (model.columns or {}).items():
         checker.add(f"The column {name}", expr, outputs)
@@ -37,7 +37,7 @@ def model_constant_remarks(
     return checker.remarks()
 
 
-def _add_spine(checker: ConstantCheck, model: CanvasModel, lake: Lake) -> None:
+def _add_spine(checker: LiteralCheck, model: CanvasModel, lake: Lake) -> None:
     labels = {f"The label {name}".rstrip(): expr for name, expr in model.spine.labels().items()}
     expressions = {**labels, "The spine's where=": model.spine.where}
     calls = {name: expr for name, expr in expressions.items() if isinstance(expr, Call)}
@@ -51,6 +51,6 @@ def _add_spine(checker: ConstantCheck, model: CanvasModel, lake: Lake) -> None:
 
     schema = next(iter(read_columns(names)), pa.table({})).schema
     dtypes = {column.name: from_arrow(column.type) for column in schema}
-    scope = NameScope(ColumnReader(model.spine.place, dtypes, read_columns))
+    scope = NameScope(TableScanner(model.spine.place, dtypes, read_columns))
     for name, call in calls.items():
         checker.add(name, call, scope)

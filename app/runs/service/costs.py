@@ -11,7 +11,7 @@ _SECONDS_PER_HOUR = 3600
 _PREDICTIONS_PER_ESTIMATE = 1_000
 
 
-def cost_of(compute_time: ComputeTime, prices: TrainingSettings) -> float | None:
+def compute_cost(compute_time: ComputeTime, prices: TrainingSettings) -> float | None:
     """Returns the cost of compute time, or None if a required price is not set."""
     line_items = (
         (compute_time.cpu, prices.cpu_hour_price),
@@ -19,7 +19,9 @@ def cost_of(compute_time: ComputeTime, prices: TrainingSettings) -> float | None
     )
     if any(seconds and not price for seconds, price in line_items):
         return None
-    return _round(sum(seconds * price for seconds, price in line_items) / _SECONDS_PER_HOUR)
+    return _round_significant(
+        sum(seconds * price for seconds, price in line_items) / _SECONDS_PER_HOUR
+    )
 
 
 def run_costs(compute_time: ComputeTime, prices: TrainingSettings) -> RunCosts:
@@ -27,7 +29,7 @@ def run_costs(compute_time: ComputeTime, prices: TrainingSettings) -> RunCosts:
     return {
         "cpuSeconds": round(compute_time.cpu, 2),
         "gpuSeconds": round(compute_time.gpu, 2),
-        "cost": cost_of(compute_time, prices),
+        "cost": compute_cost(compute_time, prices),
     }
 
 
@@ -36,10 +38,14 @@ def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> Predict
     if "row_us" not in version.profile:
         return {}
     seconds = version.profile["row_us"] * _PREDICTIONS_PER_ESTIMATE / 1e6
-    cost = cost_of(ComputeTime(seconds), prices)
-    return {"predictions": _PREDICTIONS_PER_ESTIMATE, "cpuSeconds": _round(seconds), "cost": cost}
+    cost = compute_cost(ComputeTime(seconds), prices)
+    return {
+        "predictions": _PREDICTIONS_PER_ESTIMATE,
+        "cpuSeconds": _round_significant(seconds),
+        "cost": cost,
+    }
 
 
-def _round(number: float) -> float:
+def _round_significant(number: float) -> float:
     """Rounds to three significant digits."""
     return float(f"{number:.3g}")

@@ -14,8 +14,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import detect_project
 from tondo.app.installation.home import Home
 from tondo.app.projects.service.loading.paths import find_model, load_model
-from tondo.app.runs.service.user_errors import user_errors
-from tondo.features.system.project_folders import DEFINITIONS_FILE, import_folders
+from tondo.app.runs.service.user_errors import locate_user_errors
+from tondo.features.system.project_folders import DEFINITIONS_FILE, find_import_roots
 from tondo.training.canvas import CanvasModel
 
 
@@ -78,13 +78,16 @@ def project_upload_dir(home: Home, run_id: str) -> Path:
 
 def _find_model_file(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
     """Finds a family's model file, also trying the name without its project prefix."""
-    with user_errors(*folders):
+    with locate_user_errors(*folders):
         try:
             return find_model(family, folders)
         except NotFound:
             short_name, names = family.partition(".")[2], platform.names("ModelFamily")
             for folder in folders if short_name else ():
-                if names.own(detect_project(folder), "ModelFamily", short_name) == family:
+                if (
+                    names.get_or_allocate(detect_project(folder), "ModelFamily", short_name)
+                    == family
+                ):
                     return find_model(short_name, [folder])
             raise
 
@@ -105,25 +108,27 @@ def _search_folders(catalog: Catalog, project: str) -> list[Path]:
 
 def load_project_model(platform: Platform, file: Path) -> CanvasModel:
     """Loads a model and resolves its family, services and table to their stored names."""
-    with user_errors(import_folders(file)[1]):
+    with locate_user_errors(find_import_roots(file)[1]):
         model = load_model(file)
     names = platform.names(TABLE, "FeatureService", "ModelFamily")
-    project = detect_project(project_of(file))
+    project = detect_project(find_project_dir(file))
     if not project:
         return model
     spine = model.spine
     if isinstance(spine.table, str):
-        spine = replace(spine, table=names.meant(TABLE, spine.table, project))
-    services = (names.meant("FeatureService", baseline, project) for baseline in model.baselines)
+        spine = replace(spine, table=names.resolve_reference(TABLE, spine.table, project))
+    services = (
+        names.resolve_reference("FeatureService", baseline, project) for baseline in model.baselines
+    )
     return replace(
         model,
-        family=names.own(project, "ModelFamily", model.family),
-        service=names.meant("FeatureService", model.service, project),
+        family=names.get_or_allocate(project, "ModelFamily", model.family),
+        service=names.resolve_reference("FeatureService", model.service, project),
         baselines=tuple(services),
         spine=spine,
     )
 
 
-def project_of(file: Path) -> Path:
+def find_project_dir(file: Path) -> Path:
     """Returns the project directory that contains a model file."""
     return file.parents[2]

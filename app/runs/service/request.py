@@ -17,7 +17,7 @@ from tondo.app.installation.run_lookup import REQUEST_FILE
 
 
 @dataclass(frozen=True, slots=True)
-class Search:
+class TuningOptions:
     """The options of a hyperparameter search.
 
     ``space`` maps parameters to range strings, and defaults to the model's ranges. ``duration`` is
@@ -64,7 +64,7 @@ class RunRequest:
     last: str = ""
     sample: str = ""
     if_new: bool = False
-    search: Search | None = None
+    search: TuningOptions | None = None
     fill: str = ""
     learned_until: int | None = None
     positive_class: str = ""
@@ -93,12 +93,12 @@ class RunRequest:
         return fields | {"job": job, "why": self.why}
 
 
-def job_of(run_id: str) -> str:
+def job_id_for_run(run_id: str) -> str:
     """Returns the Ray job ID for a run."""
     return f"train-{run_id}"
 
 
-def family_of(run_id: str) -> str:
+def family_from_run_id(run_id: str) -> str:
     """Extracts the model family from a generated run ID."""
     return run_id.rsplit("-", 3)[0]
 
@@ -119,6 +119,6 @@ def load_run_request(folder: Path) -> RunRequest:
     """Loads the request from a run's folder."""
     data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
-    search = None if data["search"] is None else Search(**data["search"])
+    search = None if data["search"] is None else TuningOptions(**data["search"])
     classes = tuple(data.get("classes", ()))
     return RunRequest(**{**data, **paths, "search": search, "classes": classes})

@@ -12,18 +12,22 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.large_work import create_join
-from tondo.app.data.service.origins import Origin, record_origin
+from tondo.app.data.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.applying import preview_library
-from tondo.app.runs.service.model_files import project_of
-from tondo.app.runs.service.served_training import SERVED_AT, compatible_versions, served_frame
-from tondo.features.definitions.fingerprint import covers
+from tondo.app.runs.service.model_files import find_project_dir
+from tondo.app.runs.service.served_training import (
+    SERVED_AT_COLUMN,
+    build_served_frame,
+    compatible_versions,
+)
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
-from tondo.features.offline.join import Join, local_join, read_snapshots
+from tondo.features.offline.join import Join, create_local_join, resolve_snapshots
 from tondo.features.offline.training_set import build_training_set
 from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
@@ -31,7 +35,7 @@ from tondo.training.dataset import TrainingFrame, read_frame
 from tondo.training.gallery import Gallery
 from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
-from tondo.training.progress import Progress, Report
+from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.sampling import sample_spine
 from tondo.training.spine import LABEL, read_spine, spine_columns, spine_table
 
@@ -49,17 +53,19 @@ class RowSource:
     file: Path
     folder: Path
     cluster: Cluster | None
-    report: Report
+    report: ProgressReporter
     sample: str = ""
 
-    def plans(self) -> dict[str, ServicePlan]:
+    def resolve_plans(self) -> dict[str, ServicePlan]:
         """Returns the service plans for the model and its baselines, by service name."""
         library = self.platform.library()
         if all(service.name != self.model.service for service in library.services()):
-            library = preview_library(self.platform, project_of(self.file))  # it is not applied
+            library = preview_library(
+                self.platform, find_project_dir(self.file)
+            )  # it is not applied
         return {s: resolve(library, s) for s in (self.model.service, *self.model.baselines)}
 
-    def frames(
+    def build_frames(
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
@@ -88,9 +94,13 @@ class RowSource:
         plan = plans[self.model.service]
         versions = compatible_versions(self.platform, gallery, plan)
         lake = self.platform.lake()
-        record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *required_plans])))
+        record_origin(
+            self.folder, self._spine_lineage(spine_columns(self.model, [plan, *required_plans]))
+        )
         sources = self.platform.library().sources()
-        frame = served_frame(self.model, plan, lake, versions, self.folder, required_plans, sources)
+        frame = build_served_frame(
+            self.model, plan, lake, versions, self.folder, required_plans, sources
+        )
         check_rows(self.model, read_frame(self.model, frame))
         return {plan.name: frame}
 
@@ -111,7 +121,7 @@ class RowSource:
             spine = sample_spine(self.model, spine, self.sample)
         frames: dict[str, TrainingFrame] = {}
         for plan in sorted(plans.values(), key=lambda p: -len(p.outputs)):
-            if not any(covers(frame.plan, plan) for frame in frames.values()):
+            if not any(plan_covers(frame.plan, plan) for frame in frames.values()):
                 self.report(Progress(f"join {plan.name}"))
                 frames[plan.name] = self._build_frame(plan, spine)
         return frames
@@ -127,7 +137,7 @@ class RowSource:
             join=self._create_join(),
             clock=self.platform.clock,
         )
-        record_origin(Path(training_set.folder), self._origin(spine.column_names))
+        record_origin(Path(training_set.folder), self._spine_lineage(spine.column_names))
         record = {
             "id": training_set.id,
             "snapshots": dict(training_set.snapshots),
@@ -135,26 +145,26 @@ class RowSource:
         }
         return TrainingFrame(plan, (training_set.path,), record)
 
-    def _origin(self, names: Iterable[str]) -> Origin:
+    def _spine_lineage(self, names: Iterable[str]) -> RowLineage:
         """Returns the spine's column lineage. The label is included, since it may be a key."""
         spine, columns = self.model.spine, {name: name for name in names if name != LABEL}
         if isinstance(label := spine.labels().get(""), Col):
             columns[LABEL] = label.name
-        return Origin(spine.place, columns, self.model.family)
+        return RowLineage(spine.place, columns, self.model.family)
 
-    def champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.Join:
+    def create_champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.FeatureJoiner:
         """Returns a function that joins the champion's features at the frames' snapshots.
 
         This keeps the comparison fair if features were redefined. Tables that the frames do not use
         are read at their latest snapshot.
         """
         lake, spine = self.platform.lake(), self.model.spine
-        time_column = SERVED_AT if spine.served else spine.time
+        time_column = SERVED_AT_COLUMN if spine.served else spine.time
         join = self._create_join()
         snapshots = ChainMap(*(frame.record["snapshots"] for frame in frames))
 
         def join_rows(plan: ServicePlan, rows: pa.Table) -> pa.Table:
-            pinned_snapshots = {**read_snapshots(plan, lake), **snapshots}
+            pinned_snapshots = {**resolve_snapshots(plan, lake), **snapshots}
             with tempfile.TemporaryDirectory(dir=self.folder) as folder:
                 source, target = Path(folder, "spine.parquet"), Path(folder, "joined.parquet")
                 pq.write_table(rows, source)
@@ -165,5 +175,5 @@ class RowSource:
 
     def _create_join(self) -> Join:
         if self.cluster is None:
-            return local_join(self.platform.lake())
+            return create_local_join(self.platform.lake())
         return create_join(self.platform)

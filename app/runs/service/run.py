@@ -18,31 +18,31 @@ from tondo.app.catalog.run_status import (
     RUNNING,
     SUCCEEDED,
     UNCHANGED,
+    build_run_status,
     failure_detail,
-    run_status,
 )
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.control.warnings.replacement import replacement_warning
-from tondo.app.data.service.expired_rows import expired_join_remarks
+from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.online import unmaterialized_views
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
-from tondo.app.installation.jobs.submitters import current_job
+from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder, run_result
-from tondo.app.runs.service.apart_steps import IsolatedStepRunner
 from tondo.app.runs.service.cluster_fit import check_schedulable, live_nodes
 from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, track_usage
 from tondo.app.runs.service.constant_remarks import model_constant_remarks
 from tondo.app.runs.service.costs import run_costs
+from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.runs import record_run
-from tondo.app.runs.service.signed_columns import with_signature_check, with_signature_order
+from tondo.app.runs.service.signature_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (
     create_trainer,
     in_process_trainer,
@@ -50,24 +50,24 @@ from tondo.app.runs.service.trainers import (
     with_unused_column_remark,
 )
 from tondo.app.runs.service.tuning import check_search, tune_model
-from tondo.app.runs.service.user_errors import user_errors
+from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
-from tondo.features.offline.column_history import missing_spine_history
+from tondo.features.offline.column_history import spine_history_remarks
 from tondo.features.offline.column_periods import column_period_remarks
-from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_external
 from tondo.features.system.progress import ProgressCallback
-from tondo.features.system.project_folders import import_folders
-from tondo.features.values.number_text import score_text
+from tondo.features.system.project_folders import find_import_roots
+from tondo.features.values.number_text import format_score
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import frame_for_service
-from tondo.training.elsewhere import IMPORTED
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
-from tondo.training.label_change import Label, label_change
+from tondo.training.import_leakage import IMPORTED_KEY
+from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.learnable_rows import check_excluded_columns, with_fixed_split
 from tondo.training.learned_rows import load_seen_rows
 from tondo.training.narrowed_rows import narrowed_row_remarks
@@ -79,7 +79,7 @@ from tondo.training.promotion import Promote
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
 from tondo.training.spine import spine_columns
-from tondo.training.stepping import Caching
+from tondo.training.stepping import CacheContext
 from tondo.training.trainers.port import LazyTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
 
@@ -105,20 +105,20 @@ class ProgressFormatter:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._step, self._create_row_source = "", 0
-        self._first, self._since = 0, 0.0
+        self._step, self._row_count = "", 0
+        self._start_count, self._start_time = 0, 0.0
 
     def __call__(self, progress: Progress) -> str:
         """Formats the step name with its current metrics and throughput."""
         if progress.step != self._step:
-            self._step, self._create_row_source, self._first = progress.step, 0, 0
-        self._create_row_source = progress.rows or self._create_row_source
-        if not self._first:
-            self._first, self._since = progress.done, self._clock()
-        details = [f"{name} {score_text(value)}" for name, value in progress.numbers.items()]
-        seconds = self._clock() - self._since
-        if self._create_row_source and progress.done > self._first > 0 and seconds > 0:
-            rate = self._create_row_source * (progress.done - self._first) / seconds
+            self._step, self._row_count, self._start_count = progress.step, 0, 0
+        self._row_count = progress.rows or self._row_count
+        if not self._start_count:
+            self._start_count, self._start_time = progress.done, self._clock()
+        details = [f"{name} {format_score(value)}" for name, value in progress.numbers.items()]
+        seconds = self._clock() - self._start_time
+        if self._row_count and progress.done > self._start_count > 0 and seconds > 0:
+            rate = self._row_count * (progress.done - self._start_count) / seconds
             details.append(f"{float(f'{rate:.2g}'):,.0f} rows/s")
         return f"{progress.step}: {', '.join(details)}" if details else progress.step
 
@@ -139,7 +139,7 @@ class Run:
     commands: Control
     advance: ProgressCallback
     code: CodeState
-    progress_text: ProgressFormatter = field(default_factory=ProgressFormatter)
+    format_progress: ProgressFormatter = field(default_factory=ProgressFormatter)
     recorded_inputs: RunInputs | None = None
 
     @property
@@ -153,10 +153,10 @@ class Run:
             return self._run_and_record(usage)
 
     def _run_and_record(self, usage: Usage) -> TrainingResult:
-        self._record(RUNNING, "training", usage)
+        self._record_status(RUNNING, "training", usage)
         try:
-            with run_folder.cancellable(self.folder):
-                with user_errors(import_folders(self.file)[1]):
+            with run_folder.cancellation_scope(self.folder):
+                with locate_user_errors(find_import_roots(self.file)[1]):
                     result = self._execute()
                 detail = {name: result[name] for name in _RECORDED_FIELDS if name in result}
                 is_unchanged = bool(result.get("nothingToDo"))
@@ -167,21 +167,23 @@ class Run:
                     else result["why"]
                 )
                 write_result(self.folder, result)  # before the status, which clients poll
-                self._record(UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail)
+                self._record_status(
+                    UNCHANGED if is_unchanged else SUCCEEDED, message, usage, **detail
+                )
         except BaseException as error:
             interruption = run_folder.as_interruption(self.folder, error)
             if interruption is None:
                 error_message = write_error(self.folder, error).what
-                self._record_end(FAILED, error_message, usage, **failure_detail(error))
+                self._record_final_status(FAILED, error_message, usage, **failure_detail(error))
                 raise
             canceled_by = run_folder.claim_outcome(self.folder, whoami())
-            self._record_end(CANCELLED, f"cancelled by {canceled_by}", usage)
+            self._record_final_status(CANCELLED, f"cancelled by {canceled_by}", usage)
             raise interruption from None
         return result
 
-    def _record_end(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
+    def _record_final_status(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
         with suppress(TondoError):  # do not mask the original error
-            self._record(phase, message, usage, **detail)
+            self._record_status(phase, message, usage, **detail)
 
     def _execute(self) -> TrainingResult:
         if self.request.file is not None:
@@ -189,18 +191,20 @@ class Run:
         model, step_cache = self.model, self._open_step_cache()
         check_parameters(model, step_cache.cache if step_cache else None)
         if model.without and self.recorded_inputs is None:
-            check_excluded_columns(model, self._create_row_source.plans()[model.service])
+            check_excluded_columns(model, self._row_source.resolve_plans()[model.service])
         if self.request.search is not None:
             check_search(self.request.search, model, self.platform.settings)
-        if self.cluster is not None and self.cluster.owned:  # an external one may scale up
+        if self.cluster is not None and self.cluster.is_managed:  # an external one may scale up
             check_schedulable(model, live_nodes(connect(self.cluster)))
         return self._run_model(model)
 
     def _import_file(self, path: Path) -> TrainingResult:
-        plan = self._create_row_source.plans()[self.model.service]
+        plan = self._row_source.resolve_plans()[self.model.service]
         with unpack_model(path) as (file, mlflow_settings):
             names, family = mlflow_settings.columns, self.model
-            model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
+            model = replace(
+                self.model, parameters={**self.model.parameters, IMPORTED_KEY: file.name}
+            )
             model = with_signature_order(model, names, plan)
             model = with_import_step(model, replace(self.request, file=file), plan, mlflow_settings)
             model = with_unused_column_remark(with_signature_check(model, names), family, plan)
@@ -269,11 +273,11 @@ class Run:
         champion_set = seen_rows.training_set if seen_rows else None
         return [
             *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),
-            *expired_join_remarks(
+            *expired_join_warnings(
                 self.platform, plan, training_set.spine, training_set.time_column, snapshots
             ),
             *model_constant_remarks(self.model, plan, lake, folder),
-            *stored_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
+            *stored_data_remarks((view_plan.view for view_plan in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
             *(narrowed_row_remarks(Path(champion_set.folder), folder) if champion_set else ()),
         ]
@@ -282,14 +286,14 @@ class Run:
         """Returns warnings for spine columns that are missing for part of the time range."""
         table, columns = self.model.spine.table, spine_columns(self.model, [plan])
         if isinstance(table, str) or table.at is None:
-            return missing_spine_history(self.model.spine.place, columns, self.platform.lake())
+            return spine_history_remarks(self.model.spine.place, columns, self.platform.lake())
         external_table = open_external(table)
         values = [name for name in columns if name in table.columns and name != table.event_time]
         return column_period_remarks(external_table, external_table.latest(), values)
 
     @property
-    def _create_row_source(self) -> RowSource:
-        report_progress, sample = self._report, self.request.sample
+    def _row_source(self) -> RowSource:
+        report_progress, sample = self._report_progress, self.request.sample
         return RowSource(
             self.platform, self.model, self.file, self.folder, self.cluster, report_progress, sample
         )
@@ -304,14 +308,14 @@ class Run:
             self.platform.artifacts(),
             trainer,
             self.platform.clock,
-            self._report,
+            self._report_progress,
             baseline_trainer=LazyTrainer(partial(in_process_trainer, self.model)),
             commit=partial(run_folder.commit, self.folder),
             elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
         )
 
     def _build_inputs(self, gallery: Gallery) -> RunInputs:
-        row_source, champion, seen_rows = self._create_row_source, None, None
+        row_source, champion, seen_rows = self._row_source, None, None
         max_loss = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
         champion_metrics: dict[str, float | None] = {}
@@ -323,12 +327,12 @@ class Run:
             champion_metrics = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
-            join = row_source.champion_join(inputs.frames.values())
+            join = row_source.create_champion_join(inputs.frames.values())
             inputs = replace(inputs, champion=champion, champion_learned=seen_rows, join=join)
             inputs = replace(inputs, most_lost=max_loss, champion_recorded=champion_metrics)
             return self._with_label(inputs, version)
-        plans = row_source.plans()
-        frames = row_source.frames(plans, champion, gallery)
+        plans = row_source.resolve_plans()
+        frames = row_source.build_frames(plans, champion, gallery)
         champion_number = aliases_of(gallery.history(self.model.family)).get(CHAMPION)
         inputs = RunInputs(
             run_id=self.request.run_id,
@@ -339,7 +343,7 @@ class Run:
             champion=champion,
             parents=() if champion_number is None else (champion_number,),
             caching=self._open_step_cache(),
-            join=row_source.champion_join(frames.values()),
+            join=row_source.create_champion_join(frames.values()),
             champion_learned=seen_rows,
             most_lost=max_loss,
             champion_recorded=champion_metrics,
@@ -355,20 +359,22 @@ class Run:
         if champion is None or self.request.is_trial:
             return replace(inputs, label=definition)
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
-        change = label_change(
-            Label(champion.target, champion.lineage.training_set),
-            Label(definition, str(frame.record.get("id", ""))),
+        change = describe_label_change(
+            VersionLabel(champion.target, champion.lineage.training_set),
+            VersionLabel(definition, str(frame.record.get("id", ""))),
             self.platform.home.training_sets,
         )
         return replace(inputs, label=definition, label_change=change)
 
-    def _open_step_cache(self) -> Caching | None:
+    def _open_step_cache(self) -> CacheContext | None:
         """Returns the step cache, or None if it is disabled or the model is imported."""
         max_bytes = self.platform.settings.training.cache_bytes
         if self.request.file is not None or not max_bytes:
             return None
-        project = Project(self.file, import_folders(self.file))
-        return Caching(StepCache(self.platform.home.steps, max_bytes), project, self.request.first)
+        project = Project(self.file, find_import_roots(self.file))
+        return CacheContext(
+            StepCache(self.platform.home.steps, max_bytes), project, self.request.first
+        )
 
     def _promote_if_requested(self, result: RunResult, gallery: Gallery) -> bool:
         if not self.request.promote or not isinstance(result.decision, Promote):
@@ -383,12 +389,12 @@ class Run:
             )
         return True
 
-    def _report(self, progress: Progress) -> None:
-        step = self.progress_text(progress)
+    def _report_progress(self, progress: Progress) -> None:
+        step = self.format_progress(progress)
         self.advance(step, progress.done, progress.total)
         write_progress(self.folder, step, progress.done, progress.total)
 
-    def _record(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
+    def _record_status(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
         base_detail = {
             "by": self.request.by or whoami(),
             "parameters": self.model.settings(),
@@ -397,6 +403,6 @@ class Run:
         }
         if phase != RUNNING:
             detail |= run_costs(usage.total(), self.platform.settings.training)
-        status = run_status(phase, message, self.platform.clock.now(), base_detail | detail)
-        spec = self.request.spec(current_job())
+        status = build_run_status(phase, message, self.platform.clock.now(), base_detail | detail)
+        spec = self.request.spec(current_job_id())
         record_run(self.commands, self.request.run_id, spec, status)

@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.errors import Cancelled
-from tondo.features.system.files import atomic_write, unique_temporary
+from tondo.features.system.files import atomic_write, unique_temp_path
 
 _LOCK_FILE, _OUTCOME_FILE = "lock", "end"
-_POLL_SECONDS = 0.25
+_POLL_INTERVAL_S = 0.25
 
 
 @contextmanager
@@ -46,7 +46,7 @@ def has_exited(folder: Path) -> bool:
     return (folder / _LOCK_FILE).exists() and not is_run_active(folder)
 
 
-def last_activity(folder: Path) -> int:
+def last_activity_time(folder: Path) -> int:
     """Returns when the run's folder was last modified (UTC µs), or 0 if it is missing."""
     try:
         return folder.stat().st_mtime_ns // 1_000
@@ -61,7 +61,7 @@ def claim_outcome(folder: Path, cancelled_by: str = "") -> str:
     """
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / _OUTCOME_FILE
-    with atomic_write(path, unique_temporary(path), overwrite=False) as temp_path:
+    with atomic_write(path, unique_temp_path(path), overwrite=False) as temp_path:
         temp_path.write_text(cancelled_by)
     return path.read_text()
 
@@ -71,7 +71,7 @@ def reopen(folder: Path) -> None:
     (folder / _OUTCOME_FILE).unlink(missing_ok=True)
 
 
-def cancelled_by(folder: Path) -> str:
+def read_canceling_user(folder: Path) -> str:
     """Returns the user who canceled the run, or "" if it was not canceled."""
     try:
         return (folder / _OUTCOME_FILE).read_text()
@@ -82,7 +82,8 @@ def cancelled_by(folder: Path) -> str:
 def commit(folder: Path) -> None:
     """Prevents any later cancellation. Call this before registering the version.
 
-    Raises Cancelled if the run is already canceled. Inside ``cancellable``, Ctrl-C is then ignored.
+    Raises Cancelled if the run is already canceled. Inside ``cancellation_scope``, Ctrl-C is then
+    ignored.
     """
     if threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.SIG_IGN)
@@ -91,7 +92,7 @@ def commit(folder: Path) -> None:
 
 
 @contextmanager
-def cancellable(folder: Path) -> Iterator[None]:
+def cancellation_scope(folder: Path) -> Iterator[None]:
     """Context manager that raises Cancelled in the ``with`` block if the run is canceled.
 
     Only the main thread can be interrupted. In other threads, the run stops at ``commit``.
@@ -110,7 +111,7 @@ def cancellable(folder: Path) -> Iterator[None]:
         if callable(sigint_handler) and sigint_handler is not previous_handlers[signal.SIGINT]:
             with suppress(SystemExit):
                 sigint_handler(signal_number, frame)
-        raise _cancellation_error(folder, cancelled_by(folder))
+        raise _cancellation_error(folder, read_canceling_user(folder))
 
     signal.signal(signal.SIGUSR1, handle_signal)
     watcher = threading.Thread(
@@ -128,7 +129,7 @@ def cancellable(folder: Path) -> Iterator[None]:
 
 def as_interruption(folder: Path, error: BaseException) -> BaseException | None:
     """Returns Cancelled or KeyboardInterrupt if an interruption caused the error, or else None."""
-    if user := cancelled_by(folder):
+    if user := read_canceling_user(folder):
         return _cancellation_error(folder, user)
     return KeyboardInterrupt() if is_interrupt(error) else None
 
@@ -154,8 +155,8 @@ def is_interrupt(error: BaseException) -> bool:
 def _watch_for_cancellation(folder: Path, stop_event: threading.Event) -> None:
     """Polls for cancellation, then signals the main thread, which interrupts blocking calls."""
     main_thread_id = threading.main_thread().ident
-    while not stop_event.wait(_POLL_SECONDS):
-        if main_thread_id is not None and cancelled_by(folder):
+    while not stop_event.wait(_POLL_INTERVAL_S):
+        if main_thread_id is not None and read_canceling_user(folder):
             signal.pthread_kill(main_thread_id, signal.SIGUSR1)
             return
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from tondo.app.catalog.model_versions import main_metrics
+from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.run_status import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.results import TrainingDetails, TrainingResult
-from tondo.features.definitions.serial import canonical
-from tondo.training.caching.keys import definition_data, frame_digest, model_for_step
+from tondo.features.definitions.serial import to_canonical_json
+from tondo.training.caching.keys import frame_digest, model_for_step, serialize_definition
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.promotion import Hold, Promote
 from tondo.training.run import RunInputs, RunResult
@@ -35,7 +35,7 @@ def registered_result(
         "digest": model.digest,
         "metric": model.primary_metric,
         "value": model.primary,
-        "metrics": main_metrics(model),
+        "metrics": overall_test_metrics(model),
         "parameters": dict(model.lineage.parameters),
         "baselines": {
             name: evaluation.value(model.primary_metric)
@@ -97,7 +97,7 @@ def inputs_digest(model: CanvasModel, inputs: RunInputs) -> str:
     """Returns a digest of a run's parameters, code and joined rows."""
     frame_digests = sorted(frame_digest(frame) for frame in inputs.frames.values())
     return hashlib.sha256(
-        canonical([*_code_fingerprint(model, inputs), *frame_digests])
+        to_canonical_json([*_code_fingerprint(model, inputs), *frame_digests])
     ).hexdigest()[:16]
 
 
@@ -105,7 +105,7 @@ def _code_fingerprint(model: CanvasModel, inputs: RunInputs) -> list[Any]:
     """Fingerprints the model's definition and step code, falling back to its whole folder."""
     if inputs.caching is not None:
         try:
-            definition = definition_data(model_for_step("evaluate", model, ()))
+            definition = serialize_definition(model_for_step("evaluate", model, ()))
             step_digests = (inputs.caching.project.code(model, step).digest for step in STEPS)
             return [definition, *step_digests]
         except BadInput:  # a value that cannot be compared

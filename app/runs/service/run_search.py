@@ -13,9 +13,9 @@ from tondo.app.times import parse_time
 from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import HIGHER_IS_BETTER
 
-_GROUPS: Final = ("metrics", "parameters")
+_NESTED_FIELDS: Final = ("metrics", "parameters")
 _TIME_FIELD = "began"
-_CONDITION = re.compile(r"\s*([\w.@-]+)\s*(!=|<=|>=|=|<|>|~)\s*(.*?)\s*", re.DOTALL)
+_CONDITION_PATTERN = re.compile(r"\s*([\w.@-]+)\s*(!=|<=|>=|=|<|>|~)\s*(.*?)\s*", re.DOTALL)
 _OPERATORS: Mapping[str, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
     "!=": operator.ne,
@@ -30,7 +30,7 @@ _COMPARED_FIELDS = (
 )
 
 
-def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedRun]:
+def filter_runs(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedRun]:
     """Returns the runs that match all conditions, such as ``auc>0.7`` or ``by=robin``.
 
     Runs that lack the field do not match. Raises BadInput for an unknown field.
@@ -38,16 +38,18 @@ def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedR
     matching_runs = list(runs)
     for text in conditions:
         name, op, value = parse_condition(text)
-        _check_name(runs, name)
+        _check_field_name(runs, name)
         matching_runs = [
-            run for run in matching_runs if _matches(name, value_of(run, name), op, value)
+            run
+            for run in matching_runs
+            if _matches_condition(name, get_run_value(run, name), op, value)
         ]
     return matching_runs
 
 
 def parse_condition(text: str) -> tuple[str, str, str]:
     """Splits a condition like ``auc>0.7`` into name, operator and value. Raises BadInput."""
-    match = _CONDITION.fullmatch(text)
+    match = _CONDITION_PATTERN.fullmatch(text)
     if match is None:
         hint = "Use NAME OP VALUE, for example auc>0.7. Operators: = != < <= > >= ~ (contains)."
         raise BadInput(f"{text!r} is not a valid condition", hint)
@@ -55,21 +57,21 @@ def parse_condition(text: str) -> tuple[str, str, str]:
     return name, op, value
 
 
-def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
+def sort_runs(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """Sorts runs by a field, best metric first. Runs without the field come last."""
-    _check_name(runs, name)
-    sortable_runs = [run for run in runs if value_of(run, name) is not None]
-    keys = _to_comparable(name, *(value_of(run, name) for run in sortable_runs))
+    _check_field_name(runs, name)
+    sortable_runs = [run for run in runs if get_run_value(run, name) is not None]
+    keys = _to_comparable(name, *(get_run_value(run, name) for run in sortable_runs))
     order = sorted(
         range(len(sortable_runs)), key=keys.__getitem__, reverse=name in HIGHER_IS_BETTER
     )
-    unsortable_runs = [run for run in runs if value_of(run, name) is None]
+    unsortable_runs = [run for run in runs if get_run_value(run, name) is None]
     return [*(sortable_runs[index] for index in order), *unsortable_runs]
 
 
-def value_of(run: Mapping[str, Any], name: str) -> Any:
+def get_run_value(run: Mapping[str, Any], name: str) -> Any:
     """Looks up a name in a run's fields, then its metrics, then its parameters."""
-    scopes = (run, *(run.get(group) or {} for group in _GROUPS))
+    scopes = (run, *(run.get(group) or {} for group in _NESTED_FIELDS))
     return next((scope[name] for scope in scopes if name in scope), None)
 
 
@@ -98,15 +100,17 @@ def _all_equal(values: Sequence[Any]) -> bool:
     return all(value == values[0] for value in values)
 
 
-def _check_name(runs: Sequence[ListedRun], name: str) -> None:
-    names = {key for run in runs for scope in (run, *(run[g] for g in _GROUPS)) for key in scope}
+def _check_field_name(runs: Sequence[ListedRun], name: str) -> None:
+    names = {
+        key for run in runs for scope in (run, *(run[g] for g in _NESTED_FIELDS)) for key in scope
+    }
     if runs and name not in names:
         raise BadInput(
-            f"unknown run field {name!r}", did_you_mean(name, names - set(_GROUPS), "names")
+            f"unknown run field {name!r}", did_you_mean(name, names - set(_NESTED_FIELDS), "names")
         )
 
 
-def _matches(name: str, value: Any, op: str, text: str) -> bool:
+def _matches_condition(name: str, value: Any, op: str, text: str) -> bool:
     if value is None:
         return False
     if op == "~":

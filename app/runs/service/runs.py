@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.documents import serialize_status
-from tondo.app.catalog.model_versions import main_metrics
+from tondo.app.catalog.model_versions import overall_test_metrics
 from tondo.app.catalog.resources import Resource, Status, StoredResource
 from tondo.app.catalog.run_status import (
     ACTIVE_PHASES,
@@ -36,22 +36,22 @@ from tondo.app.installation.settings import Settings
 from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
 from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage
 from tondo.app.runs.service.costs import run_costs
-from tondo.app.runs.service.request import job_of
+from tondo.app.runs.service.request import job_id_for_run
 from tondo.app.runs.service.run_folder import (
-    cancelled_by,
     claim_outcome,
     is_run_active,
-    last_activity,
+    last_activity_time,
+    read_canceling_user,
 )
 from tondo.app.times import format_time
 from tondo.features.durations import SECOND
 from tondo.training.gallery import Gallery, ModelVersion
 
-_CANCEL_TIMEOUT_S, _POLL_S = 60.0, 0.25
+_CANCEL_TIMEOUT_S, _POLL_INTERVAL_S = 60.0, 0.25
 _PAGE_SIZE = 100
 
 
-def runs(
+def list_runs(
     platform: Platform,
     is_shown: Callable[[Resource], bool] = lambda run: True,
     limit: int | None = None,
@@ -59,12 +59,14 @@ def runs(
     """Lists the runs that pass a filter, newest first."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         matching_runs = (run for run in _iter_newest_runs(catalog) if is_shown(run.resource))
-        runs = (current_state(platform, run) for run in islice(matching_runs, limit))
+        runs = (refresh_run_state(platform, run) for run in islice(matching_runs, limit))
         # Release 0.1 recorded metrics in the registry only.
         return [
             _run_row(
                 stored_run,
-                None if "metrics" in stored_run.status.detail else _version_of(gallery, stored_run),
+                None
+                if "metrics" in stored_run.status.detail
+                else _find_run_version(gallery, stored_run),
             )
             for stored_run in runs
         ]
@@ -81,7 +83,7 @@ def _iter_newest_runs(catalog: Catalog) -> Iterator[StoredResource]:
 def describe(platform: Platform, run: StoredResource) -> RunDetails:
     """Returns the details of a run and its model version."""
     with platform.gallery() as gallery:
-        version = _version_of(gallery, run)
+        version = _find_run_version(gallery, run)
     row, outputs = _run_row(run, version), RunOutputs()
     folder = platform.home.training / run.resource.name
     if run.status.phase in ACTIVE_PHASES:
@@ -91,7 +93,7 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
         row["message"] = error.what  # the status message has row values redacted
     elif run.status.phase in (SUCCEEDED, UNCHANGED):
         with suppress(FileNotFoundError):  # it is from another machine
-            outputs["result"] = training_result(folder)
+            outputs["result"] = load_training_result(folder)
         from tondo.training.tuning.trial import read_trials  # which loads NumPy
 
         with suppress(FileNotFoundError):  # only searches have trials
@@ -113,7 +115,7 @@ def describe(platform: Platform, run: StoredResource) -> RunDetails:
     }
 
 
-def training_result(folder: Path) -> TrainingResult:
+def load_training_result(folder: Path) -> TrainingResult:
     """Reads a run's result file. Raises FileNotFoundError if the run did not succeed."""
     result: TrainingResult = read_result(folder)
     return result
@@ -121,10 +123,10 @@ def training_result(folder: Path) -> TrainingResult:
 
 def find_run(platform: Platform, reference: str) -> StoredResource:
     """Looks up a run by ID, ID suffix or model version. Raises NotFound."""
-    return current_state(platform, find_stored_run(platform, reference))
+    return refresh_run_state(platform, find_stored_run(platform, reference))
 
 
-def current_state(platform: Platform, run: StoredResource) -> StoredResource:
+def refresh_run_state(platform: Platform, run: StoredResource) -> StoredResource:
     """Returns the run, marked as failed if its process died while the platform was down.
 
     While the platform is up, the control plane detects lost runs and updates their status.
@@ -139,9 +141,9 @@ def current_state(platform: Platform, run: StoredResource) -> StoredResource:
 def close_lost_run(home: Home, settings: Settings, run: StoredResource) -> StoredResource:
     """Marks a run whose process died as failed, or as canceled if that was requested."""
     folder = home.training / run.resource.name
-    user = cancelled_by(folder)
+    user = read_canceling_user(folder)
     phase, message = (CANCELLED, f"cancelled by {user}") if user else (FAILED, LOST_RUN_MESSAGE)
-    ended_at = max(run.created_at, last_activity(folder))
+    ended_at = max(run.created_at, last_activity_time(folder))
     compute_time = load_usage(folder / USAGE_FILE)
     costs: Mapping[str, object]
     costs = {} if compute_time is None else run_costs(compute_time, settings.training)
@@ -157,12 +159,12 @@ def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     actor = claim_outcome(folder, whoami())
     deadline = time.monotonic() + _CANCEL_TIMEOUT_S
     while is_run_active(folder) and time.monotonic() < deadline:
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_INTERVAL_S)
     if actor and cluster is not None:
-        ray_jobs.stop(cluster, job_of(name))
+        ray_jobs.stop(cluster, job_id_for_run(name))
     try:
         with platform.catalog() as catalog:
-            run = current_state(platform, catalog.get("Run", name))
+            run = refresh_run_state(platform, catalog.get("Run", name))
     except NotFound:  # the run was canceled before it was recorded
         return {"run": name, "phase": CANCELLED, "message": f"cancelled by {actor}"}
     if run.status.phase in ACTIVE_PHASES and not is_run_active(folder):
@@ -185,7 +187,7 @@ def record_run(
     control_service.ask("record_run", args)
 
 
-def _version_of(gallery: Gallery, run: StoredResource) -> ModelVersion | None:
+def _find_run_version(gallery: Gallery, run: StoredResource) -> ModelVersion | None:
     """Returns the version that a run registered, if any."""
     number = run.status.detail.get("version")
     try:
@@ -229,7 +231,7 @@ def _detail_from_version(version: ModelVersion | None) -> dict[str, Any]:
     return {
         "metric": version.primary_metric,
         "value": version.primary,
-        "metrics": main_metrics(version),
+        "metrics": overall_test_metrics(version),
         "parameters": dict(lineage.parameters),
         "code": {"digest": lineage.code_digest, "commit": lineage.commit, "dirty": lineage.dirty},
     }

@@ -15,15 +15,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.served_log import (
-    NOT_SHADOW,
-    Version,
+    NON_SHADOW_FILTER,
+    FamilyVersion,
     filter_by_versions,
     load_version_plan,
     request_ids,
 )
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, Lake
@@ -34,15 +34,15 @@ from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import Gallery, having
 from tondo.training.spine import read_spine, spine_table
 
-SERVED_AT, SERVED_BY = "__served_at", "__served_by"
+SERVED_AT_COLUMN, SERVED_BY_COLUMN = "__served_at", "__served_by"
 """Column names for the request timestamp and the model version that served the request."""
 
 
-def served_frame(
+def build_served_frame(
     model: CanvasModel,
     plan: ServicePlan,
     lake: Lake,
-    versions: Collection[Version],
+    versions: Collection[FamilyVersion],
     folder: Path,
     required_plans: Collection[ServicePlan] = (),
     sources: Collection[Source] = (),
@@ -70,7 +70,7 @@ def served_frame(
 
 
 def logged_features(
-    lake: Lake, plan: ServicePlan, versions: Collection[Version]
+    lake: Lake, plan: ServicePlan, versions: Collection[FamilyVersion]
 ) -> tuple[list[str], pa.Table | None]:
     """Returns a service's log tables and the features logged for these versions."""
     log_tables = [name for name in lake.tables() if name.startswith(LOG_PREFIX)]
@@ -82,34 +82,41 @@ def logged_features(
     return tables, pa.concat_tables([part for part in parts if part.num_rows] or parts[:1])
 
 
-def compatible_versions(platform: Platform, gallery: Gallery, plan: ServicePlan) -> set[Version]:
+def compatible_versions(
+    platform: Platform, gallery: Gallery, plan: ServicePlan
+) -> set[FamilyVersion]:
     """Returns the model versions whose feature definitions are compatible with the plan."""
     versions = set()
     for version in gallery.search(having("service", plan.name)):
         if version.service == plan.name:  # searches ignore case
             name = (version.family, version.version)
             version_plan = load_version_plan(platform.artifacts(), gallery, name)
-            if version_plan is not None and covers(version_plan, plan):
+            if version_plan is not None and plan_covers(version_plan, plan):
                 versions.add(name)
     return versions
 
 
-def _read_log(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Version]) -> pa.Table:
+def _read_log(
+    lake: Lake, name: str, plan: ServicePlan, versions: Collection[FamilyVersion]
+) -> pa.Table:
     """Reads the request IDs and logged features for these versions, excluding shadow traffic."""
     outputs = [output.column for output in plan.outputs]
     metadata_columns = ["request_id", "row", "family", "version", "at"]
-    filters = [NOT_SHADOW, Condition("service", "==", plan.name)]
+    filters = [NON_SHADOW_FILTER, Condition("service", "==", plan.name)]
     rows = filter_by_versions(
         lake.scan(name, columns=[*metadata_columns, *outputs], where=filters), versions
     )
-    serving_columns = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
+    serving_columns = {
+        SERVED_AT_COLUMN: rows.column("at"),
+        SERVED_BY_COLUMN: rows.column("version"),
+    }
     features = {column: rows.column(column) for column in outputs}
     return pa.table({"id": request_ids(rows), **serving_columns, **features})
 
 
 def _join_log(spine: pa.Table, id_column: str, logged_rows: pa.Table) -> pa.Table:
     """Joins spine rows to their logged features, in order. A duplicate ID uses its first entry."""
-    logged_rows = logged_rows.sort_by(SERVED_AT)
+    logged_rows = logged_rows.sort_by(SERVED_AT_COLUMN)
     ids, first_indices = np.unique(logged_rows.column("id").to_numpy(), return_index=True)
     indices = pc.index_in(spine.column(id_column), pa.array(ids, pa.string()))
     is_logged = pc.is_valid(indices)

@@ -17,10 +17,10 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
 from tondo.features.language.expressions import col
 from tondo.training.canvas import CanvasModel
-from tondo.training.elsewhere import IMPORTED, UNTIL
+from tondo.training.import_leakage import CUTOFF_KEY, IMPORTED_KEY
 from tondo.training.package import MatrixColumn, matrix_columns
-from tondo.training.package.answer import SINGLE, Answer
-from tondo.training.package.columns import LISTS, NUMERIC, TEXT, output_types
+from tondo.training.package.answer import SCALAR_KINDS, Answer
+from tondo.training.package.columns import LIST_DTYPES, NUMERIC_DTYPES, STRING_DTYPE, output_types
 from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.resumable import local_trainer
 
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
     from tondo.training.package.intake import FileInputs
     from tondo.training.package.mlflow import MlflowSettings
     from tondo.training.steps import RunContext
-    from tondo.training.trainers.given import ImportOptions
+    from tondo.training.trainers.native_import import ImportOptions
 
 
 def in_process_trainer(model: CanvasModel) -> Trainer:
     """Returns an in-process trainer for the model's framework."""
     device = "cpu"
     if model.resources.gpus and model.framework in ("torch", "text"):
-        from tondo.training.trainers.networks import device_for
+        from tondo.training.trainers.networks import select_device
 
-        device = device_for(model.resources.gpus)
+        device = select_device(model.resources.gpus)
     return local_trainer(model.framework, device)
 
 
@@ -70,16 +70,16 @@ def with_import_step(
     Raises BadInput or DamagedData for a file that is invalid regardless of the data.
     """
     from tondo.training.package.class_matching import ClassOptions
-    from tondo.training.package.intake import inputs_of
+    from tondo.training.package.intake import read_file_inputs
     from tondo.training.package.output_matching import OutputOptions
     from tondo.training.trainers.estimators.pickled import is_pickle
-    from tondo.training.trainers.given import ImportOptions
+    from tondo.training.trainers.native_import import ImportOptions
 
     file, label = request.file, model.spine.labels().get("")
     assert file is not None
     class_options = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
-        inputs = inputs_of(file)
+        inputs = read_file_inputs(file)
         if mlflow_settings.columns:  # MLflow fills the tensor with these, whatever its name is
             inputs = replace(inputs, tensor="")
         model = with_file_inputs(file, inputs, model, plan)
@@ -127,7 +127,7 @@ def with_unused_column_remark(
 
 def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColumn, ...]:
     """Returns the model's declared columns, or else all service outputs of a supported type."""
-    supported_dtypes = (*NUMERIC, *LISTS, TEXT)
+    supported_dtypes = (*NUMERIC_DTYPES, *LIST_DTYPES, STRING_DTYPE)
     outputs = {
         name: col(name) for name, dtype in output_types(plan).items() if dtype in supported_dtypes
     }
@@ -141,11 +141,15 @@ def with_file_inputs(
 
     Raises BadInput if the file requires a column that the family does not provide.
     """
-    from tondo.training.package.file_columns import has_names, match_columns, tensor_columns
+    from tondo.training.package.file_columns import (
+        has_meaningful_names,
+        match_columns,
+        tensor_columns,
+    )
 
     columns = _readable_columns(model, plan)
     names = inputs.names or tensor_columns(inputs.tensor, inputs.count, columns)
-    if not has_names(names, columns):
+    if not has_meaningful_names(names, columns):
         return _with_numeric_columns(file, inputs.count, model, plan)
     is_declared = model.columns is not None
     optional_columns = [
@@ -177,7 +181,7 @@ def _with_numeric_columns(
     scalars = {column.name: column.expr for column in columns if column.length is None}
     if count:
         return replace(model, columns=scalars if count == len(scalars) else all_columns)
-    if len(scalars) in (0, len(columns)) or model.answer_kind not in SINGLE:
+    if len(scalars) in (0, len(columns)) or model.answer_kind not in SCALAR_KINDS:
         return replace(model, columns=all_columns)
     try:
         ingest_model_file(file, ImportSpec(len(scalars), Answer(model.answer_kind)))
@@ -190,7 +194,7 @@ def with_import_metadata(
     model: CanvasModel, file: Path, training_cutoff: int | None
 ) -> CanvasModel:
     """Returns a copy of the model with import metadata as parameters and baselines removed."""
-    parameters = {"objective": model.objective, IMPORTED: file.name}
+    parameters = {"objective": model.objective, IMPORTED_KEY: file.name}
     if training_cutoff is not None:
-        parameters[UNTIL] = format_time(training_cutoff)
+        parameters[CUTOFF_KEY] = format_time(training_cutoff)
     return replace(model, parameters=parameters, baselines=())

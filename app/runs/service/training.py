@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import serialize_status
-from tondo.app.catalog.run_status import FAILED, PENDING, failure_detail, run_status
+from tondo.app.catalog.run_status import FAILED, PENDING, build_run_status, failure_detail
 from tondo.app.control.client import control
 from tondo.app.errors import (
     AppError,
@@ -25,31 +25,31 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, write_error
 from tondo.app.installation.jobs.submitters import (
-    AUTOMATIONS,
-    current_job,
-    submitter_for,
+    AUTOMATION_PREFIXES,
+    current_job_id,
+    resolve_submitter,
     submitter_variables,
 )
 from tondo.app.projects.service.loading.paths import model_files
-from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.model_files import (
+    find_project_dir,
     latest_uploaded_project,
     load_project_model,
     model_file,
-    project_of,
 )
 from tondo.app.runs.service.request import (
     RunRequest,
-    Search,
-    job_of,
+    TuningOptions,
+    job_id_for_run,
     load_run_request,
     new_run_id,
     save_run_request,
 )
 from tondo.app.runs.service.run import Run
-from tondo.app.runs.service.runs import record_run, training_result
+from tondo.app.runs.service.runs import load_training_result, record_run
 from tondo.app.runs.service.trainers import with_import_metadata
 from tondo.app.runs.service.training_quota import check_training_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
@@ -63,7 +63,7 @@ _JOB_MODULE = "tondo.app.runs.commands.training_job"
 """The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
 
-def submit(
+def submit_and_wait(
     platform: Platform, request: RunRequest, on_progress: ProgressCallback
 ) -> TrainingResult:
     """Submits a training job to Ray and waits for it. Raises the job's error on failure.
@@ -84,7 +84,7 @@ def resolve_project(platform: Platform, request: RunRequest) -> RunRequest:
     if (upload_dir := _uploaded_project(platform, request)) is not None:
         return replace(request, project=upload_dir)  # without running its code in this process
     file = model_file(platform, request.family, request.project)
-    return replace(request, project=project_of(file))
+    return replace(request, project=find_project_dir(file))
 
 
 def _uploaded_project(platform: Platform, request: RunRequest) -> Path | None:
@@ -104,10 +104,12 @@ def start(platform: Platform, request: RunRequest) -> None:
             f"the platform at {platform.home.root} is down",
             "Start it with tondo up, or train in this process with --local.",
         )
-    folder, job_id = platform.home.training / request.run_id, job_of(request.run_id)
+    folder, job_id = platform.home.training / request.run_id, job_id_for_run(request.run_id)
     metadata = {"model": request.family, "run": request.run_id}
-    metadata |= {ray_jobs.PARENT: parent_job} if (parent_job := current_job()) else {}
-    env_vars = _identity_variables(platform, request)
+    metadata |= (
+        {ray_jobs.PARENT_METADATA_KEY: parent_job} if (parent_job := current_job_id()) else {}
+    )
+    env_vars = _identity_env_vars(platform, request)
     with admission_lock(platform.home):
         check_training_quota(platform, request.family, request.run_id)
         save_run_request(folder, replace(request, by=request.by or whoami()))
@@ -123,8 +125,8 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
         if catalog.find("Run", request.run_id) is not None:  # as for schedules and retries
             return
     detail = {"by": request.by or whoami()}
-    status = run_status(PENDING, "waiting for the job to start", platform.clock.now(), detail)
-    run = {"name": request.run_id, "spec": request.spec(job_of(request.run_id))}
+    status = build_run_status(PENDING, "waiting for the job to start", platform.clock.now(), detail)
+    run = {"name": request.run_id, "spec": request.spec(job_id_for_run(request.run_id))}
     # The job is submitted, so an error would wrongly tell the caller that nothing was started.
     with (
         suppress(Unavailable),
@@ -133,15 +135,17 @@ def _record_pending(platform: Platform, request: RunRequest) -> None:
         control_service.ask("accept_run", {**run, "status": serialize_status(status)})
 
 
-def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:
+def _identity_env_vars(platform: Platform, request: RunRequest) -> dict[str, str]:
     """Returns environment variables that give the model's code the requester's identity."""
     if platform.settings.http.api == "off":  # then there are no teams, and no API to call
         return {}
     with platform.catalog() as catalog:
         family = catalog.find("ModelFamily", request.family)
-    identity = Identity(request.by, {}) if request.by.startswith(AUTOMATIONS) else caller.get()
-    submitter = submitter_for(platform, identity, family.resource.project if family else "")
-    return submitter_variables(submitter and replace(submitter, job=job_of(request.run_id)))
+    identity = (
+        Identity(request.by, {}) if request.by.startswith(AUTOMATION_PREFIXES) else caller.get()
+    )
+    submitter = resolve_submitter(platform, identity, family.resource.project if family else "")
+    return submitter_variables(submitter and replace(submitter, job=job_id_for_run(request.run_id)))
 
 
 def local_training_reason(platform: Platform, request: RunRequest) -> str:
@@ -168,9 +172,9 @@ def start_or_run_locally(platform: Platform, request: RunRequest) -> None:
         start(platform, resolve_project(platform, request))
 
 
-def start_once(platform: Platform, request: RunRequest) -> None:
+def submit_unless_active(platform: Platform, request: RunRequest) -> None:
     """Submits a run as a Ray job, unless that job is already active."""
-    cluster, job_id = platform.cluster(), job_of(request.run_id)
+    cluster, job_id = platform.cluster(), job_id_for_run(request.run_id)
     if cluster is not None:
         if job_id in ray_jobs.unfinished_jobs(cluster):
             return
@@ -190,12 +194,12 @@ def follow(platform: Platform, run_id: str, on_progress: ProgressCallback) -> Tr
             on_progress(*progress)
 
     try:
-        ray_jobs.follow(cluster, job_of(run_id), relay_progress)
+        ray_jobs.wait_for_job(cluster, job_id_for_run(run_id), relay_progress)
     except AppError as error:
-        if run_folder.cancelled_by(folder):
+        if run_folder.read_canceling_user(folder):
             raise Cancelled(error.what, error.hint) from None
         raise read_error(folder) or error from None
-    return training_result(folder)
+    return load_training_result(folder)
 
 
 def run_in_process(
@@ -205,14 +209,16 @@ def run_in_process(
     try:
         file = model_file(platform, request.family, request.project)
         code = code_state(file.parent)
-        model = load_project_model(platform, file).with_settings(read_settings(request.settings))
+        model = load_project_model(platform, file).with_settings(
+            parse_training_settings(request.settings)
+        )
     except TondoError as error:
         if in_ray_job() and request.run_id:  # otherwise only the job log has the error
             write_error(platform.home.training / request.run_id, error)
             detail = {"by": request.by, **failure_detail(error)}
-            status = run_status(FAILED, error.what, platform.clock.now(), detail)
+            status = build_run_status(FAILED, error.what, platform.clock.now(), detail)
             with control(platform, f"tondo train {request.family}") as control_service:
-                record_run(control_service, request.run_id, request.spec(current_job()), status)
+                record_run(control_service, request.run_id, request.spec(current_job_id()), status)
         raise
     model = (
         model
@@ -243,7 +249,7 @@ def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
     Raises NotFound if no search was interrupted, Conflict if it is still running, and BadInput if
     the request sets other options.
     """
-    if request != RunRequest(request.family, {}, search=Search()):
+    if request != RunRequest(request.family, {}, search=TuningOptions()):
         raise BadInput(
             "an interrupted search must be resumed with its original options",
             "Remove all options except --resume.",
@@ -261,6 +267,6 @@ def resume_search(platform: Platform, request: RunRequest) -> RunRequest:
         )
     cluster = platform.cluster()
     if cluster is not None:
-        ray_jobs.delete_job(cluster, job_of(folder.name))
+        ray_jobs.delete_job(cluster, job_id_for_run(folder.name))
     run_folder.reopen(folder)
     return load_run_request(folder)

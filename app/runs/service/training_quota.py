@@ -16,20 +16,20 @@ from tondo.app.errors import QuotaUsedUp
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
-from tondo.app.installation.jobs.submitters import current_job
+from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.installation.settings import Settings
 from tondo.app.quotas.policy.usage import (
-    WINDOW,
+    USAGE_WINDOW,
     TrainingUsage,
     count_deployments,
     exhausted_quota_reason,
-    quotas_of,
+    quotas_for_project,
     training_usage,
 )
 from tondo.app.quotas.service.data_usage import data_usage_by_project
-from tondo.app.runs.service.compute_usage import USAGE_FILE, load_usage, unrecorded_usage
+from tondo.app.runs.service.compute_usage import USAGE_FILE, iter_standalone_usage, load_usage
 from tondo.app.runs.service.costs import run_costs
-from tondo.app.runs.service.request import family_of, job_of
+from tondo.app.runs.service.request import family_from_run_id, job_id_for_run
 from tondo.app.runs.service.run_folder import has_exited
 from tondo.app.runs.service.training_slots import (
     TrainingSlot,
@@ -56,7 +56,7 @@ class TrainingQuotas:
     job: str = ""
     _cached_snapshot: _QuotaSnapshot | None = None
 
-    def renew(self) -> None:
+    def clear_cache(self) -> None:
         """Clears the cached usage. Call this after starting a run."""
         self._cached_snapshot = None
 
@@ -67,7 +67,7 @@ class TrainingQuotas:
     def project_wait_reason(self, project: str) -> str:
         """Returns the reason a project's next run must wait, or "" if it can start."""
         quotas, _, usage = self._snapshot()
-        return exhausted_quota_reason(quotas_of(quotas, project), project, usage[project])
+        return exhausted_quota_reason(quotas_for_project(quotas, project), project, usage[project])
 
     def _snapshot(self) -> _QuotaSnapshot:
         if self._cached_snapshot is None:
@@ -95,7 +95,7 @@ class TrainingQuotas:
 
 def check_training_quota(platform: Platform, family: str, run_id: str) -> None:
     """Raises Conflict if starting this run would exceed its project's quota."""
-    _raise_if_over_quota(TrainingQuotas(platform, run_id, current_job()).over(family))
+    _raise_if_over_quota(TrainingQuotas(platform, run_id, current_job_id()).over(family))
 
 
 @contextmanager
@@ -114,11 +114,11 @@ def job_admission(platform: Platform, project: str, parent_job: str = "") -> Ite
 def training_slot(platform: Platform, family: str, run_id: str) -> Iterator[None]:
     """Holds a quota slot for an in-process run. Raises Conflict if the quota is exceeded."""
     with ExitStack() as stack:
-        if current_job() != job_of(run_id):  # else it was admitted with its job
+        if current_job_id() != job_id_for_run(run_id):  # else it was admitted with its job
             with admission_lock(platform.home):
                 check_training_quota(platform, family, run_id)
                 stack.enter_context(
-                    hold_slot(platform.home, TrainingSlot(run_id, family, current_job()))
+                    hold_slot(platform.home, TrainingSlot(run_id, family, current_job_id()))
                 )
         yield
 
@@ -165,27 +165,30 @@ def _usage_by_project(
     """
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[StoredResource]](list), defaultdict[str, set[str]](set)
-    for run in catalog.created_since("Run", now - WINDOW):
+    for run in catalog.list_created_since("Run", now - USAGE_WINDOW):
         runs[projects.get(run.resource.spec["model"], "")].append(
             _with_compute_time(platform.home, platform.settings, run)
         )
     open_jobs = {} if cluster is None else ray_jobs.unfinished_job_metadata(cluster)
     parent_jobs = {
-        (job_metadata.get(ray_jobs.PROJECT, ""), job_metadata.get(ray_jobs.PARENT, ""))
+        (
+            job_metadata.get(ray_jobs.PROJECT_METADATA_KEY, ""),
+            job_metadata.get(ray_jobs.PARENT_METADATA_KEY, ""),
+        )
         for job_metadata in open_jobs.values()
     }
     for name, family, parent in _active_runs(platform, catalog, open_jobs):
         open_runs[projects.get(family, "")].add(name)
         parent_jobs.add((projects.get(family, ""), parent))
     for job_id, metadata in open_jobs.items():
-        project = metadata.get(ray_jobs.PROJECT, "")
+        project = metadata.get(ray_jobs.PROJECT_METADATA_KEY, "")
         if project and job_id != job and (project, job_id) not in parent_jobs:
             open_runs[project].add(f"Job/{job_id}")
     usage = defaultdict[str, TrainingUsage](TrainingUsage)
     usage |= {
         p: training_usage(runs[p], open_runs[p] - {excluded_run}, now) for p in {*runs, *open_runs}
     }
-    for family, compute_time in unrecorded_usage(platform.home, now - WINDOW):
+    for family, compute_time in iter_standalone_usage(platform.home, now - USAGE_WINDOW):
         project_usage = usage[projects.get(family, "")]
         usage[projects.get(family, "")] = replace(
             project_usage,
@@ -214,11 +217,13 @@ def _active_runs(
                 run.resource.name, run.resource.spec["model"], run.resource.spec["job"]
             )
     for job_id, metadata in open_jobs.items():
-        if (name := job_id.removeprefix(job_of(""))) != job_id and not _has_ended(
+        if (name := job_id.removeprefix(job_id_for_run(""))) != job_id and not _has_ended(
             platform.home, catalog, name
         ):
             yield TrainingSlot(
-                name, metadata.get("model") or family_of(name), metadata.get(ray_jobs.PARENT, "")
+                name,
+                metadata.get("model") or family_from_run_id(name),
+                metadata.get(ray_jobs.PARENT_METADATA_KEY, ""),
             )
 
 

@@ -16,7 +16,7 @@ import orjson
 from tondo.app.access.keys import exclusive_file_lock
 from tondo.app.installation.home import Home
 
-_FOLDER = "training-slots"
+_SLOTS_DIR = "training-slots"
 
 
 class TrainingSlot(NamedTuple):
@@ -35,7 +35,7 @@ def admission_lock(home: Home) -> AbstractContextManager[None]:
 @contextmanager
 def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
     """Holds a slot until the block exits. The caller must hold ``admission_lock`` on entry."""
-    folder = home.run / _FOLDER
+    folder = home.run / _SLOTS_DIR
     folder.mkdir(parents=True, exist_ok=True)
     for slot_path in folder.glob("*.json"):
         with suppress(FileNotFoundError, BlockingIOError), slot_path.open("rb") as stale_file:
@@ -53,7 +53,7 @@ def hold_slot(home: Home, slot: TrainingSlot) -> Iterator[None]:
 
 def held_slots(home: Home) -> Iterator[TrainingSlot]:
     """Yields the slots held by live processes."""
-    for path in (home.run / _FOLDER).glob("*.json"):
+    for path in (home.run / _SLOTS_DIR).glob("*.json"):
         with suppress(FileNotFoundError), path.open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

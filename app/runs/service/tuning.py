@@ -9,12 +9,12 @@ from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
-from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, connect, silence_ray_logs
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import nodes_without_home, pin_to_home
 from tondo.app.installation.settings import Settings
-from tondo.app.runs.service.apart_steps import task_options
-from tondo.app.runs.service.request import Search
+from tondo.app.runs.service.isolated_steps import task_options
+from tondo.app.runs.service.request import TuningOptions
 from tondo.app.runs.service.trainers import in_process_trainer
 from tondo.features.durations import SECOND
 from tondo.training.canvas import CanvasModel, Resources
@@ -38,7 +38,7 @@ _PARAMETER_ALIASES = (
 """Parameter aliases. If both names are set, XGBoost silently ignores the first."""
 
 
-def check_search(search: Search, model: CanvasModel, settings: Settings) -> None:
+def check_search(search: TuningOptions, model: CanvasModel, settings: Settings) -> None:
     """Raises BadInput if the search space is empty or a range has an invalid bound."""
     plan = _build_search_plan(search, model, settings)
     if search.method == "pbt" and model.framework != "xgboost":
@@ -59,7 +59,7 @@ def check_search(search: Search, model: CanvasModel, settings: Settings) -> None
 
 
 def tune_model(
-    search: Search,
+    search: TuningOptions,
     model: CanvasModel,
     home: Home,
     settings: Settings,
@@ -93,8 +93,8 @@ def tune_model(
 def _local_ray() -> Iterator[None]:
     """Starts a local Ray instance for population-based training without a cluster."""
     settings = {"RAY_AUTH_MODE": "token", "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0"}
-    os.environ.update({**LOOPBACK_ONLY, **settings, "RAY_USAGE_STATS_ENABLED": "0"})
-    quiet_ray()
+    os.environ.update({**LOOPBACK_ONLY_ENV, **settings, "RAY_USAGE_STATS_ENABLED": "0"})
+    silence_ray_logs()
     import ray
 
     if ray.is_initialized():
@@ -116,7 +116,7 @@ def _placement_group(options: Mapping[str, Any]) -> PlacementGroupFactory:
     return PlacementGroupFactory([resources], bundle_label_selector=labels)
 
 
-def _build_search_plan(search: Search, model: CanvasModel, settings: Settings) -> SearchPlan:
+def _build_search_plan(search: TuningOptions, model: CanvasModel, settings: Settings) -> SearchPlan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(

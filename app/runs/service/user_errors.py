@@ -16,15 +16,15 @@ from tondo.training.errors import TrainingError
 
 _FRAME_PATTERN = re.compile(r'File "([^"\n]+)", line (\d+)')
 _ANSI_COLOR_PATTERN = re.compile(r"\x1b\[[\d;]*m")
-_LOCATION_PREFIX = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
-_PACKAGED_PATH = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
+_LOCATION_PREFIX_PATTERN = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
+_PACKAGED_PATH_PATTERN = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
 """Matches paths in the temporary project copy that custom model code runs from."""
-_LIBRARIES = frozenset({"site-packages", "dist-packages"})
-_HINT = "Fix the error in the project's code, and train again."
+_LIBRARY_DIRS = frozenset({"site-packages", "dist-packages"})
+_FIX_CODE_HINT = "Fix the error in the project's code, and train again."
 
 
 @contextmanager
-def user_errors(*projects: Path) -> Iterator[None]:
+def locate_user_errors(*projects: Path) -> Iterator[None]:
     """Re-raises errors from the block as ``models/x/model.py:12: ValueError: …``.
 
     Paths are relative to the project folder, which may be a temporary copy. Errors from outside the
@@ -42,7 +42,7 @@ def user_errors(*projects: Path) -> Iterator[None]:
             if (located_error := _with_location(error, project.resolve())) is not None:
                 raise located_error from error
         if isinstance(error, SystemExit):
-            raise TrainingError(_summarize_error(error), _HINT) from error
+            raise TrainingError(_summarize_error(error), _FIX_CODE_HINT) from error
         if failure := _model_failure(error):
             raise failure from error
         raise
@@ -59,11 +59,13 @@ def _model_failure(error: Exception) -> TondoError | None:
 
 def _with_location(error: BaseException, project: Path) -> TondoError | None:
     if not isinstance(error, TondoError):
-        location = _location(error, project)
-        hint = install_hint(error) or _HINT
+        location = _find_error_location(error, project)
+        hint = install_hint(error) or _FIX_CODE_HINT
         return TrainingError(f"{location}: {_summarize_error(error)}", hint) if location else None
     message = error.what.replace(f"{project}{os.sep}", "")
-    if not _LOCATION_PREFIX.match(message) and (location := _location(error, project)):
+    if not _LOCATION_PREFIX_PATTERN.match(message) and (
+        location := _find_error_location(error, project)
+    ):
         message = f"{location}: {message}"
     return None if message == error.what else type(error)(message, error.hint)
 
@@ -78,7 +80,7 @@ def _summarize_error(error: BaseException) -> str:
     return "\n".join(line for line in trailing_lines if line[:1].strip()) or type(error).__name__
 
 
-def _location(error: BaseException | None, project: Path) -> str:
+def _find_error_location(error: BaseException | None, project: Path) -> str:
     """Returns ``file:line`` of the innermost stack frame in the project, or "" if none."""
     location = ""
     while error is not None:
@@ -98,10 +100,10 @@ def _location(error: BaseException | None, project: Path) -> str:
 
 def _project_relative_path(file: str, project: Path) -> str:
     """Returns a project-relative path, or "" for external files and installed packages."""
-    if match := _PACKAGED_PATH.fullmatch(file):
+    if match := _PACKAGED_PATH_PATTERN.fullmatch(file):
         # Imported models have code there too, which is not the project's.
         return match[1] if (project / match[1]).is_file() else ""
     if not Path(file).is_relative_to(project):
         return ""
     path = Path(file).relative_to(project)
-    return "" if _LIBRARIES & set(path.parts) else path.as_posix()
+    return "" if _LIBRARY_DIRS & set(path.parts) else path.as_posix()

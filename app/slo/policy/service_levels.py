@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 from tondo.features.durations import DAY, HOUR
 
-WINDOW = 30 * DAY
+SLO_WINDOW = 30 * DAY
 """The rolling window for error budgets."""
 RECENT_WINDOW = HOUR
 """The window over which the burn rate is measured."""
-FROZEN_TIERS = (1, 2)
+ROLLOUT_FREEZE_TIERS = (1, 2)
 """The tiers in which rollouts are frozen while the error budget is exhausted."""
 _MIN_FAILURES = 10
 """With fewer observed or allowed failures than this, the failure rate is mostly noise."""
@@ -34,7 +34,7 @@ class SloCounts:
         """Whether more than 1% of responses were late, which violates the p99 SLO."""
         return self.late >= _MIN_FAILURES and self.late > self.answered / 100
 
-    def since(self, baseline: SloCounts) -> SloCounts:
+    def delta_since(self, baseline: SloCounts) -> SloCounts:
         """Returns the increase in counts since the ``baseline`` snapshot."""
         return SloCounts(
             self.answered - baseline.answered,
@@ -44,7 +44,7 @@ class SloCounts:
 
 
 @dataclass(frozen=True, slots=True)
-class Period:
+class SloWindowStats:
     """A model's request counts and downtime over an SLO window. Durations are in µs.
 
     ``estimated`` is the number of failures that were inferred from downtime rather than observed.
@@ -80,7 +80,7 @@ class Period:
         return usage
 
 
-def percent(fraction: float) -> str:
+def format_percent(fraction: float) -> str:
     """Formats a fraction as a percentage with five-nines precision, never rounding up to 100%."""
     return f"{fraction if fraction >= 1 else min(fraction, 0.99999):.3%}"
 

@@ -15,17 +15,17 @@ import orjson
 
 from tondo.app.installation.small_database import transaction
 from tondo.app.slo.policy.downtime import Downtime, estimate_lost_requests, find_downtime
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, SloCounts
+from tondo.app.slo.policy.service_levels import RECENT_WINDOW, SLO_WINDOW, SloCounts
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
 RequestCounters = Mapping[str, Mapping[str, Sequence[int]]]
 """Cumulative (successful, failed, late) request counts, by replica or proxy and then model."""
-_Row = tuple[int, str, int, int, int]
+_CountsRow = tuple[int, str, int, int, int]
 """A (timestamp, model, successful, failed, late) row of request counts."""
-SPAN = 5 * MINUTE
+BUCKET_SIZE = 5 * MINUTE
 """The interval that one row covers. After a day, rows are merged into hours."""
-_FORMAT = 2
+_SCHEMA_VERSION = 2
 """The schema version. Opening an unnumbered (version 1) file adds the downtime tables."""
 _RETENTION = 90 * DAY
 _SCHEMA = """
@@ -47,7 +47,7 @@ CREATE TABLE IF NOT EXISTS estimates (
 CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
 """``readings`` stores the last minute's count increments. Only proxy readings set ``uptime``."""
-_REFRESH_INTERVALS = {RECENT_WINDOW: SPAN, WINDOW: HOUR}
+_REFRESH_INTERVALS = {RECENT_WINDOW: BUCKET_SIZE, SLO_WINDOW: HOUR}
 """The windows that have running totals, and how often each total is recomputed."""
 _UPSERT_CLAUSE = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
     failed = failed + excluded.failed, late = late + excluded.late"""
@@ -61,7 +61,7 @@ class Coverage:
     """The extent of request monitoring and the downtime within the SLO window.
 
     ``until`` is the time of the last observation (UTC µs). ``estimates`` contains the failures
-    inferred from downtime, keyed by window (``RECENT_WINDOW`` or ``WINDOW``) and then by model.
+    inferred from downtime, keyed by window (``RECENT_WINDOW`` or ``SLO_WINDOW``) and then by model.
     ``rates`` is each model's request rate (per µs) just before ``until``.
     """
 
@@ -77,7 +77,7 @@ class SloLedger:
     def __init__(self, path: Path) -> None:
         self._path = path
         self._last_seen: dict[str, int] = {}
-        self._compacted_at = self._first_write = 0
+        self._compacted_at = self._first_write_at = 0
         self._lock = threading.Lock()
 
     def add(self, read: RequestCounters, now: int) -> None:
@@ -110,11 +110,11 @@ class SloLedger:
     ) -> Iterator[sqlite3.Connection]:
         with self._lock, transaction(self._path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # `tondo down` writes too
-            if not self._first_write:
-                db.execute(f"PRAGMA user_version = {_FORMAT}")
+            if not self._first_write_at:
+                db.execute(f"PRAGMA user_version = {_SCHEMA_VERSION}")
             yield db
             self._last_seen |= dict.fromkeys(counters, now)
-            self._first_write = self._first_write or now
+            self._first_write_at = self._first_write_at or now
             if now - self._compacted_at >= HOUR:
                 self._compact(db, now)
             for window, refresh_interval in _REFRESH_INTERVALS.items():
@@ -125,7 +125,7 @@ class SloLedger:
         """Downsamples old rows, and deletes expired rows and inactive replicas."""
         replicas = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
         last_seen = {
-            replica: self._last_seen.get(replica, self._first_write) for replica in replicas
+            replica: self._last_seen.get(replica, self._first_write_at) for replica in replicas
         }
         expired_replicas = [
             (replica,)
@@ -141,17 +141,17 @@ class SloLedger:
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
         db.execute("DELETE FROM spans WHERE at < ?", (now - _RETENTION,))
 
-    def since(self, start: int) -> dict[str, SloCounts]:
+    def counts_since(self, start: int) -> dict[str, SloCounts]:
         """Returns each model's request counts since ``start`` (UTC µs)."""
         query = """SELECT model, SUM(answered), SUM(failed), SUM(late) FROM spans
             WHERE at >= ? GROUP BY model"""
-        rows = self._read(query, start // SPAN * SPAN)
+        rows = self._fetch_rows(query, start // BUCKET_SIZE * BUCKET_SIZE)
         return {model: SloCounts(*counts) for model, *counts in rows}
 
     def recent_counts(self, window: int, now: int) -> dict[str, SloCounts]:
         """Returns each model's request counts for the last ``window`` µs.
 
-        ``window`` must be ``RECENT_WINDOW`` or ``WINDOW``. The counts come from running totals,
+        ``window`` must be ``RECENT_WINDOW`` or ``SLO_WINDOW``. The counts come from running totals,
         which may include up to one extra refresh interval.
         """
         if not self._path.exists():
@@ -162,30 +162,32 @@ class SloLedger:
                 return {
                     model: SloCounts(*counts) for model, *counts in db.execute(query, (window,))
                 }
-        return self.since(now - window)  # no replica has reported since then
+        return self.counts_since(now - window)  # no replica has reported since then
 
-    def of(self, model: str, at: int) -> SloCounts:
+    def model_counts(self, model: str, at: int) -> SloCounts:
         """Returns one model's request counts since ``at`` (UTC µs)."""
         query = """SELECT TOTAL(answered), TOTAL(failed), TOTAL(late) FROM spans
             WHERE model = ? AND at >= ?"""
-        rows = self._read(query, model, at // SPAN * SPAN)
+        rows = self._fetch_rows(query, model, at // BUCKET_SIZE * BUCKET_SIZE)
         return SloCounts(*map(int, rows[0])) if rows else SloCounts()
 
     def course(self, model: str, start: int) -> list[tuple[int, SloCounts]]:
-        """Returns a model's request counts since ``start`` (UTC µs), in buckets of ``SPAN`` µs."""
+        """Returns a model's request counts since ``start`` (UTC µs), by time bucket."""
         query = """SELECT at, answered, failed, late FROM spans
             WHERE model = ? AND at >= ? ORDER BY at"""
         return [
             (bucket_start, SloCounts(*counts))
-            for bucket_start, *counts in self._read(query, model, start)
+            for bucket_start, *counts in self._fetch_rows(query, model, start)
         ]
 
-    def last_minute(self, now: int) -> dict[str, SloCounts]:
+    def last_minute_counts(self, now: int) -> dict[str, SloCounts]:
         """Returns the last minute's request counts for each model that had failures."""
-        if not self._read("SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE):
+        if not self._fetch_rows(
+            "SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE
+        ):
             return {}
         success_counts, failure_counts = Counter[str](), Counter[str]()
-        for (counts,) in self._read("SELECT counts FROM readings WHERE at > ?", now - MINUTE):
+        for (counts,) in self._fetch_rows("SELECT counts FROM readings WHERE at > ?", now - MINUTE):
             for model, (successes, failures) in orjson.loads(counts).items():
                 success_counts[model] += successes
                 failure_counts[model] += failures
@@ -203,7 +205,7 @@ class SloLedger:
         if not self._path.exists():
             return Coverage()
         with transaction(self._path, _SCHEMA) as db:
-            periods = db.execute("SELECT * FROM downtime WHERE until > ?", (now - WINDOW,))
+            periods = db.execute("SELECT * FROM downtime WHERE until > ?", (now - SLO_WINDOW,))
             return Coverage(
                 _observed_until(db),
                 [Downtime(*period) for period in periods],
@@ -211,16 +213,18 @@ class SloLedger:
                 _request_rates(db) if has_rates else {},
             )
 
-    def _read(self, query: str, *values: str | int) -> list[tuple[Any, ...]]:
+    def _fetch_rows(self, query: str, *values: str | int) -> list[tuple[Any, ...]]:
         if not self._path.exists():
             return []
         with transaction(self._path, _SCHEMA) as db:
             return db.execute(query, values).fetchall()
 
 
-def _record_increments(db: sqlite3.Connection, counters: RequestCounters, now: int) -> list[_Row]:
+def _record_increments(
+    db: sqlite3.Connection, counters: RequestCounters, now: int
+) -> list[_CountsRow]:
     """Stores and returns the counter increments since the previous reading."""
-    rows, totals = list[_Row](), []
+    rows, totals = list[_CountsRow](), []
     query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
     for replica, models in counters.items():
         previous_by_model = {model: counts for model, *counts in db.execute(query, (replica,))}
@@ -231,14 +235,14 @@ def _record_increments(db: sqlite3.Connection, counters: RequestCounters, now: i
             )
             # A negative delta means that another writer already stored a newer report.
             if (answered or failed or late) and min(answered, failed, late) >= 0:
-                rows.append((now // SPAN * SPAN, model, answered, failed, late))
+                rows.append((now // BUCKET_SIZE * BUCKET_SIZE, model, answered, failed, late))
                 totals.append((replica, model, *counts))
     db.executemany("INSERT OR REPLACE INTO replicas VALUES (?, ?, ?, ?, ?)", totals)
     _add_rows(db, rows, now)
     return rows
 
 
-def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
+def _add_rows(db: sqlite3.Connection, rows: Sequence[_CountsRow], now: int) -> None:
     db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_UPSERT_CLAUSE}", rows)
     for window in _REFRESH_INTERVALS:
         start = _totals_start(db, window, now)
@@ -247,7 +251,7 @@ def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
 
 
 def _record_reading(
-    db: sqlite3.Connection, rows: Iterable[_Row], now: int, uptime: float | None
+    db: sqlite3.Connection, rows: Iterable[_CountsRow], now: int, uptime: float | None
 ) -> None:
     """Stores the latest request counts and evicts readings older than one minute.
 
@@ -282,7 +286,7 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
         if not db.execute(extend_query, (end, start, fraction)).rowcount:
             db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, fraction))
     # Use coarser buckets for older downtime, or a long outage could produce millions of rows.
-    steps = ((DAY, _RETENTION), (HOUR, DAY), (SPAN, RECENT_WINDOW + SPAN))
+    steps = ((DAY, _RETENTION), (HOUR, DAY), (BUCKET_SIZE, RECENT_WINDOW + BUCKET_SIZE))
     boundaries = {
         boundary
         for step, lookback in steps
@@ -290,7 +294,8 @@ def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int)
     }
     failures = estimate_lost_requests(periods, _request_rates(db), sorted(boundaries))
     rows = [
-        (timestamp // SPAN * SPAN, model, 0, failed, 0) for timestamp, model, failed in failures
+        (timestamp // BUCKET_SIZE * BUCKET_SIZE, model, 0, failed, 0)
+        for timestamp, model, failed in failures
     ]
     _add_rows(db, rows, now)
     upsert_clause = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
@@ -316,8 +321,8 @@ def _totals_start(db: sqlite3.Connection, window: int, now: int) -> int:
     updated_at = _totals_updated_at(db, window)
     return (
         ((updated_at if now - updated_at < 2 * _REFRESH_INTERVALS[window] else now) - window)
-        // SPAN
-        * SPAN
+        // BUCKET_SIZE
+        * BUCKET_SIZE
     )
 
 
@@ -331,7 +336,7 @@ def _recompute_totals(db: sqlite3.Connection, window: int, now: int) -> None:
     """Recomputes the running totals for the window of ``window`` µs."""
     db.execute("DELETE FROM sums WHERE length = ?", (window,))
     totals_query = "SELECT ?, model, SUM(answered), SUM(failed), SUM(late) FROM spans"
-    window_start = (now - window) // SPAN * SPAN
+    window_start = (now - window) // BUCKET_SIZE * BUCKET_SIZE
     db.execute(
         f"INSERT INTO sums {totals_query} WHERE at >= ? GROUP BY model", (window, window_start)
     )

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import current_client
-from tondo.app.terminal.output import Output, OutputOption, note, show_one
+from tondo.app.terminal.output import Output, OutputOption, print_note, show_result
 
 
 def deploy(
@@ -21,5 +21,7 @@ def deploy(
     """
     from tondo.app.starter.commands.deploy_steps import deploy as run
 
-    result = run(current_client(), project, note)
-    show_one(result, output, lambda: "\n".join(each["predict"] for each in result["deployments"]))
+    result = run(current_client(), project, print_note)
+    show_result(
+        result, output, lambda: "\n".join(each["predict"] for each in result["deployments"])
+    )

@@ -10,18 +10,19 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STEADY
+from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
 from tondo.app.data.results.loading import IngestResult
-from tondo.app.data.service.load_remarks import rejection_remarks, skipped_column_remarks
+from tondo.app.data.service.load_remarks import rejection_warnings, skipped_column_warnings
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.resources.service.waiting import wait_for
+from tondo.app.resources.service.waiting import wait_for_condition
 from tondo.app.starter.results import ChampionScore, DeployedProject
 from tondo.features.values.naming import short_name
-from tondo.features.values.number_text import score_text
+from tondo.features.values.number_text import format_score
 
-_STEADY_SECONDS = 120.0
+_STEADY_TIMEOUT_S = 120.0
 _ROLLOUT_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
 """Rollout stages. They can take days, while the previous version keeps serving."""
 
@@ -57,7 +58,8 @@ def deploy(
             installation.up()
         installation = installation.with_stored_names()
     for row in installation.overview()["needed"]:
-        if row["kind"] == "Platform":
+        # Alert checks have no result just after startup, which is no reason to stop.
+        if row["kind"] == "Platform" and f"Platform/{row['name']}" != CHECKS:
             raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
     apply_result = installation.apply(project)
     changes = apply_result["changes"]
@@ -65,7 +67,7 @@ def deploy(
         say(f"tondo apply {project} --yes")
     transcript = _Transcript(say)
     transcript.read(apply_result)
-    names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
+    names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _RESOURCE_KINDS}
     ingest_results = [
         _ingest(installation, project, source, transcript) for source in names["Source"]
     ]
@@ -93,8 +95,8 @@ def deploy(
         transcript.read(installation.materialize(view))
     for name in names["Deployment"]:
         get_deployment = partial(installation.resource, "Deployment", name)
-        wait_for(get_deployment, STEADY, _STEADY_SECONDS, *_ROLLOUT_STAGES)
-    examples = [installation.example(spec.served_as) for spec in specs]
+        wait_for_condition(get_deployment, STEADY, _STEADY_TIMEOUT_S, *_ROLLOUT_STAGES)
+    examples = [installation.example(spec.served_name) for spec in specs]
     for example in examples:  # data can be stale even if every step was skipped
         transcript.read(example)
     return {
@@ -105,7 +107,7 @@ def deploy(
     }
 
 
-_KINDS = ("Source", "ModelFamily", "Deployment")
+_RESOURCE_KINDS = ("Source", "ModelFamily", "Deployment")
 
 
 def _ingest(
@@ -123,7 +125,7 @@ def _ingest(
     option = " --replace all" if result["replacedAll"] else ""
     transcript.say(f"tondo features ingest {source} {shlex.join(map(str, files))}{option}")
     transcript.read(
-        result, [*skipped_column_remarks(result["leftOut"]), *rejection_remarks(result)]
+        result, [*skipped_column_warnings(result["leftOut"]), *rejection_warnings(result)]
     )
     return result
 
@@ -142,7 +144,7 @@ def _ensure_champion(
     transcript.read({}, champion.get("trainingRemarks", ()))
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
-        transcript.say(f"# {name}: {metric} {score_text(value)} on the test rows")
+        transcript.say(f"# {name}: {metric} {format_score(value)} on the test rows")
     if changed_tables := [table for table in champion.get("changedTables", ()) if table in tables]:
         remark = (
             f"{name} was trained before the latest load into {', '.join(changed_tables)}. To "

@@ -12,9 +12,9 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.errors import BadInput, usage
-from tondo.app.terminal.output import note, say
+from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.shared_options import with_file_format_options
-from tondo.app.times import read_duration
+from tondo.app.times import parse_duration
 
 
 @with_file_format_options
@@ -83,7 +83,7 @@ def init(
 
     The project includes data, definitions, a model, a deployment and a test.
     """
-    from tondo.app.starter.service.templates import make_project, project_name
+    from tondo.app.starter.service.templates import create_project, project_name
 
     with usage():
         if data:
@@ -96,7 +96,7 @@ def init(
                 [*data, *(more or [])],
                 predict,
                 format=Format(**written),
-                ahead=read_duration(ahead) if ahead else 0,
+                ahead=parse_duration(ahead) if ahead else 0,
                 time=time or (),
                 key=key or (),
                 link=link or (),
@@ -104,7 +104,7 @@ def init(
                 within=within or (),
                 ids=ids or (),
                 duplicates=duplicates or (),
-                ask=_ask,
+                ask=_prompt_user,
                 answer=answer,
                 blank_is_no=blank_is_no,
             )
@@ -126,20 +126,20 @@ def init(
         ):
             raise BadInput("no training data specified", "Pass your files with --data.")
         else:
-            make_project(folder, template, datetime.now(UTC))
+            create_project(folder, template, datetime.now(UTC))
             notes = []
     for line in notes:
-        note(line)
-    say(f"Created the project {folder.resolve().name} in {folder}. Next:")
+        print_note(line)
+    echo(f"Created the project {folder.resolve().name} in {folder}. Next:")
     for command in (f"cd {shlex.quote(str(folder))}", "tondo deploy"):
-        say(f"  {command}")
+        echo(f"  {command}")
 
 
-def _ask(question: str, choices: Sequence[str]) -> str:
+def _prompt_user(question: str, choices: Sequence[str]) -> str:
     """Prompts the user and returns the reply, or "" if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return ""
-    note(
+    print_note(
         "\n".join([question, *(f"  {number} {choice}" for number, choice in enumerate(choices, 1))])
     )
     text = sys.stdin.readline().strip()

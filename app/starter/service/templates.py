@@ -22,41 +22,43 @@ from tondo.app.errors import BadInput, Conflict
 from tondo.app.starter.service.gitignore import write_gitignore
 from tondo.features.values.naming import did_you_mean
 
-_TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
-_NAME = re.compile(r"[a-z][a-z0-9_]*")
+_TEMPLATES_DIR = Path(__file__).resolve().parents[3] / "examples" / "templates"
+_PROJECT_NAME_PATTERN = re.compile(r"[a-z][a-z0-9_]*")
 _GIT_ENTRIES = (".git", ".gitignore")
 """A folder that contains only these entries counts as empty."""
-_HISTORY, _VALIDATION_OFFSET, _TEST_OFFSET, _LABEL_DELAY = (
+_HISTORY_SPAN, _VALIDATION_OFFSET, _TEST_OFFSET, _LABEL_DELAY = (
     timedelta(days=days) for days in (60, 21, 14, 7)
 )
 """Days before today at which the data, validation and test begin, and labels end."""
 
-_ORDERS, _CUSTOMERS = 6_000, 300
-_DELIVERIES, _COURIERS = 6_000, 60
+_ORDER_COUNT, _CUSTOMER_COUNT = 6_000, 300
+_DELIVERY_COUNT, _COURIER_COUNT = 6_000, 60
 _RETURN_WINDOW_DAYS = 7
 
 
 def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
     """Writes synthetic orders and returns. Return rates depend on the customer and the amount."""
     rng = np.random.default_rng(7)
-    customers = rng.integers(0, _CUSTOMERS, _ORDERS)
-    return_propensity = rng.normal(-1.6, 1.4, _CUSTOMERS)
-    ordered_at = _random_times(rng, start, now, _ORDERS)
-    amount = np.round(rng.lognormal(3.5, 0.6, _ORDERS), 2)
+    customers = rng.integers(0, _CUSTOMER_COUNT, _ORDER_COUNT)
+    return_propensity = rng.normal(-1.6, 1.4, _CUSTOMER_COUNT)
+    ordered_at = _random_times(rng, start, now, _ORDER_COUNT)
+    amount = np.round(rng.lognormal(3.5, 0.6, _ORDER_COUNT), 2)
     return_probability = 1 / (1 + np.exp(-(return_propensity[customers] + 0.02 * (amount - 40))))
-    is_returned = rng.random(_ORDERS) < return_probability
-    returned_at = ordered_at + _seconds(rng.uniform(1, _RETURN_WINDOW_DAYS, _ORDERS) * 86_400)
+    is_returned = rng.random(_ORDER_COUNT) < return_probability
+    returned_at = ordered_at + _to_timedelta(
+        rng.uniform(1, _RETURN_WINDOW_DAYS, _ORDER_COUNT) * 86_400
+    )
     is_labeled = ordered_at < np.datetime64(
         _to_naive(now - timedelta(days=_RETURN_WINDOW_DAYS)), "s"
     )
-    ids = np.char.add("o", np.arange(_ORDERS).astype(str))
+    ids = np.char.add("o", np.arange(_ORDER_COUNT).astype(str))
     names = np.char.add("c", customers.astype(str))
     _write_csv(
         folder / "orders.csv",
         order_id=ids,
         customer_id=names,
         amount=amount,
-        items=rng.integers(1, 6, _ORDERS),
+        items=rng.integers(1, 6, _ORDER_COUNT),
         ordered_at=_format_times(ordered_at),
         returned=pa.array(is_returned, mask=~is_labeled),
     )
@@ -72,28 +74,28 @@ def write_orders_and_returns(folder: Path, start: datetime, now: datetime) -> No
 def write_deliveries(folder: Path, start: datetime, now: datetime) -> None:
     """Writes synthetic deliveries whose durations depend on the courier and the distance."""
     rng = np.random.default_rng(7)
-    couriers = rng.integers(0, _COURIERS, _DELIVERIES)
-    pace = rng.normal(5, 1.2, _COURIERS).clip(2.5)
-    distance = np.round(rng.uniform(0.5, 9, _DELIVERIES), 1)
-    minutes = np.round(distance * pace[couriers] + rng.normal(6, 2, _DELIVERIES).clip(1), 1)
-    pickup_times = _random_times(rng, start, now - timedelta(hours=3), _DELIVERIES)
+    couriers = rng.integers(0, _COURIER_COUNT, _DELIVERY_COUNT)
+    pace = rng.normal(5, 1.2, _COURIER_COUNT).clip(2.5)
+    distance = np.round(rng.uniform(0.5, 9, _DELIVERY_COUNT), 1)
+    minutes = np.round(distance * pace[couriers] + rng.normal(6, 2, _DELIVERY_COUNT).clip(1), 1)
+    pickup_times = _random_times(rng, start, now - timedelta(hours=3), _DELIVERY_COUNT)
     _write_csv(
         folder / "deliveries.csv",
-        parcel_id=np.char.add("p", np.arange(_DELIVERIES).astype(str)),
+        parcel_id=np.char.add("p", np.arange(_DELIVERY_COUNT).astype(str)),
         courier_id=np.char.add("k", couriers.astype(str)),
         distance_km=distance,
         picked_up_at=_format_times(pickup_times),
-        delivered_at=_format_times(pickup_times + _seconds(minutes * 60)),
+        delivered_at=_format_times(pickup_times + _to_timedelta(minutes * 60)),
         minutes=minutes,
     )
 
 
 def _random_times(rng: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
     seconds = np.sort(rng.uniform(0, (end - start).total_seconds(), count))
-    return np.datetime64(_to_naive(start), "s") + _seconds(seconds)
+    return np.datetime64(_to_naive(start), "s") + _to_timedelta(seconds)
 
 
-def _seconds(seconds: Any) -> Any:
+def _to_timedelta(seconds: Any) -> Any:
     return seconds.astype(np.int64).astype("timedelta64[s]")
 
 
@@ -110,7 +112,7 @@ def _write_csv(file: Path, **columns: Any) -> None:
     csv.write_csv(pa.table(columns), file)
 
 
-WriteData = Callable[[Path, datetime, datetime], None]
+SampleDataWriter = Callable[[Path, datetime, datetime], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +121,7 @@ class Starter:
 
     folder: str
     framework: str
-    write_data: WriteData
+    write_data: SampleDataWriter
 
 
 STARTERS: Mapping[str, Starter] = {
@@ -129,7 +131,7 @@ STARTERS: Mapping[str, Starter] = {
 }
 
 
-def make_project(folder: Path, template: str, now: datetime) -> str:
+def create_project(folder: Path, template: str, now: datetime) -> str:
     """Creates a project from a template, with sample data up to ``now``. Returns its name.
 
     Raises BadInput for an unknown template or an invalid project name, Conflict if the folder is
@@ -144,13 +146,13 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
     values = {
         "project": name,
         "framework": starter.framework,
-        "start": (today - _HISTORY).isoformat(),
+        "start": (today - _HISTORY_SPAN).isoformat(),
         "validate": (today - _VALIDATION_OFFSET).isoformat(),
         "test": (today - _TEST_OFFSET).isoformat(),
         "end": (today - _LABEL_DELAY).isoformat(),
     }
     shutil.copytree(
-        _TEMPLATES / starter.folder,
+        _TEMPLATES_DIR / starter.folder,
         folder,
         dirs_exist_ok=True,
         ignore=shutil.ignore_patterns("__pycache__*", ".*"),
@@ -161,7 +163,7 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
             file.write_text(Template(file.read_text("utf-8")).substitute(values), "utf-8")
     write_gitignore(folder, has_own_data=False)
     (folder / "data").mkdir()
-    starter.write_data(folder / "data", today - _HISTORY, now)
+    starter.write_data(folder / "data", today - _HISTORY_SPAN, now)
     return name
 
 
@@ -171,7 +173,7 @@ def project_name(folder: Path) -> str:
     Raises BadInput if the name is invalid, and Conflict if the folder is not empty.
     """
     name = folder.resolve().name.lower().replace("-", "_")
-    if not _NAME.fullmatch(name):
+    if not _PROJECT_NAME_PATTERN.fullmatch(name):
         raise BadInput(
             f"{folder.name!r} is not a valid project name",
             "Use letters, digits and underscores, and start with a letter.",

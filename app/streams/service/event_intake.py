@@ -18,17 +18,17 @@ from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streams.results import AppendedEvents, PartitionAppend
 from tondo.app.streams.service.event_sources import check_no_topic, require_stream
-from tondo.app.streams.service.processors import node_id, source_for_stream
+from tondo.app.streams.service.processors import current_node_id, source_for_stream
 from tondo.features.definitions.sources import Source
-from tondo.features.reading.column import Remarks
+from tondo.features.reading.column import ConversionWarnings
 from tondo.features.stream.intake import partition_log_rows
-from tondo.features.stream.push import SharedAppender, read_events, typed_events
-from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, request_context
+from tondo.features.stream.push import SharedAppender, cast_events, parse_events
+from tondo.serving.logs import TRACEPARENT, CorrelationIds, log_as_json, request_context
 
 _SECOND = 1_000_000
 _log = logging.getLogger("tondo.events")
 _RETRY_HINT = "Resend the whole batch. Events are deduplicated by id."
-Rows = Sequence[Mapping[str, Any]]
+EventRows = Sequence[Mapping[str, Any]]
 
 
 @dataclass(slots=True, eq=False)
@@ -70,13 +70,13 @@ class EventIntake:
         with self.platform.catalog() as catalog:
             stored_source = catalog.get("Source", source)
             project = stored_source.resource.project
-            quotas = self._quotas.of(catalog, project)
-        definition = self._definition(stored_source)
+            quotas = self._quotas.for_project(catalog, project)
+        definition = self._resolve_definition(stored_source)
         check_no_topic(definition)
         tolerance = self.platform.settings.lake.future_tolerance_s * _SECOND
-        events = read_events(body, lines=lines)
-        remarks = Remarks()
-        rows = typed_events(definition, events, self.platform.clock.now() + tolerance, remarks)
+        events = parse_events(body, lines=lines)
+        remarks = ConversionWarnings()
+        rows = cast_events(definition, events, self.platform.clock.now() + tolerance, remarks)
         rows_by_partition = partition_log_rows(definition, rows, definition.partitions)
         with (
             self._quotas.admit_batch(project, quotas, IncomingData(len(events), len(body))),
@@ -89,10 +89,10 @@ class EventIntake:
             "partitions": partition_appends,
         }
         if remarks.counts:
-            result["remarks"] = list(remarks.texts())
+            result["remarks"] = list(remarks.messages())
         return result
 
-    def append(self, source: str, partition: int, rows: Rows) -> int:
+    def append(self, source: str, partition: int, rows: EventRows) -> int:
         """Appends already validated rows, and returns the partition's new end offset."""
         with self._open_appenders(self._load_source(source)) as appenders:
             return appenders[partition].append(rows) + len(rows)
@@ -118,15 +118,15 @@ class EventIntake:
             idle_logs = [self._logs.pop(name) for name in idle_keys]
         for open_log in idle_logs:
             open_log.log.close()
-        self._quotas.close_idle()
+        self._quotas.close_idle_meters()
 
     def _load_source(self, name: str) -> Source:
         """Returns a source's current definition, including its schema."""
         with self.platform.catalog() as catalog:
             stored_source = catalog.get("Source", name)
-        return self._definition(stored_source)
+        return self._resolve_definition(stored_source)
 
-    def _definition(self, stored_source: StoredResource) -> Source:
+    def _resolve_definition(self, stored_source: StoredResource) -> Source:
         name = stored_source.resource.name
         version, source = self._sources.get(name, (0, None))
         if source is None or version != stored_source.version:
@@ -179,7 +179,7 @@ class EventWriter(EventIntake):
         threading.Thread(target=self._close_idle_logs, daemon=True).start()
 
     def push(
-        self, source: str, body: bytes, lines: bool, ids: Ids = MappingProxyType({})
+        self, source: str, body: bytes, lines: bool, ids: CorrelationIds = MappingProxyType({})
     ) -> AppendedEvents:
         """Appends a request's events. ``ids`` provides the logging and trace context."""
         with request_context(ids):
@@ -194,7 +194,7 @@ class EventWriter(EventIntake):
 
     def node(self) -> str:
         """Returns the id of the node that this actor runs on."""
-        return node_id()
+        return current_node_id()
 
     def _close_idle_logs(self) -> None:
         timer = threading.Event()
@@ -206,7 +206,7 @@ class EventWriter(EventIntake):
 
 
 def _append_partitions(
-    appenders: Sequence[SharedAppender], rows_by_partition: Mapping[int, Rows]
+    appenders: Sequence[SharedAppender], rows_by_partition: Mapping[int, EventRows]
 ) -> list[PartitionAppend]:
     partition_appends: list[PartitionAppend] = []
     for partition, rows in rows_by_partition.items():

@@ -50,10 +50,10 @@ class ValidatingEventSink:
         try:
             return await self.writer.push(source, body, lines)
         except Unavailable:
-            await asyncio.to_thread(self._check, source)
+            await asyncio.to_thread(self._validate_source, source)
             raise
 
-    def _check(self, name: str) -> None:
+    def _validate_source(self, name: str) -> None:
         if self.platform.home.copied.exists() and not self.platform.settings.state.url:
             return  # the catalog is on another node's disk
         with self.platform.catalog() as catalog:

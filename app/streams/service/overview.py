@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tondo.app.installation.actor_names import stream_actors
+from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.results import (
@@ -24,12 +24,14 @@ _MAX_DEAD_LETTERS = 1_000_000
 _MAX_REASONS = 100
 
 
-def streams(platform: Platform) -> list[ListedStream]:
+def list_stream_statuses(platform: Platform) -> list[ListedStream]:
     """Lists the streams with their last lake commit time and dead-letter count."""
     lake = platform.lake() if platform.has_lake else None
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
     results: list[ListedStream] = []
-    for stream, source in zip(partitions(platform), _stream_projects(platform), strict=True):
+    for stream, source in zip(
+        list_partition_statuses(platform), _stream_projects(platform), strict=True
+    ):
         snapshot, dead_letter_snapshot = (
             _latest_snapshot(lake, name) if lake is not None and name in tables else None
             for name in (source.table, dead_letter_name(source))
@@ -45,7 +47,7 @@ def streams(platform: Platform) -> list[ListedStream]:
     return results
 
 
-def partitions(platform: Platform) -> list[StreamedSource]:
+def list_partition_statuses(platform: Platform) -> list[StreamedSource]:
     """Lists streaming sources and their partitions. Unresponsive workers have no ``state``."""
     projects = _stream_projects(platform)
     health = _fetch_worker_health(platform, list(projects))
@@ -56,7 +58,7 @@ def partitions(platform: Platform) -> list[StreamedSource]:
             "project": project,
             "partitions": [
                 {"partition": number, "state": health.get(name)}
-                for number, name in enumerate(stream_actors(source))
+                for number, name in enumerate(stream_actor_names(source))
             ],
         }
         for source, project in projects.items()
@@ -75,7 +77,7 @@ def _stream_projects(platform: Platform) -> dict[Source, str]:
     }
 
 
-def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
+def count_dead_letter_reasons(platform: Platform, source: Source) -> list[DeadLetterReason]:
     """Counts a source's dead letters by reason, most frequent first."""
     table = dead_letter_name(source)
     lake = platform.lake() if platform.has_lake else None
@@ -109,10 +111,10 @@ def _fetch_worker_health(
 ) -> dict[str, StreamWorkerHealth]:
     """Fetches the latest metrics from each responsive worker, keyed by worker name."""
     cluster = platform.cluster()
-    if not sources or cluster is None or not cluster.alive():
+    if not sources or cluster is None or not cluster.is_alive():
         return {}
     connect(cluster)  # before the import: Ray reads its settings when it is imported
     from tondo.app.streams.service.workers import worker_health
 
-    names = [name for source in sources for name in stream_actors(source)]
+    names = [name for source in sources for name in stream_actor_names(source)]
     return worker_health(names, _HEALTH_TIMEOUT_S)

@@ -16,7 +16,7 @@ from tondo.app.catalog.documents import deserialize_resource
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
-from tondo.app.installation.actor_names import stream_actor
+from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import single_node_settings
@@ -122,10 +122,10 @@ def checkpoint_folder(platform: Platform) -> Path:
     for sibling_dir in cluster_dir.parent.glob("*"):
         if sibling_dir != cluster_dir:
             shutil.rmtree(sibling_dir, ignore_errors=True)
-    return cluster_dir / node_id()
+    return cluster_dir / current_node_id()
 
 
-def node_id() -> str:
+def current_node_id() -> str:
     """Returns the id of the Ray node that this process runs on."""
     import ray
 
@@ -168,7 +168,7 @@ def start_worker(
 
     settings = platform.settings.stream
     return start_stream_worker(
-        stream_actor(stream, partition),
+        stream_actor_name(stream, partition),
         partial(build_processor, str(platform.home.root), stream, partition),
         partial(open_exclusive_feed, str(platform.home.root), partition),
         intervals={

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.actor_names import stream_actors
+from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.results import ReplayedTopic, ResumedTopic
@@ -14,7 +14,7 @@ from tondo.app.streams.service.processors import get_running_actor
 from tondo.features.definitions.sources import Source
 
 
-def replay(platform: Platform, name: str) -> ReplayedTopic:
+def replay_dead_letters(platform: Platform, name: str) -> ReplayedTopic:
     """Reprocesses a source's dead letters, and ingests any that are now valid."""
     results = _call_workers(platform, name, "replay")
     reasons = sum((Counter[str](result["reasons"]) for result in results), Counter[str]())
@@ -26,7 +26,7 @@ def replay(platform: Platform, name: str) -> ReplayedTopic:
     }
 
 
-def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
+def resume_partitions(platform: Platform, name: str, start: str) -> ResumedTopic:
     """Resumes all partitions. If any cannot resume, raises BadInput and makes no changes."""
     if not any(_call_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(
@@ -48,10 +48,10 @@ def _call_workers(
             "Fix the rejected rows, then load or send them again.",
         )
     cluster = platform.cluster()
-    if cluster is None or not cluster.alive():
+    if cluster is None or not cluster.is_alive():
         raise Unavailable("the platform is not running", "Start it: tondo up")
     ray = connect(cluster)
-    workers = [get_running_actor(ray, actor) for actor in stream_actors(source)]
+    workers = [get_running_actor(ray, actor) for actor in stream_actor_names(source)]
     try:
         return list(
             ray.get([getattr(worker, method).remote(*arguments, **options) for worker in workers])

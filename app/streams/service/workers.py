@@ -12,7 +12,12 @@ from typing import Any
 
 import ray
 
-from tondo.app.installation.actor_names import EVENTS, STREAM, stream_actor, stream_actors
+from tondo.app.installation.actor_names import (
+    EVENT_WRITER_NAME,
+    STREAM_ACTOR_PREFIX,
+    stream_actor_name,
+    stream_actor_names,
+)
 from tondo.app.installation.cluster import NAMESPACE, actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import single_node_settings
@@ -22,7 +27,7 @@ from tondo.app.streams.service.processors import start_worker
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.system.ray_internals import matches_selector
-from tondo.serving.capacity.node_pools import FOR_SERVING
+from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 _CALL_TIMEOUT_S = 2.0
 _HANDOVER_TIMEOUT_S = 30.0
@@ -34,7 +39,7 @@ def eligible_nodes() -> list[str]:
     serving_nodes = [
         node
         for node in live_nodes
-        if node["Resources"].get("CPU") and matches_selector(node, FOR_SERVING)
+        if node["Resources"].get("CPU") and matches_selector(node, SERVING_NODE_SELECTOR)
     ]
     return sorted(node["NodeID"] for node in serving_nodes or live_nodes)
 
@@ -53,7 +58,7 @@ class StreamWorkers:
             name: to_data(source) if source.topic else None
             for source in sources
             if source.stream
-            for name in stream_actors(source)
+            for name in stream_actor_names(source)
         }
         for name in current_sources:
             if current_sources.get(name) != self._sources.get(name):
@@ -61,25 +66,27 @@ class StreamWorkers:
                     ray.get_actor(name, namespace=NAMESPACE).refresh.remote()
         self._sources = dict(current_sources)
 
-    def crowded(self, names: Collection[str]) -> frozenset[str]:
+    def find_misplaced(self, names: Collection[str]) -> frozenset[str]:
         """Returns the names of the workers and event writer that should move to another node."""
         if len(ray.nodes()) < 2 or single_node_settings(self._platform.settings):
             return frozenset()
         nodes = eligible_nodes()
-        workers = [name for name in names if name.startswith(f"{STREAM}:")]
-        reported_nodes = call_workers("node", [*workers, *({EVENTS} & set(names))], _CALL_TIMEOUT_S)
-        is_misplaced = reported_nodes.pop(EVENTS, nodes[0]) not in nodes
+        workers = [name for name in names if name.startswith(f"{STREAM_ACTOR_PREFIX}:")]
+        reported_nodes = call_workers(
+            "node", [*workers, *({EVENT_WRITER_NAME} & set(names))], _CALL_TIMEOUT_S
+        )
+        is_misplaced = reported_nodes.pop(EVENT_WRITER_NAME, nodes[0]) not in nodes
         placements = {name: node for name, node in self._placements.items() if name in workers}
         self._placements = placements | reported_nodes
         excess_workers = workers_to_move(self._placements, nodes) & reported_nodes.keys()
-        return excess_workers | {EVENTS} if is_misplaced else excess_workers
+        return excess_workers | {EVENT_WRITER_NAME} if is_misplaced else excess_workers
 
     def start(self, name: str) -> Any:
         """Starts a partition's worker on the least loaded node, unless it is running.
 
         With an embedded store, the worker is pinned to this process's node.
         """
-        stream, _, partition = name.removeprefix(f"{STREAM}:").rpartition(":")
+        stream, _, partition = name.removeprefix(f"{STREAM_ACTOR_PREFIX}:").rpartition(":")
         local_node = str(ray.get_runtime_context().get_node_id())
         is_pinned = bool(single_node_settings(self._platform.settings))
         node = local_node if is_pinned else least_loaded_node(self._placements, eligible_nodes())
@@ -88,20 +95,20 @@ class StreamWorkers:
 
     def stop(self, name: str) -> None:
         """Tells a running worker to release its partition, then stops it permanently."""
-        hand_over([name])
+        release_partitions([name])
         self._placements.pop(name, None)
         with suppress(ValueError):
             ray.kill(ray.get_actor(name, namespace=NAMESPACE), no_restart=True)
 
 
-def hand_over(names: Collection[str]) -> None:
+def release_partitions(names: Collection[str]) -> None:
     """Tells workers to save snapshots and release their partitions, subject to a timeout."""
     call_workers("stop", names, _HANDOVER_TIMEOUT_S)
 
 
 def running_workers() -> list[str]:
     """Returns the names of the stream workers that are running or restarting."""
-    return [name for name in actor_names(ray) if name.startswith(f"{STREAM}:")]
+    return [name for name in actor_names(ray) if name.startswith(f"{STREAM_ACTOR_PREFIX}:")]
 
 
 def worker_health(
@@ -115,7 +122,7 @@ def trace_events(result: AppendedEvents, traceparent: str) -> None:
     """Tells the workers to trace the appended events until they reach the online store."""
     for batch in result["partitions"]:
         with suppress(ValueError):  # the worker is not running
-            name = stream_actor(result["stream"], batch["partition"])
+            name = stream_actor_name(result["stream"], batch["partition"])
             worker = ray.get_actor(name, namespace=NAMESPACE)
             worker.follow.remote(batch["offset"] + batch["events"], traceparent)
 

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.ports import find_free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
 from tondo.features.system.child_process import with_tondo_on_path
@@ -17,15 +17,15 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
-from tondo.genai_gateway.on_ray import RayLedger, RayMeters, find_ledger
+from tondo.genai_gateway.keys import Caller, KeyAuthenticator, Limits, StaticKeyStore
+from tondo.genai_gateway.on_ray import RayLedger, RayMetricsSink, find_ledger
 from tondo.genai_gateway.records.metrics import MetricsRecorder
 from tondo.serving.environment import serve_environment
 from tondo.serving.web.response_buffering import enable_write_coalescing
-from tondo.serving.web.shell import FastLane
+from tondo.serving.web.shell import FastPathMiddleware
 
-KEY = "bench-key"
-MODELS = {"m": "/64/20", "short": "/8/20", "burst": "/64/0"}
+API_KEY = "bench-key"
+MODEL_PATHS = {"m": "/64/20", "short": "/8/20", "burst": "/64/0"}
 """Maps model names to upstream paths, which encode word count and interval (ms)."""
 _NAMESPACE = "tondo-bench"
 
@@ -34,7 +34,7 @@ class RawEcho:
     """The minimal Serve application."""
 
     def __init__(self) -> None:
-        FastLane.open(echo)
+        FastPathMiddleware.open(echo)
 
     def __serve_build_asgi_app__(self) -> object:
         """Returns the ASGI app for Ray Serve to mount."""
@@ -46,8 +46,8 @@ def build(upstream: str, replica: str) -> GatewayApp:
 
     Serve calls this in the replica's process.
     """
-    clock, metrics = SystemClock(), MetricsRecorder(RayMeters())
-    keys = FixedKeys({KEY: Caller("bench", "bench", limits=Limits(1e6, 10**9, 10**12))})
+    clock, metrics = SystemClock(), MetricsRecorder(RayMetricsSink())
+    keys = StaticKeyStore({API_KEY: Caller("bench", "bench", limits=Limits(1e6, 10**9, 10**12))})
     parts = GatewayParts(
         replica=replica,
         doorkeeper=KeyAuthenticator(keys, clock),
@@ -56,24 +56,24 @@ def build(upstream: str, replica: str) -> GatewayApp:
         clock=clock,
         every_second=(metrics.flush,),
     )
-    app = open_gateway(read_config(_config(upstream)), parts)
+    app = open_gateway(read_config(_gateway_config(upstream)), parts)
     enable_write_coalescing()
-    FastLane.open(app)
+    FastPathMiddleware.open(app)
     return app
 
 
-def _config(upstream: str) -> dict[str, Any]:
+def _gateway_config(upstream: str) -> dict[str, Any]:
     return {
         "providers": {
             name: {"schema": "openai", "base_url": upstream + path, "private": True}
-            for name, path in MODELS.items()
+            for name, path in MODEL_PATHS.items()
         },
         "models": {
             name: {"targets": [{"provider": name, "model": "bench"}], "policy": "patterns"}
-            for name in MODELS
+            for name in MODEL_PATHS
         },
         "prices": {
-            name: {"input_usd_per_million": 1, "output_usd_per_million": 2} for name in MODELS
+            name: {"input_usd_per_million": 1, "output_usd_per_million": 2} for name in MODEL_PATHS
         },
         "projects": {"bench": {"usd_per_month": 1e6, "requests_per_minute": 10**9}},
         "policies": {
@@ -83,7 +83,7 @@ def _config(upstream: str) -> dict[str, Any]:
 
 
 @contextmanager
-def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
+def run_echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
     """Runs the echo app and the gateway on a temporary Ray cluster and yields their base URL.
 
     Each application has one replica.
@@ -93,14 +93,14 @@ def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
 
     from tondo.genai_gateway.on_ray import deploy, start_ledger
 
-    port, min_port, saved_env = free_port(), free_port(), dict(os.environ)
+    port, min_port, saved_env = find_free_port(), find_free_port(), dict(os.environ)
     os.environ.update(
         with_tondo_on_path(os.environ)
         | serve_environment(
             str(folder),
-            metrics_port=free_port(),
-            stats_port=free_port(),
-            fallback_ports=(free_port(), free_port()),
+            metrics_port=find_free_port(),
+            stats_port=find_free_port(),
+            fallback_ports=(find_free_port(), find_free_port()),
             ports=(min_port, min_port + 200),
         )
     )

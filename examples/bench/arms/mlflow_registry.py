@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from mlflow import MlflowClient
 from mlflow.exceptions import MlflowException
 
-FAMILIES, TEAMS, SEARCHES = 25, 50, 50
+FAMILY_COUNT, TEAM_COUNT, SEARCH_COUNT = 25, 50, 50
 
 
 def main(version_count: int, writer_count: int) -> None:
@@ -25,13 +25,13 @@ def main(version_count: int, writer_count: int) -> None:
     with tempfile.TemporaryDirectory() as folder:
         uri = f"sqlite:///{folder}/mlflow.db"
         client = MlflowClient(tracking_uri=uri, registry_uri=uri)
-        for index in range(FAMILIES):
+        for index in range(FAMILY_COUNT):
             client.create_registered_model(f"family{index}")
 
         def create_version(index: int) -> bool:
-            tags = {"team": f"team{index % TEAMS}"}
+            tags = {"team": f"team{index % TEAM_COUNT}"}
             try:
-                client.create_model_version(f"family{index % FAMILIES}", "file:///m", tags=tags)
+                client.create_model_version(f"family{index % FAMILY_COUNT}", "file:///m", tags=tags)
             except MlflowException:
                 return False
             return True
@@ -40,19 +40,19 @@ def main(version_count: int, writer_count: int) -> None:
         with ThreadPoolExecutor(writer_count) as pool:
             created_count = sum(pool.map(create_version, range(version_count)))
         seconds = time.perf_counter() - start_time
-        search_times = sorted(_search(client, index) for index in range(SEARCHES))
+        search_times = sorted(_time_search(client, index) for index in range(SEARCH_COUNT))
     values = {
         "versions": created_count,
         "errors": version_count - created_count,
         "creations_per_s": round(created_count / seconds, 1),
-        "label_p99_ms": round(search_times[-1 - SEARCHES // 100] * 1e3, 2),
+        "label_p99_ms": round(search_times[-1 - SEARCH_COUNT // 100] * 1e3, 2),
     }
     print(json.dumps(values))
 
 
-def _search(client: MlflowClient, index: int) -> float:
+def _time_search(client: MlflowClient, index: int) -> float:
     start_time = time.perf_counter()
-    client.search_model_versions(f"tag.team = 'team{index % TEAMS}'", max_results=50)
+    client.search_model_versions(f"tag.team = 'team{index % TEAM_COUNT}'", max_results=50)
     return time.perf_counter() - start_time
 
 

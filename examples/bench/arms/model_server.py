@@ -11,21 +11,21 @@ import sys
 
 import orjson
 
-_HEAD = {"id": "chatcmpl-1", "object": "chat.completion", "created": 1, "model": "bench"}
+_COMMON_FIELDS = {"id": "chatcmpl-1", "object": "chat.completion", "created": 1, "model": "bench"}
 
 
 def _full_response() -> bytes:
     message = {"role": "assistant", "content": "word " * 20}
     choice = {"index": 0, "message": message, "finish_reason": "stop"}
     usage = {"prompt_tokens": 50, "completion_tokens": 20, "total_tokens": 70}
-    body = orjson.dumps({**_HEAD, "choices": [choice], "usage": usage})
+    body = orjson.dumps({**_COMMON_FIELDS, "choices": [choice], "usage": usage})
     head = b"HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: %d\r\n\r\n"
     return head % len(body) + body
 
 
 def _encode_event(delta: dict[str, str], finish_reason: str | None = None) -> bytes:
     choice = {"index": 0, "delta": delta, "finish_reason": finish_reason}
-    common_fields = {**_HEAD, "object": "chat.completion.chunk"}
+    common_fields = {**_COMMON_FIELDS, "object": "chat.completion.chunk"}
     return _encode_chunk(b"data: " + orjson.dumps({**common_fields, "choices": [choice]}) + b"\n\n")
 
 
@@ -34,11 +34,11 @@ def _encode_chunk(data: bytes) -> bytes:
 
 
 _FULL_RESPONSE = _full_response()
-_STREAM_HEAD = (
+_STREAM_HEADERS = (
     b"HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n"
 )
 _FIRST_CHUNK = _encode_event({"role": "assistant", "content": ""})
-_WORD = _encode_event({"content": " word"})
+_WORD_CHUNK = _encode_event({"content": " word"})
 _LAST_CHUNK = _encode_event({}, "stop") + _encode_chunk(b"data: [DONE]\n\n") + _encode_chunk(b"")
 
 
@@ -66,18 +66,18 @@ class ModelConnection(asyncio.Protocol):
             body = self._buffer[end + 4 : end + 4 + length]
             self._buffer = self._buffer[end + 4 + length :]
             if b'"stream":true' in body or b'"stream": true' in body:
-                self._transport.write(_STREAM_HEAD + _FIRST_CHUNK)
+                self._transport.write(_STREAM_HEADERS + _FIRST_CHUNK)
                 interval_s = int(interval_ms) / 1_000
-                self._loop.call_soon(self._words, int(word_count), interval_s)
+                self._loop.call_soon(self._stream_words, int(word_count), interval_s)
             else:
                 self._transport.write(_FULL_RESPONSE)
 
-    def _words(self, remaining_words: int, interval_s: float) -> None:
+    def _stream_words(self, remaining_words: int, interval_s: float) -> None:
         if self._transport.is_closing():
             return
-        self._transport.write(_WORD)
+        self._transport.write(_WORD_CHUNK)
         if remaining_words > 1:
-            self._loop.call_later(interval_s, self._words, remaining_words - 1, interval_s)
+            self._loop.call_later(interval_s, self._stream_words, remaining_words - 1, interval_s)
         else:
             self._transport.write(_LAST_CHUNK)
 

@@ -15,10 +15,10 @@ from tondo.app.installation.compose import open_platform
 from tondo.serving.monitoring.metrics import NO_LABELS
 from tondo.serving.replica import tune_interpreter
 from tondo.serving.web.response_buffering import enable_write_coalescing
-from tondo.serving.web.shell import FastLane
+from tondo.serving.web.shell import FastPathMiddleware
 
 
-class NoExporter:
+class NullExporter:
     """Discards all metrics."""
 
     def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
@@ -34,10 +34,10 @@ class NoExporter:
 def main(port: int) -> None:
     """Serves until the process exits."""
     enable_write_coalescing()
-    replica = create_replica(open_platform(), NoExporter())
+    replica = create_replica(open_platform(), NullExporter())
     replica.start()
     tune_interpreter()
-    FastLane.open(replica.http)
+    FastPathMiddleware.open(replica.http)
     try:
         uvicorn.run(replica.app, port=port, access_log=False, log_level="warning")
     finally:

@@ -9,18 +9,18 @@ unit, it is evaluated as written and a warning is reported.
 """
 
 from tondo.features.language.units.conversion import Units
-from tondo.features.language.units.findings import Findings, has_lost_its_unit
+from tondo.features.language.units.findings import Findings, looks_like_microseconds
 from tondo.features.language.units.quantities import (
     Quantity,
+    has_microsecond_suffix,
     quantity_of_test_value,
-    says_microseconds,
 )
 
 __all__ = [
     "Findings",
     "Quantity",
     "Units",
-    "has_lost_its_unit",
+    "has_microsecond_suffix",
+    "looks_like_microseconds",
     "quantity_of_test_value",
-    "says_microseconds",
 ]

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.features.language.aggregations import COUNTS, Aggregation
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
@@ -23,8 +23,8 @@ from tondo.features.language.units.quantities import (
     UNKNOWN,
     Kind,
     Quantity,
-    power_of,
-    says_microseconds,
+    has_microsecond_suffix,
+    raise_to_power,
 )
 from tondo.features.language.units.scales import ScaleCheck
 from tondo.features.language.units.sums import add_to_time, is_rate_constant, unify_units
@@ -34,7 +34,7 @@ from tondo.features.values.dtypes import DType
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
 
 _ORDERING_OPS = frozenset({"lt", "le", "gt", "ge"})
-_COMPARISONS = _ORDERING_OPS | {"eq", "ne", "is_in"}
+_COMPARISON_OPS = _ORDERING_OPS | {"eq", "ne", "is_in"}
 _SAME_UNIT_OPS = frozenset({"add", "sub", "mod", "clip", "fill_null"})
 _UNIT_PRESERVING_OPS = frozenset({"abs", "neg", "floor", "ceil", "cast"})
 _UNIT_PRESERVING_AGGREGATIONS = frozenset(
@@ -55,10 +55,10 @@ class Units:
         features: Mapping[str, Quantity] | None = None,
         measured: Mapping[str, Quantity] | None = None,
     ) -> None:
-        self._columns, self._measured = columns, measured or {}
+        self._columns, self._column_quantities = columns, measured or {}
         self.features = dict(features or {})
         self.findings: dict[str, Findings] = {}
-        self._current = Findings()
+        self._current_findings = Findings()
 
     def convert(self, expr: Expr) -> Expr:
         """Converts an expression to consistent units. Raises DefinitionError on a mismatch."""
@@ -69,26 +69,26 @@ class Units:
     ) -> dict[str, Feature]:
         """Converts units in a view's features, visiting derived features in ``order``."""
         converted_features = dict(features)
-        epoch_check = EpochCheck(self._columns, self._measured, self.features)
+        epoch_check = EpochCheck(self._columns, self._column_quantities, self.features)
         for name in (*(name for name in features if name not in order), *order):
-            self._current = self.findings[name] = Findings()
+            self._current_findings = self.findings[name] = Findings()
             with error_context(f"{view}:{name}"):
                 result, quantity = self._convert_feature(features[name])
             if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
-                self._current.warn(
+                self._current_findings.warn(
                     "multiplies a time interval by a duration. To convert to days, divide by "
                     "days(1)."
                 )
-            epoch_check.check(name, features[name], self._current)
+            epoch_check.check(name, features[name], self._current_findings)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
-                quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
-            scale_check = ScaleCheck(self._quantity_of_leaf)
+                quantity = MICROSECONDS if has_microsecond_suffix(name) else UNKNOWN
+            scale_check = ScaleCheck(self._leaf_quantity)
             quantity = replace(quantity, scale=scale_check.check(result))
             scale_check.check_name(name, quantity.scale)
             if (
-                scale_check.warnings and not self._current.warnings
+                scale_check.warnings and not self._current_findings.warnings
             ):  # else they repeat the same cause
-                self._current.warn(scale_check.warnings[0])
+                self._current_findings.warn(scale_check.warnings[0])
             converted_features[name], self.features[name] = result, quantity  # type: ignore[assignment]
         return converted_features
 
@@ -101,18 +101,18 @@ class Units:
         operand = None if value is None else value.expr
         if operand is not feature.of or condition is not feature.condition:
             feature = replace(feature, of=operand, condition=condition)
-        if value is None or feature.kind in COUNTS:
+        if value is None or feature.kind in COUNT_AGGREGATIONS:
             return feature, COUNT
         if feature.kind == "variance":
-            return feature, power_of(value.quantity, 2)
+            return feature, raise_to_power(value.quantity, 2)
         return feature, value.quantity if feature.kind in _UNIT_PRESERVING_AGGREGATIONS else UNKNOWN
 
     def _convert_term(self, expr: Expr) -> Term:
         if not isinstance(expr, Call):
-            return Term(expr, self._quantity_of_leaf(expr))
-        self._warn_of_untyped_columns(expr)
+            return Term(expr, self._leaf_quantity(expr))
+        self._warn_about_untyped_columns(expr)
         if expr.op in ("mul", "div", "floordiv"):
-            return ProductConverter(self._convert_term, self._current).convert(expr)
+            return ProductConverter(self._convert_term, self._current_findings).convert(expr)
         terms = [self._convert_term(arg) for arg in expr.args]
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
             return add_to_time(expr, *terms)
@@ -128,44 +128,44 @@ class Units:
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """Returns a call's arguments in matching units, and the quantity of its result."""
         if call.op == "log":
-            self._current.check_logarithm(terms[0])
+            self._current_findings.check_logarithm(terms[0])
         if call.op == "dot":
-            return terms, _quantity_of_dot(*terms)
-        if call.op in _SAME_UNIT_OPS | _COMPARISONS | {"if"} and not _is_rounding(call):
-            self._current.check_plain_numbers(terms)
+            return terms, _dot_product_quantity(*terms)
+        if call.op in _SAME_UNIT_OPS | _COMPARISON_OPS | {"if"} and not _is_rounding(call):
+            self._current_findings.check_plain_numbers(terms)
         if call.op == "if":
-            branches, quantity = unify_units(terms[1:], self._current)
+            branches, quantity = unify_units(terms[1:], self._current_findings)
             return [terms[0], *branches], quantity
         if call.op in _SAME_UNIT_OPS:
-            return unify_units(terms, self._current)
-        if call.op not in _COMPARISONS:
-            return terms, _quantity_of_result(call, terms[0].quantity)
-        terms, quantity = unify_units(terms, self._current)
+            return unify_units(terms, self._current_findings)
+        if call.op not in _COMPARISON_OPS:
+            return terms, _result_quantity(call, terms[0].quantity)
+        terms, quantity = unify_units(terms, self._current_findings)
         if call.op in _ORDERING_OPS and quantity == SECONDS:
             for term in terms:
                 check_threshold(term.expr)
         return terms, COUNT
 
-    def _warn_of_untyped_columns(self, call: Call) -> None:
+    def _warn_about_untyped_columns(self, call: Call) -> None:
         """Warns if a duration is combined with an untyped column that cannot be a timestamp."""
         if call.op in ("add", "sub", "mul"):
             return
-        columns = [Term(a, self._quantity_of_leaf(a)) for a in call.args if isinstance(a, Col)]
+        columns = [Term(a, self._leaf_quantity(a)) for a in call.args if isinstance(a, Col)]
         untyped_columns = [column for column in columns if column.kind is Kind.PENDING]
         if untyped_columns and any(
             isinstance(arg, DurationLit) and arg.unit == 1 for arg in call.args
         ):
-            self._current.warn_of_unclear_unit(untyped_columns)
+            self._current_findings.warn_of_unclear_unit(untyped_columns)
 
-    def _quantity_of_leaf(self, expr: Expr) -> Quantity:
+    def _leaf_quantity(self, expr: Expr) -> Quantity:
         if is_rate_constant(expr):
-            self._current.warn(
+            self._current_findings.warn(
                 "divides a constant by a duration, or multiplies two durations. Its "
                 f"values are wrong unless the other operands are in microseconds. {RATE_HINT}"
             )
             return UNKNOWN
         if isinstance(expr, DurationLit):
-            self._current.check_duration(expr)
+            self._current_findings.check_duration(expr)
             return Quantity(Kind.LENGTH, expr.unit, is_duration=True)
         if isinstance(expr, Lit):
             return TIME if expr.dtype == "time" else CONSTANT
@@ -173,10 +173,10 @@ class Units:
             return self.features.get(expr.name, PENDING)
         if not isinstance(expr, Col) or self._columns.get(expr.name) == "time":
             return TIME
-        if expr.name not in self._columns and not says_microseconds(expr.name):
+        if expr.name not in self._columns and not has_microsecond_suffix(expr.name):
             return PENDING  # type checking reports the name
-        implied_quantity = MICROSECONDS if says_microseconds(expr.name) else UNKNOWN
-        return self._measured.get(expr.name, implied_quantity)
+        implied_quantity = MICROSECONDS if has_microsecond_suffix(expr.name) else UNKNOWN
+        return self._column_quantities.get(expr.name, implied_quantity)
 
 
 def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:
@@ -193,17 +193,17 @@ def _is_rounding(call: Call) -> bool:
     return call.op == "add" and constant_value(call.args[1]) == 0.5
 
 
-def _quantity_of_dot(a: Term, b: Term) -> Quantity:
+def _dot_product_quantity(a: Term, b: Term) -> Quantity:
     """Infers a dot product's unit. A weighted sum of durations has the durations' unit."""
     quantities = [term.quantity for term in (a, b) if term.quantity.has_unit]
     if Kind.PENDING in (a.kind, b.kind):
         return PENDING
     if len(quantities) == 2 and quantities[0] == quantities[1]:
-        return power_of(quantities[0], 2)
+        return raise_to_power(quantities[0], 2)
     return quantities[0] if len(quantities) == 1 else UNKNOWN
 
 
-def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
+def _result_quantity(call: Call, argument: Quantity) -> Quantity:
     """Infers the result unit of an operation whose arguments need no conversion."""
     if call.op == "cast" and call.params[0] == "bool" and argument.has_unit:
         return COUNT
@@ -214,7 +214,7 @@ def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
     if call.op == "sqrt" and argument.kind is Kind.PENDING:
         return PENDING
     if call.op == "sqrt":
-        return power_of(argument, 0.5)
+        return raise_to_power(argument, 0.5)
     if call.op in _UNIT_PRESERVING_OPS:
         return argument
     return COUNT if call.op in TIME_PARTS or call.op == "length" else UNKNOWN

@@ -11,26 +11,26 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
-    PLAUSIBLE_TIMES,
+    PLAUSIBLE_TIME_RANGE,
     Kind,
     Quantity,
-    says_microseconds,
+    has_microsecond_suffix,
 )
 from tondo.features.language.units.terms import constant_value
 from tondo.features.values.dtypes import DType
 
-_COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
-_CHOICES = frozenset({"clip", "fill_null", "if"})
+_COMPARISON_OPS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
+_SELECTION_OPS = frozenset({"clip", "fill_null", "if"})
 _PASSTHROUGH_OPS = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
-_FACTORS = {"seconds": 1_000_000, "milliseconds": 1_000}
-_SUFFIXES = {
+_MICROS_PER_UNIT = {"seconds": 1_000_000, "milliseconds": 1_000}
+_SUFFIXES_BY_UNIT = {
     "seconds": ("_s", "_sec", "_secs", "_seconds"),
     "milliseconds": ("_ms", "_msec", "_millis", "_milliseconds"),
 }
 _CAST_EXPLANATION = "Casts between timestamps and integers use microseconds since 1970"
 
 
-class _Type(Enum):
+class _ValueType(Enum):
     TIME = auto()
     EPOCH = auto()
     """A time that was cast to an integer."""
@@ -39,10 +39,10 @@ class _Type(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class _Value:
+class _InferredValue:
     """A value's type, plus the unscaled columns and constants that it depends on."""
 
-    type: _Type = _Type.OTHER
+    type: _ValueType = _ValueType.OTHER
     columns: frozenset[str] = frozenset()
     constants: frozenset[float] = frozenset()
 
@@ -59,8 +59,12 @@ class EpochCheck:
         column_quantities: Mapping[str, Quantity],
         features: Mapping[str, Quantity],
     ) -> None:
-        self._columns, self._measured, self._quantities = columns, column_quantities, features
-        self._values: dict[str, _Value] = {}
+        self._columns, self._column_quantities, self._feature_quantities = (
+            columns,
+            column_quantities,
+            features,
+        )
+        self._values: dict[str, _InferredValue] = {}
         self._findings = Findings()
 
     def check(self, name: str, feature: Aggregation | Expr, findings: Findings) -> None:
@@ -71,68 +75,74 @@ class EpochCheck:
         else:
             if feature.condition is not None:
                 self._visit(feature.condition)
-            value = _Value() if feature.of is None else self._visit(feature.of)
-            value = value if feature.kind in _PASSTHROUGH_OPS else _Value()
-        self._values[name] = _Value(value.type) if says_microseconds(name) else value
+            value = _InferredValue() if feature.of is None else self._visit(feature.of)
+            value = value if feature.kind in _PASSTHROUGH_OPS else _InferredValue()
+        self._values[name] = _InferredValue(value.type) if has_microsecond_suffix(name) else value
 
-    def _visit(self, expr: Expr) -> _Value:
+    def _visit(self, expr: Expr) -> _InferredValue:
         if isinstance(expr, Call):
             return self._visit_call(expr, [self._visit(arg) for arg in expr.args])
         if isinstance(expr, Col):
             return self._visit_column(expr.name)
         if isinstance(expr, Ref):
-            quantity = self._quantities.get(expr.name)
+            quantity = self._feature_quantities.get(expr.name)
             is_time = quantity is not None and quantity.kind is Kind.TIME
-            return _Value(_Type.TIME) if is_time else self._values.get(expr.name, _Value())
+            return (
+                _InferredValue(_ValueType.TIME)
+                if is_time
+                else self._values.get(expr.name, _InferredValue())
+            )
         if (number := constant_value(expr)) is not None:
-            return _Value(_Type.NUMBER, constants=frozenset({number}))
+            return _InferredValue(_ValueType.NUMBER, constants=frozenset({number}))
         is_time = not isinstance(expr, Lit) or expr.dtype == "time"  # or the query time
-        return _Value(_Type.TIME if is_time else _Type.OTHER)
+        return _InferredValue(_ValueType.TIME if is_time else _ValueType.OTHER)
 
-    def _visit_column(self, name: str) -> _Value:
-        dtype, quantity = self._columns.get(name), self._measured.get(name)
+    def _visit_column(self, name: str) -> _InferredValue:
+        dtype, quantity = self._columns.get(name), self._column_quantities.get(name)
         if dtype == "time":
-            return _Value(_Type.TIME)
-        has_unit = says_microseconds(name) or (quantity is not None and quantity.has_unit)
+            return _InferredValue(_ValueType.TIME)
+        has_unit = has_microsecond_suffix(name) or (quantity is not None and quantity.has_unit)
         if has_unit or dtype not in ("int", "float", "str"):
-            return _Value()
-        return _Value(_Type.OTHER if dtype == "str" else _Type.NUMBER, frozenset({name}))
+            return _InferredValue()
+        return _InferredValue(
+            _ValueType.OTHER if dtype == "str" else _ValueType.NUMBER, frozenset({name})
+        )
 
-    def _visit_call(self, call: Call, args: list[_Value]) -> _Value:
+    def _visit_call(self, call: Call, args: list[_InferredValue]) -> _InferredValue:
         if call.op == "cast":
             return self._visit_cast(args[0], str(call.params[0]))
         if call.op in _PASSTHROUGH_OPS:
             return args[0]
         if call.op in ("add", "sub"):
             args = [_drop_durations(arg) for arg in args]
-        elif call.op not in _COMPARISONS | _CHOICES:
-            return _Value()  # a factor is taken as the conversion
+        elif call.op not in _COMPARISON_OPS | _SELECTION_OPS:
+            return _InferredValue()  # a factor is taken as the conversion
         args = args[1:] if call.op == "if" else args
-        types, value = [arg.type for arg in args], _merge(args)
-        if _Type.EPOCH in types:
+        types, value = [arg.type for arg in args], _merge_values(args)
+        if _ValueType.EPOCH in types:
             self._warn(value)
-            value = _Value(_Type.EPOCH)
+            value = _InferredValue(_ValueType.EPOCH)
         elif any(isinstance(arg, DurationLit) for arg in call.args):
-            value = _Value(value.type)  # a number next to a duration has its own warning
-        is_difference = call.op == "sub" and types[1] in (_Type.TIME, _Type.EPOCH)
-        return _Value() if is_difference or call.op in _COMPARISONS else value
+            value = _InferredValue(value.type)  # a number next to a duration has its own warning
+        is_difference = call.op == "sub" and types[1] in (_ValueType.TIME, _ValueType.EPOCH)
+        return _InferredValue() if is_difference or call.op in _COMPARISON_OPS else value
 
-    def _visit_cast(self, value: _Value, target: str) -> _Value:
+    def _visit_cast(self, value: _InferredValue, target: str) -> _InferredValue:
         if target == "time":
-            if value.type is _Type.NUMBER:
+            if value.type is _ValueType.NUMBER:
                 self._warn(value)
-            return _Value(_Type.TIME)
+            return _InferredValue(_ValueType.TIME)
         if target not in ("int", "float"):
-            return _Value()
-        is_time = value.type in (_Type.TIME, _Type.EPOCH)
-        return replace(value, type=_Type.EPOCH if is_time else _Type.NUMBER)
+            return _InferredValue()
+        is_time = value.type in (_ValueType.TIME, _ValueType.EPOCH)
+        return replace(value, type=_ValueType.EPOCH if is_time else _ValueType.NUMBER)
 
-    def _warn(self, value: _Value) -> None:
+    def _warn(self, value: _InferredValue) -> None:
         for name in sorted(value.columns):
             self._findings.warn(_column_warning(name, self._columns[name]))
         for number in sorted(value.constants):
-            for unit, factor in _FACTORS.items():
-                if PLAUSIBLE_TIMES[0] <= number * factor <= PLAUSIBLE_TIMES[1]:
+            for unit, factor in _MICROS_PER_UNIT.items():
+                if PLAUSIBLE_TIME_RANGE[0] <= number * factor <= PLAUSIBLE_TIME_RANGE[1]:
                     self._findings.warn(
                         f"uses {number:.0f} as microseconds, but it looks like {unit} since 1970. "
                         f"{_CAST_EXPLANATION}: write {number:.0f} * {factor:_}."
@@ -141,12 +151,12 @@ class EpochCheck:
 
 def _column_warning(name: str, dtype: DType) -> str:
     column = f'col("{name}")' + (".cast(int)" if dtype == "str" else "")
-    for unit, suffixes in _SUFFIXES.items():
+    for unit, suffixes in _SUFFIXES_BY_UNIT.items():
         if name.lower().endswith(suffixes):
             return (
                 f"uses {name!r} as microseconds, but its name suggests {unit}. "
                 f"{_CAST_EXPLANATION}: write "
-                f"({column} * {_FACTORS[unit]:_})."
+                f"({column} * {_MICROS_PER_UNIT[unit]:_})."
             )
     return (
         f"uses {name!r} as microseconds, but its unit is not known. {_CAST_EXPLANATION}: write "
@@ -155,15 +165,15 @@ def _column_warning(name: str, dtype: DType) -> str:
     )
 
 
-def _drop_durations(value: _Value) -> _Value:
+def _drop_durations(value: _InferredValue) -> _InferredValue:
     """Drops constants that are whole minutes in µs, since they are probably durations."""
     return replace(value, constants=frozenset(n for n in value.constants if n % MINUTE))
 
 
-def _merge(values: Sequence[_Value]) -> _Value:
+def _merge_values(values: Sequence[_InferredValue]) -> _InferredValue:
     types = {value.type for value in values}
-    return _Value(
-        next(each for each in _Type if each in types),
+    return _InferredValue(
+        next(each for each in _ValueType if each in types),
         frozenset(name for value in values for name in value.columns),
         frozenset(number for value in values for number in value.constants),
     )

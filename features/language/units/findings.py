@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from tondo.features.durations import (
-    CALENDAR,
+    CALENDAR_SPAN,
     DAY,
     MILLISECOND,
     MINUTE,
@@ -17,8 +17,8 @@ from tondo.features.durations import (
 )
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
-from tondo.features.language.units.names import unit_call, unit_in_name
-from tondo.features.language.units.quantities import Kind, says_microseconds
+from tondo.features.language.units.names import format_unit_call, unit_in_name
+from tondo.features.language.units.quantities import Kind, has_microsecond_suffix
 from tondo.features.language.units.terms import Term, constant_value
 
 RATE_HINT = (
@@ -28,7 +28,7 @@ _UNIT_HINT = (
     "Divide the duration by that number's unit: days(7) / seconds(1), days(7) / days(1), or "
     "int(days(7)) for microseconds."
 )
-_CENTURIES_S = 10**10
+_MAX_PLAUSIBLE_SECONDS = 10**10
 
 
 @dataclass(slots=True)
@@ -69,7 +69,7 @@ class Findings:
         if not isinstance(constant.value, int | float) or not math.isfinite(constant.value):
             return
         duration_us = abs(constant.value * constant.unit)
-        if duration_us > CALENDAR and is_multiple(duration_us, MINUTE * SECOND):
+        if duration_us > CALENDAR_SPAN and is_multiple(duration_us, MINUTE * SECOND):
             self.warn(
                 "has a duration of over 10,000 years. If you passed days() to timedelta(), use "
                 "only one of them."
@@ -120,7 +120,7 @@ class Findings:
 def _is_unlabeled_duration(term: Term) -> bool:
     """Whether the term is a duration in µs whose input names do not indicate that unit."""
     is_duration = term.kind is Kind.LENGTH and term.quantity.is_duration and term.quantity.unit == 1
-    return is_duration and not any(map(says_microseconds, term.expr.names()))
+    return is_duration and not any(map(has_microsecond_suffix, term.expr.names()))
 
 
 def _duration_name(term: Term) -> str:
@@ -128,7 +128,7 @@ def _duration_name(term: Term) -> str:
     return f"a duration from {names[0].removeprefix('@')!r}" if names else "a duration"
 
 
-def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:
+def unit_mismatch_error(terms: Sequence[Term]) -> DefinitionError:
     """Builds the error for a duration combined with a number in an incompatible unit."""
     return DefinitionError(
         f"cannot combine a duration with {_other_operand(terms)} in another unit",
@@ -141,7 +141,7 @@ def _unit_hint(terms: Sequence[Term]) -> str:
     for expr in (term.expr for term in terms if not term.quantity.needs_unit):
         unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
         if unit and unit >= MILLISECOND:
-            return f"The operand's name suggests dividing the duration by {unit_call(unit)}."
+            return f"The operand's name suggests dividing the duration by {format_unit_call(unit)}."
     return _UNIT_HINT
 
 
@@ -161,7 +161,11 @@ def check_threshold(threshold: Expr) -> None:
     if not (number and isinstance(threshold, Lit) and threshold.is_new):
         return
     size = abs(number)
-    if size >= _CENTURIES_S and has_lost_its_unit(number) and is_multiple(size, MINUTE):
+    if (
+        size >= _MAX_PLAUSIBLE_SECONDS
+        and looks_like_microseconds(number)
+        and is_multiple(size, MINUTE)
+    ):
         raise DefinitionError(
             f"{number!r} is compared with seconds, but looks like "
             f"{duration(round(number))} in microseconds",
@@ -170,7 +174,7 @@ def check_threshold(threshold: Expr) -> None:
         )
 
 
-def has_lost_its_unit(number: float) -> bool:
+def looks_like_microseconds(number: float) -> bool:
     """Whether a plain number of seconds looks like a duration in µs, such as ``1.5 * days(1)``."""
     size = abs(number)
     if not math.isfinite(size) or size > 10**16:
@@ -178,7 +182,7 @@ def has_lost_its_unit(number: float) -> bool:
     is_half_minutes, digits = is_multiple(size, MINUTE / 2), f"{size:.0e}"
     if size == float(digits) and (digits[0] == "1" or (size > 1e9 and not is_half_minutes)):
         return False  # 1e6 converts a unit, and 5e9 stands for "never"
-    if size >= _CENTURIES_S:
+    if size >= _MAX_PLAUSIBLE_SECONDS:
         return is_multiple(size, MILLISECOND)
     is_fraction = size > 1e5 and is_multiple(size, SECOND / 20) and size % (DAY / SECOND) != 0
     return isinstance(number, float) and (is_half_minutes or is_fraction)

@@ -7,7 +7,7 @@ import re
 
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
 
-_UNITS = {
+_NAMES_BY_UNIT = {
     1e-3: ("nanoseconds", "nanos", "ns"),
     1: ("microseconds", "micros", "usec", "us"),
     MILLISECOND: ("milliseconds", "millis", "msec", "ms"),
@@ -37,11 +37,11 @@ def unit_in_name(column: str) -> float | None:
     if _NON_DURATION_NAME.search(snake_case):
         return None
     suffix_units = (
-        unit for unit, names in _UNITS.items() if other_words and other_words[-1] in names
+        unit for unit, names in _NAMES_BY_UNIT.items() if other_words and other_words[-1] in names
     )
     prefix_units = (
         unit
-        for unit, names in _UNITS.items()
+        for unit, names in _NAMES_BY_UNIT.items()
         if first_word == names[0] and "per" not in other_words
     )
     return next(suffix_units, None) or next(prefix_units, None)
@@ -50,11 +50,11 @@ def unit_in_name(column: str) -> float | None:
 def unit_name(unit: float) -> str:
     """Returns a unit's name given its size in µs, or "" if no unit matches."""
     tolerance = 0.04 if unit > 28 * DAY else 1e-9  # months and years have no exact length
-    sizes = (size for size in _UNITS if math.isclose(unit, size, rel_tol=tolerance))
-    return next((_UNITS[size][0] for size in sizes), "")
+    sizes = (size for size in _NAMES_BY_UNIT if math.isclose(unit, size, rel_tol=tolerance))
+    return next((_NAMES_BY_UNIT[size][0] for size in sizes), "")
 
 
-def unit_call(unit: float) -> str:
+def format_unit_call(unit: float) -> str:
     """Formats a unit of at least 1 ms as Python code, such as ``hours(1)`` or ``days(7)``."""
     return f"days({round(unit / DAY)})" if unit > DAY else f"{unit_name(unit)}(1)"
 
@@ -62,4 +62,4 @@ def unit_call(unit: float) -> str:
 def nearest_unit(duration: float) -> float:
     """Returns the named unit that is closest to ``duration`` µs on a log scale."""
     # Skip weeks: they are so close to days that a day count divided by 3 would match them.
-    return min(_UNITS.keys() - {7 * DAY}, key=lambda unit: abs(math.log(duration / unit)))
+    return min(_NAMES_BY_UNIT.keys() - {7 * DAY}, key=lambda unit: abs(math.log(duration / unit)))

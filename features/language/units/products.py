@@ -18,17 +18,17 @@ from tondo.features.language.units.quantities import (
     UNKNOWN,
     Kind,
     Quantity,
-    power_of,
+    raise_to_power,
     rescale,
 )
 from tondo.features.language.units.sums import needs_conversion
-from tondo.features.language.units.terms import Term, constant_value, in_seconds, with_args
+from tondo.features.language.units.terms import Term, constant_value, convert_to_seconds, with_args
 
 _FACTOR_HINT = (
     "Remove the factor; units are converted automatically. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
-_MANUAL_CONVERSION = (
+_MANUAL_CONVERSION_WARNING = (
     "has a factor that seems to convert between seconds and microseconds, so its durations are "
     f"taken as microseconds. {_FACTOR_HINT} Or divide by plain seconds: elapsed / 86_400 * 1e6."
 )
@@ -45,21 +45,21 @@ class ProductConverter:
         """Converts a product or quotient as a whole, so the order of factors does not matter."""
         if self._has_manual_conversion(call):
             if any(isinstance(node, DurationLit) for node in walk(call)):
-                self.findings.warn(_MANUAL_CONVERSION)
+                self.findings.warn(_MANUAL_CONVERSION_WARNING)
             return Term(call, COUNT)
-        factors = list(_factors(call, 1))
+        factors = list(_flatten_factors(call, 1))
         terms = [self.convert_factor(expr) for expr, _ in factors]
         signs = [sign for _, sign in factors]
         if any(term.kind is Kind.PENDING for term in terms):
-            return Term(_with_factors(call, iter(terms)), PENDING)
+            return Term(_replace_factors(call, iter(terms)), PENDING)
         if sum(term.quantity.has_unit for term in terms) < 2:
             return self._convert_pairwise(call, iter(terms))
-        unconverted_expr = _with_factors(call, iter(terms))
+        unconverted_expr = _replace_factors(call, iter(terms))
         if (duration_quantity := _as_duration(terms, signs)) is not None:
             return Term(unconverted_expr, duration_quantity)
         terms, quantity = self._convert_durations(terms, signs)
         self._add_constant_factors(call, quantity)
-        return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted_expr, UNKNOWN))
+        return Term(_replace_factors(call, iter(terms)), quantity, Term(unconverted_expr, UNKNOWN))
 
     def _has_manual_conversion(self, call: Call) -> bool:
         """Whether the call already converts its units, as in ``(t1 - t2) / days(1) * 1e6``."""
@@ -93,7 +93,7 @@ class ProductConverter:
         ]
         if needs_conversion([*powers], self.findings):
             converted_terms += [term for term in powers if term.quantity.unit == 1]
-            terms, units = [in_seconds(t) if t in powers else t for t in terms], {SECOND}
+            terms, units = [convert_to_seconds(t) if t in powers else t for t in terms], {SECOND}
         elif any(t.quantity.needs_unit for t in powers) and (len(units) > 1 or power < 0):
             self.findings.warn_of_unclear_unit(terms)  # another factor may correct it
             return terms, UNKNOWN
@@ -110,7 +110,7 @@ class ProductConverter:
             return terms, UNKNOWN
         unit = units.pop()
         is_duration = unit < SECOND and any(term.quantity.is_duration for term in powers)
-        return terms, power_of(Quantity(Kind.LENGTH, unit, is_duration), power)
+        return terms, raise_to_power(Quantity(Kind.LENGTH, unit, is_duration), power)
 
     def _convert_pairwise(self, call: Call, factors: Iterator[Term]) -> Term:
         """Converts a product in which at most one factor is a duration or rate."""
@@ -136,9 +136,9 @@ class ProductConverter:
             return Term(with_args(call, [a, self._undo_conversion(b)]), UNKNOWN)
         if sign < 0 and a.kind is Kind.LENGTH and a.quantity.unit == SECOND:
             self.findings.add_constants([b.expr])
-        time_quantity = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
+        time_quantity = a.quantity if a.quantity.has_unit else raise_to_power(b.quantity, sign)
         self._add_constant_factors(call, time_quantity)
-        quantity = _quantity_of_pair(a, b, sign)
+        quantity = _product_quantity(a, b, sign)
         if (number := constant_value(b.expr)) and quantity == a.quantity:
             divisor = float(number) ** -sign
             if sign < 0 or is_multiple(divisor, 60):
@@ -153,7 +153,7 @@ class ProductConverter:
                 "by a factor that seems to convert between seconds and microseconds",
                 _FACTOR_HINT,
             )
-        self.findings.warn(_MANUAL_CONVERSION)
+        self.findings.warn(_MANUAL_CONVERSION_WARNING)
         return ratio.unconverted
 
     def _add_constant_factors(self, call: Call, time_quantity: Quantity) -> None:
@@ -171,12 +171,12 @@ def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
     return ratio.kind is Kind.RATIO and math.isclose(scale, ratio.quantity.unit or 1e6)
 
 
-def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
+def _product_quantity(a: Term, b: Term, sign: int) -> Quantity:
     """Infers the unit of ``a * b ** sign``, where at most one operand has a unit."""
     if a.quantity.has_unit:
         return rescale(a.quantity, 1 / float(constant_value(b.expr) or 1) ** sign)
     if b.quantity.has_unit and sign < 0:
-        return power_of(b.quantity, -1)
+        return raise_to_power(b.quantity, -1)
     if b.quantity.has_unit:
         return rescale(b.quantity, 1 / float(constant_value(a.expr) or 1))
     kinds = {a.kind, b.kind}
@@ -209,11 +209,11 @@ def _signed_args(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
     return zip(call.args, (sign, sign if call.op == "mul" else -sign), strict=True)
 
 
-def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
+def _flatten_factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
     """Yields a product's factors from left to right, each with its exponent (1 or -1)."""
     for arg, exponent in _signed_args(call, sign):
         yield from (
-            _factors(nested_call, exponent)
+            _flatten_factors(nested_call, exponent)
             if (nested_call := _nested_product(call, arg)) is not None
             else [(arg, exponent)]
         )
@@ -228,9 +228,9 @@ def _constant_factors(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
         yield expr, sign
 
 
-def _with_factors(call: Call, factors: Iterator[Term]) -> Call:
+def _replace_factors(call: Call, factors: Iterator[Term]) -> Call:
     terms = [
-        Term(_with_factors(nested_call, factors), UNKNOWN)
+        Term(_replace_factors(nested_call, factors), UNKNOWN)
         if (nested_call := _nested_product(call, a)) is not None
         else next(factors)
         for a in call.args

@@ -17,7 +17,7 @@ from tondo.features.durations import (
 )
 from tondo.features.values.dtypes import DType
 
-PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
+PLAUSIBLE_TIME_RANGE = (6 * 10**14, 42 * 10**14)
 """The range of plausible timestamps in epoch microseconds, roughly 1989 to 2103."""
 
 
@@ -88,7 +88,7 @@ CONSTANT, PENDING = Quantity(Kind.CONSTANT), Quantity(Kind.PENDING)
 SECONDS, MICROSECONDS = Quantity(Kind.LENGTH, SECOND), Quantity(Kind.LENGTH, 1)
 
 
-def says_microseconds(name: str) -> bool:
+def has_microsecond_suffix(name: str) -> bool:
     """Whether a column or feature name has a microsecond suffix, such as ``_us``."""
     return name.lower().endswith(("_us", "_usec", "_micros", "_microseconds"))
 
@@ -99,7 +99,7 @@ def quantity_of_test_value(name: str, value: object, dtype: DType) -> Quantity:
         return TIME
     if is_duration(value):
         return Quantity(Kind.LENGTH, 1, is_duration=True)
-    return MICROSECONDS if says_microseconds(name) else SECONDS
+    return MICROSECONDS if has_microsecond_suffix(name) else SECONDS
 
 
 def rescale(quantity: Quantity, divisor: float) -> Quantity:
@@ -134,7 +134,7 @@ def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
     return replace(quantity, unit=0) if is_known_unit else quantity
 
 
-def power_of(quantity: Quantity, exponent: float) -> Quantity:
+def raise_to_power(quantity: Quantity, exponent: float) -> Quantity:
     """Raises a quantity to a power."""
     power = quantity.power * exponent
     if not quantity.has_unit or not power:

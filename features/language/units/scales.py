@@ -13,14 +13,19 @@ from dataclasses import replace
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
-from tondo.features.language.units.findings import has_lost_its_unit
-from tondo.features.language.units.names import nearest_unit, unit_call, unit_in_name, unit_name
-from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
+from tondo.features.language.units.findings import looks_like_microseconds
+from tondo.features.language.units.names import (
+    format_unit_call,
+    nearest_unit,
+    unit_in_name,
+    unit_name,
+)
+from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE, Kind, Quantity, Scale
 from tondo.features.language.units.terms import constant_value
 
-_COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
-_SHARED_UNIT_OPS = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
-_PRODUCTS = ("mul", "div", "floordiv")
+_COMPARISON_OPS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
+_SHARED_UNIT_OPS = _COMPARISON_OPS | {"add", "sub", "mod", "clip", "fill_null", "if"}
+_PRODUCT_OPS = ("mul", "div", "floordiv")
 _UNIT_PRESERVING_OPS = (
     "abs",
     "neg",
@@ -40,7 +45,7 @@ _UNKNOWN_UNIT_HINTS = {
     Scale(SECOND, base=SECOND): "a unit after the value, as in * days(1)",
 }
 """Hints for units that Tondo chooses implicitly, which a plain column may not match."""
-_TIME = Scale(math.nan)
+_TIMESTAMP_SCALE = Scale(math.nan)
 """Sentinel for a timestamp, which has no unit until it is cast or subtracted."""
 
 
@@ -51,7 +56,7 @@ class ScaleCheck:
     """
 
     def __init__(self, get_quantity: Callable[[Expr], Quantity]) -> None:
-        self._quantity_of = get_quantity
+        self._get_quantity = get_quantity
         self.warnings: list[str] = []
 
     def check(self, feature: Aggregation | Expr) -> Scale | None:
@@ -70,14 +75,14 @@ class ScaleCheck:
         if is_spelled_out and _units_differ(unit, scale.unit):
             self.warnings.append(
                 f"is in {_describe_scale(scale)}, despite its name. "
-                f"Divide the time difference by {unit_call(unit)}."
+                f"Divide the time difference by {format_unit_call(unit)}."
             )
 
     def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
         if not isinstance(expr, Call):
             return self._visit_leaf(expr)
-        scales = [self._visit(arg, expr.op in _PRODUCTS) for arg in expr.args]
-        if expr.op in _PRODUCTS:
+        scales = [self._visit(arg, expr.op in _PRODUCT_OPS) for arg in expr.args]
+        if expr.op in _PRODUCT_OPS:
             scale = self._visit_product(expr, *scales)
             if scale is not None and not is_factor:
                 self._check_divisor(scale)
@@ -86,18 +91,18 @@ class ScaleCheck:
             return self._visit_cast(scales[0], str(expr.params[0]))
         if expr.op in _SHARED_UNIT_OPS:
             start = 1 if expr.op == "if" else 0
-            scale = self._combine(expr.op, expr.args[start:], scales[start:])
-            return None if expr.op in _COMPARISONS else scale
+            scale = self._combine_scales(expr.op, expr.args[start:], scales[start:])
+            return None if expr.op in _COMPARISON_OPS else scale
         return scales[0] if expr.op in _UNIT_PRESERVING_OPS else None
 
     def _visit_leaf(self, expr: Expr) -> Scale | None:
         if isinstance(expr, DurationLit):
             return None
-        quantity = self._quantity_of(expr)
+        quantity = self._get_quantity(expr)
         if quantity.kind is Kind.TIME:
-            return _TIME
+            return _TIMESTAMP_SCALE
         is_source_column = isinstance(expr, Col) and "__" not in expr.name
-        return _scale_of_name(expr.names()[0]) if is_source_column else quantity.scale
+        return _scale_from_name(expr.names()[0]) if is_source_column else quantity.scale
 
     def _visit_cast(self, scale: Scale | None, target: str) -> Scale | None:
         if target == "time":
@@ -107,19 +112,19 @@ class ScaleCheck:
                     "microseconds since "
                     f"1970. Add {_format_factor(scale.unit).replace('/', '//')} before the cast."
                 )
-            return _TIME
+            return _TIMESTAMP_SCALE
         if target not in ("int", "float"):
             return None
-        return Scale(1, is_epoch=True) if scale is _TIME else scale
+        return Scale(1, is_epoch=True) if scale is _TIMESTAMP_SCALE else scale
 
     def _visit_product(self, call: Call, left: Scale | None, right: Scale | None) -> Scale | None:
         # Two named columns may well be a rate, such as minutes of calls per day.
         if call.op != "mul" and left and right and not (left.column and right.column):
-            self._check_pair(left, right)
+            self._check_units_match(left, right)
         scale, factor = left, call.args[1]
         if call.op == "mul" and left is None:
             scale, factor = right, call.args[0]
-        if scale is None or scale is _TIME:
+        if scale is None or scale is _TIMESTAMP_SCALE:
             return None
         if isinstance(factor, DurationLit) and isinstance(factor.value, int | float):
             unit = factor.value * factor.unit
@@ -134,7 +139,7 @@ class ScaleCheck:
         number = abs(constant_value(factor) or 1)
         if number == 1:  # not a constant, or the `* 1` that confirms a unit
             return None
-        if not has_lost_its_unit(number):  # which has a warning of its own
+        if not looks_like_microseconds(number):  # which has a warning of its own
             self._check_factor(scale, number if call.op == "mul" else 1 / number)
         return replace(scale, unit=scale.unit / number if call.op == "mul" else scale.unit * number)
 
@@ -170,12 +175,12 @@ class ScaleCheck:
                         f"{unit / scale.base:_.0f}."
                     )
 
-    def _combine(
+    def _combine_scales(
         self, op: str, args: Sequence[Expr], scales: Sequence[Scale | None]
     ) -> Scale | None:
         """Checks that the operands share a unit and returns the result's scale."""
-        if any(scale is _TIME for scale in scales):
-            return Scale(SECOND, base=SECOND) if op == "sub" else _TIME
+        if any(scale is _TIMESTAMP_SCALE for scale in scales):
+            return Scale(SECOND, base=SECOND) if op == "sub" else _TIMESTAMP_SCALE
         known_scales = [scale for scale in scales if scale is not None]
         if not known_scales:
             return None
@@ -184,13 +189,13 @@ class ScaleCheck:
             if scale is None:
                 self._check_operand(op, first_scale, arg)
             else:
-                self._check_pair(first_scale, scale)
+                self._check_units_match(first_scale, scale)
         if not all(math.isclose(scale.unit, first_scale.unit) for scale in known_scales):
             return None
         is_duration = op == "mod" or (op == "sub" and constant_value(args[1]) is None)
         return replace(first_scale, is_epoch=first_scale.is_epoch and not is_duration)
 
-    def _check_pair(self, first: Scale, second: Scale) -> None:
+    def _check_units_match(self, first: Scale, second: Scale) -> None:
         if not math.isclose(first.unit, second.unit):
             first, second = _without_multiplier(first), _without_multiplier(second)
         if _units_differ(first.unit, second.unit):
@@ -227,7 +232,7 @@ class ScaleCheck:
             number = 1 if isinstance(factor, DurationLit) else abs(constant_value(factor) or 1)
             # Such a factor is too small to be a conversion, and is not the confirming `* 1`.
             return self._name_without_unit(value) if number != 1 and 0.01 < number < 24 else None
-        if isinstance(expr, Col | Ref) and self._quantity_of(expr).kind is Kind.UNKNOWN:
+        if isinstance(expr, Col | Ref) and self._get_quantity(expr).kind is Kind.UNKNOWN:
             return expr.name
         return None
 
@@ -237,8 +242,8 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
     name, duration_us = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
-    if scale.is_epoch and op in _COMPARISONS:
-        low, high = PLAUSIBLE_TIMES
+    if scale.is_epoch and op in _COMPARISON_OPS:
+        low, high = PLAUSIBLE_TIME_RANGE
         units = (unit for unit in (1e-3, 1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _units_differ(unit, scale.unit)), None)
     if scale.unit > 2 * MINUTE:
@@ -246,7 +251,7 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
         return next((unit for unit in smaller_units if is_multiple(number * unit, DAY)), None)
     is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
     if name == "seconds":
-        return MILLISECOND if is_millis and op in _COMPARISONS else None
+        return MILLISECOND if is_millis and op in _COMPARISON_OPS else None
     if name == "minutes" or is_multiple(duration_us, 5 * SECOND):
         return None
     if name == "microseconds" and (is_millis or is_multiple(number, 86_400_000)):
@@ -271,7 +276,7 @@ def _without_multiplier(scale: Scale) -> Scale:
     return replace(scale, unit=nearest_unit(scale.unit) if is_conversion else scale.base)
 
 
-def _scale_of_name(column: str) -> Scale | None:
+def _scale_from_name(column: str) -> Scale | None:
     unit = unit_in_name(column)
     return Scale(unit, base=unit, column=column) if unit else None
 

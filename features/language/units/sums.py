@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tondo.features.durations import CALENDAR, MILLISECOND, SECOND
+from tondo.features.durations import CALENDAR_SPAN, MILLISECOND, SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
-from tondo.features.language.units.findings import RATE_HINT, Findings, unit_mismatch
+from tondo.features.language.units.findings import RATE_HINT, Findings, unit_mismatch_error
 from tondo.features.language.units.quantities import (
     CONSTANT,
     PENDING,
@@ -18,7 +18,7 @@ from tondo.features.language.units.quantities import (
     Kind,
     Quantity,
 )
-from tondo.features.language.units.terms import Term, in_seconds, with_args
+from tondo.features.language.units.terms import Term, convert_to_seconds, with_args
 
 
 def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quantity]:
@@ -43,7 +43,7 @@ def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
         if has_plain_number and units == {MILLISECOND}:
             return terms, UNKNOWN  # days(7) / 1000 names the other side's unit
         if len(powers) > 1:
-            raise unit_mismatch(terms)
+            raise unit_mismatch_error(terms)
         if len(units) == 1 and not has_plain_number:
             return terms, replace(durations[0], is_duration=True)
         # hours(1) / 1000 may be 3.6 seconds in microseconds.
@@ -51,11 +51,11 @@ def unify_units(terms: list[Term], findings: Findings) -> tuple[list[Term], Quan
             findings.warn_of_unclear_unit(terms)
             return terms, UNKNOWN
         if has_plain_number or units != {1, SECOND}:
-            raise unit_mismatch(terms)
+            raise unit_mismatch_error(terms)
     if len(powers) > 1:
         return terms, UNKNOWN
     if needs_conversion(terms, findings):
-        terms, units = [in_seconds(term) for term in terms], {SECOND}
+        terms, units = [convert_to_seconds(term) for term in terms], {SECOND}
     if units == {SECOND} and powers == {1}:
         findings.add_constants([term.expr for term in terms])
     if len(units) == 1:
@@ -99,18 +99,21 @@ def add_to_time(call: Call, left: Term, right: Term) -> Term:
     if other_term.kind is not Kind.LENGTH:
         return Term(unconverted_call, TIME)  # type checking rejects it
     if other_term.quantity.unit not in (1, SECOND):
-        raise unit_mismatch([other_term])
+        raise unit_mismatch_error([other_term])
     duration = other_term.expr.value if isinstance(other_term.expr, DurationLit) else None
-    if isinstance(duration, int | float) and abs(duration * other_term.quantity.unit) > CALENDAR:
+    if (
+        isinstance(duration, int | float)
+        and abs(duration * other_term.quantity.unit) > CALENDAR_SPAN
+    ):
         raise DefinitionError(
             "the shifted timestamp would be outside the years 1 to 9999",
             "Use a shorter duration. days() takes a number of days, as in days(7).",
         )
-    shifted_time = Call(call.op, (time_term.expr.cast(int), _whole_microseconds(other_term)))
+    shifted_time = Call(call.op, (time_term.expr.cast(int), _to_integer_microseconds(other_term)))
     return Term(shifted_time.cast("time"), TIME)
 
 
-def _whole_microseconds(duration: Term) -> Expr:
+def _to_integer_microseconds(duration: Term) -> Expr:
     expr, unit = duration.expr, duration.quantity.unit
     if isinstance(expr, Lit) and expr.dtype == "int" and unit == 1:
         return expr

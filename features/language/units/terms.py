@@ -41,7 +41,7 @@ def with_args(call: Call, terms: Sequence[Term]) -> Call:
     return call if is_unchanged else Call(call.op, args, call.params)
 
 
-def in_seconds(term: Term) -> Term:
+def convert_to_seconds(term: Term) -> Term:
     """Converts a term from microseconds to seconds. Other terms are returned unchanged."""
     if not term.quantity.has_unit or term.quantity.unit != 1:
         return term

@@ -13,10 +13,10 @@ from pyiceberg.utils.config import Config
 from tondo.features.errors import NotFound
 from tondo.features.values.naming import did_you_mean
 
-HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
+CATALOG_HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
 _STORAGE_ENV_VARS = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}
 """Properties that PyIceberg does not read from the environment itself."""
-_ANSWER_SECONDS = 30
+_REQUEST_TIMEOUT_S = 30
 
 
 class _RestCatalog(RestCatalog):  # type: ignore[misc]
@@ -24,7 +24,7 @@ class _RestCatalog(RestCatalog):  # type: ignore[misc]
 
     def _create_session(self) -> Any:
         session = super()._create_session()
-        session.request = partial(session.request, timeout=_ANSWER_SECONDS)
+        session.request = partial(session.request, timeout=_REQUEST_TIMEOUT_S)
         return session
 
 
@@ -34,7 +34,7 @@ def open_named_catalog(name: str) -> Catalog:
     config = iceberg_config.get_catalog_config(name)
     if config is None:
         hint = did_you_mean(name, iceberg_config.get_known_catalogs(), "catalogs")
-        raise NotFound(f"catalog {name} is not configured in PyIceberg", hint or HINT)
+        raise NotFound(f"catalog {name} is not configured in PyIceberg", hint or CATALOG_HINT)
     settings = {**storage_properties(), **config}
     is_rest = str(settings.get("uri", "")).startswith("http") and "py-catalog-impl" not in settings
     if is_rest and str(settings.get("type", "rest")).lower() == "rest":

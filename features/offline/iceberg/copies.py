@@ -13,8 +13,8 @@ from pyiceberg.io import FileIO
 from pyiceberg.manifest import read_manifest_list
 from pyiceberg.table.snapshots import Snapshot
 
-from tondo.features.offline.iceberg.avro_paths import MANIFEST_PATH, edit_avro
-from tondo.features.offline.iceberg.files import list_files_recursively, remove
+from tondo.features.offline.iceberg.avro_paths import MANIFEST_PATH_FIELD_ID, edit_avro
+from tondo.features.offline.iceberg.files import list_files_recursively, remove_files
 
 PUBLISHED_FOLDER = "_published"
 
@@ -48,17 +48,17 @@ class ManifestCopies:
             target = self._copy_location(manifest)
             if target not in copied_paths:
                 with self._io.new_input(manifest).open() as file:
-                    self._write(target, bytes(file.read()))
+                    self._write_file(target, bytes(file.read()))
                 copied_paths.add(target)
             return target
 
         for snapshot in snapshots:
             content = edit_avro(
-                self._io.new_input(snapshot.manifest_list), {MANIFEST_PATH: copy_manifest}
+                self._io.new_input(snapshot.manifest_list), {MANIFEST_PATH_FIELD_ID: copy_manifest}
             )
-            self._write(self._copy_location(snapshot.manifest_list), content)
+            self._write_file(self._copy_location(snapshot.manifest_list), content)
 
-    def _write(self, location: str, content: bytes) -> None:
+    def _write_file(self, location: str, content: bytes) -> None:
         with self._io.new_output(location).create(overwrite=True) as file:
             file.write(content)
 
@@ -76,4 +76,4 @@ class ManifestCopies:
         Callers must list ``files`` before computing ``live_files``, so that copies for a
         concurrently committed snapshot are not deleted.
         """
-        remove(set(files) - {self._copy_location(location) for location in live_files})
+        remove_files(set(files) - {self._copy_location(location) for location in live_files})

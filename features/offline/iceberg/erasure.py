@@ -32,36 +32,38 @@ from pyiceberg.table.snapshots import Snapshot, Summary
 
 from tondo.features.offline.iceberg.copies import ManifestCopies
 from tondo.features.offline.iceberg.files import (
-    ReferencedFiles,
+    ReferencedFileCollector,
     files_written_by,
     list_files_recursively,
-    remove,
+    remove_files,
 )
-from tondo.features.offline.iceberg.heads import MetadataStore
-from tondo.features.offline.lake import EraseResult, Matcher, OnStep
-from tondo.features.system.lake_files import sync
+from tondo.features.offline.iceberg.metadata_store import MetadataStore
+from tondo.features.offline.lake import EraseResult, RowMatcher, StepCallback
+from tondo.features.system.lake_files import fsync_files
 
 DataFileReader: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
 """Reads the given columns of a data file, or all columns for None."""
 
 
-class Erasure:
+class RowEraser:
     """Erases rows from one table. The caller must hold the table's exclusive lock."""
 
-    def __init__(self, metadata_store: MetadataStore, name: str, report: OnStep) -> None:
-        self._heads = metadata_store
+    def __init__(self, metadata_store: MetadataStore, name: str, report: StepCallback) -> None:
+        self._metadata_store = metadata_store
         self._table = metadata_store.load(name)
         self._report = report
-        self._id = uuid.uuid4()
-        self._numbers = itertools.count()
+        self._write_id = uuid.uuid4()
+        self._file_counter = itertools.count()
         # Maps each data file with matching rows to its replacements (none if all rows match).
-        self._replaced: dict[str, list[DataFile]] = {}
-        self._manifests: dict[str, ManifestFile | None] = {}
+        self._replacement_files: dict[str, list[DataFile]] = {}
+        self._rewritten_manifests: dict[str, ManifestFile | None] = {}
 
-    def run(self, columns: Sequence[str], matches: Matcher, read: DataFileReader) -> EraseResult:
+    def run(self, columns: Sequence[str], matches: RowMatcher, read: DataFileReader) -> EraseResult:
         """Erases the matching rows. Raises Conflict if another process commits concurrently."""
         self._report("look")
-        files = {entry.data_file.file_path: entry.data_file for entry in self._entries()}
+        files = {
+            entry.data_file.file_path: entry.data_file for entry in self._iter_manifest_entries()
+        }
         masks = {
             path: mask
             for path, data in files.items()
@@ -72,13 +74,15 @@ class Erasure:
         if masks:
             self._report("rewrite")
             for path, mask in masks.items():
-                self._replaced[path] = self._rewrite_data_file(read(files[path], None), mask)
+                self._replacement_files[path] = self._rewrite_data_file(
+                    read(files[path], None), mask
+                )
             table = self._rewrite_metadata()
         self._report("sweep")
         removed_sizes = _remove_orphan_files(table)
         return EraseResult(rows, len(files), len(removed_sizes), sum(removed_sizes))
 
-    def _entries(self) -> Iterable[ManifestEntry]:
+    def _iter_manifest_entries(self) -> Iterable[ManifestEntry]:
         """Yields the manifest entries of all snapshots, possibly with duplicates."""
         seen_paths: set[str] = set()
         for snapshot in self._table.snapshots():
@@ -94,7 +98,7 @@ class Erasure:
         table = self._table
         return list(
             _dataframe_to_data_files(
-                table.metadata, remaining_rows, table.io, self._id, self._numbers
+                table.metadata, remaining_rows, table.io, self._write_id, self._file_counter
             )
         )
 
@@ -103,10 +107,10 @@ class Erasure:
         old_metadata: TableMetadata = self._table.metadata
         snapshots = [self._rewrite_snapshot(snapshot) for snapshot in old_metadata.snapshots]
         new_metadata = old_metadata.model_copy(update={"snapshots": snapshots, "metadata_log": []})
-        return self._heads.replace(self._table, new_metadata, self._before_commit)
+        return self._metadata_store.replace(self._table, new_metadata, self._before_commit)
 
     def _before_commit(self, location: str) -> None:
-        sync([*files_written_by(self._table.location(), self._id), location])
+        fsync_files([*files_written_by(self._table.location(), self._write_id), location])
         self._report("commit")
 
     def _metadata_location(self, name: str) -> str:
@@ -119,7 +123,7 @@ class Erasure:
         new_manifests = [manifest for manifest in rewritten_manifests if manifest is not None]
         if [m.manifest_path for m in new_manifests] == [m.manifest_path for m in old_manifests]:
             return snapshot
-        location = self._metadata_location(f"snap-{snapshot.snapshot_id}-0-{self._id}.avro")
+        location = self._metadata_location(f"snap-{snapshot.snapshot_id}-0-{self._write_id}.avro")
         with write_manifest_list(
             format_version=self._table.metadata.format_version,
             output_file=self._table.io.new_output(location),
@@ -139,13 +143,13 @@ class Erasure:
     def _rewrite_manifest(self, manifest: ManifestFile) -> ManifestFile | None:
         """Rewrites a manifest if its files changed. Returns None if no files remain."""
         path = manifest.manifest_path
-        if path not in self._manifests:
+        if path not in self._rewritten_manifests:
             entries = manifest.fetch_manifest_entry(self._table.io, discard_deleted=False)
-            if any(entry.data_file.file_path in self._replaced for entry in entries):
-                self._manifests[path] = self._write_manifest(manifest, entries)
+            if any(entry.data_file.file_path in self._replacement_files for entry in entries):
+                self._rewritten_manifests[path] = self._write_manifest(manifest, entries)
             else:
-                self._manifests[path] = manifest
-        return self._manifests[path]
+                self._rewritten_manifests[path] = manifest
+        return self._rewritten_manifests[path]
 
     def _write_manifest(
         self, manifest: ManifestFile, entries: Sequence[ManifestEntry]
@@ -154,7 +158,7 @@ class Erasure:
         if not new_entries:
             return None
         table = self._table
-        location = self._metadata_location(f"{self._id}-m{next(self._numbers)}.avro")
+        location = self._metadata_location(f"{self._write_id}-m{next(self._file_counter)}.avro")
         with write_manifest(
             format_version=table.metadata.format_version,
             spec=table.specs()[manifest.partition_spec_id],
@@ -171,7 +175,7 @@ class Erasure:
         return new_manifest
 
     def _rewrite_entry(self, entry: ManifestEntry) -> list[ManifestEntry]:
-        files = self._replaced.get(entry.data_file.file_path, [entry.data_file])
+        files = self._replacement_files.get(entry.data_file.file_path, [entry.data_file])
         return [
             ManifestEntry.from_args(
                 status=entry.status,
@@ -197,7 +201,9 @@ class Erasure:
             if entry.status == ManifestEntryStatus.ADDED
             and entry.snapshot_id == snapshot.snapshot_id
         ]
-        counts = _counts("added", added_files) | _counts("total", [e.data_file for e in entries])
+        counts = _summary_counts("added", added_files) | _summary_counts(
+            "total", [e.data_file for e in entries]
+        )
         properties = dict(summary.additional_properties)
         properties |= {name: count for name, count in counts.items() if name in properties}
         return Summary(operation=summary.operation, **properties)
@@ -206,18 +212,18 @@ class Erasure:
 def _remove_orphan_files(table: Table) -> list[int]:
     """Deletes a table's unreferenced files and returns their sizes."""
     copies = ManifestCopies(table.io, table.location())
-    copied_files, referenced_files = copies.files(), ReferencedFiles(table.io)(table)
+    copied_files, referenced_files = copies.files(), ReferencedFileCollector(table.io)(table)
     copies.remove(copied_files, referenced_files)
     orphans = {
         location: file.size
         for location, file in list_files_recursively(table.location()).items()
         if location not in referenced_files
     }
-    remove(orphans)
+    remove_files(orphans)
     return list(orphans.values())
 
 
-def _counts(kind: str, files: Sequence[DataFile]) -> dict[str, str]:
+def _summary_counts(kind: str, files: Sequence[DataFile]) -> dict[str, str]:
     return {
         f"{kind}-records": str(sum(file.record_count for file in files)),
         f"{kind}-data-files": str(len(files)),

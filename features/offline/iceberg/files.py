@@ -19,7 +19,7 @@ from pyiceberg.typedef import EMPTY_DICT, Properties
 from sqlalchemy.exc import SQLAlchemyError
 
 from tondo.features.errors import Conflict, Unavailable
-from tondo.features.system.lake_files import file_system
+from tondo.features.system.lake_files import resolve_file_system
 
 
 class LakeIO(PyArrowFileIO):  # type: ignore[misc]
@@ -29,25 +29,25 @@ class LakeIO(PyArrowFileIO):  # type: ignore[misc]
     def parse_location(location: str, properties: Properties = EMPTY_DICT) -> tuple[str, str, str]:
         """Splits a location into (scheme, bucket, path)."""
         scheme, bucket, _ = PyArrowFileIO.parse_location(location, properties)
-        return scheme, bucket, file_system(location)[1]
+        return scheme, bucket, resolve_file_system(location)[1]
 
     def _initialize_fs(self, scheme: str, netloc: str | None = None) -> FileSystem:
         if scheme == "file":
             return super()._initialize_fs(scheme, netloc)  # creates folders
-        return file_system(f"{scheme}://{netloc}/")[0]
+        return resolve_file_system(f"{scheme}://{netloc}/")[0]
 
 
 def list_files_recursively(folder: str) -> dict[str, FileInfo]:
     """Lists files recursively, keyed by location. Concurrently deleted files may be missing."""
-    filesystem, path = file_system(folder)
+    filesystem, path = resolve_file_system(folder)
     infos = filesystem.get_file_info(FileSelector(path, allow_not_found=True, recursive=True))
     return {folder + info.path[len(path) :]: info for info in infos if info.type == FileType.File}
 
 
-def remove(locations: Iterable[str]) -> None:
+def remove_files(locations: Iterable[str]) -> None:
     """Deletes files, ignoring any that do not exist."""
     for location in locations:
-        files, path = file_system(location)
+        files, path = resolve_file_system(location)
         with suppress(FileNotFoundError):
             files.delete_file(path)
 
@@ -57,13 +57,13 @@ def files_written_by(folder: str, write_id: object) -> Iterator[str]:
     return (location for location in list_files_recursively(folder) if str(write_id) in location)
 
 
-class ReferencedFiles:
+class ReferencedFileCollector:
     """Collects the files referenced by table metadata, reading each manifest only once."""
 
     def __init__(self, io: FileIO) -> None:
         self._io = io
-        self._lists: dict[str, list[ManifestFile]] = {}
-        self._manifests: dict[str, frozenset[str]] = {}
+        self._manifests_by_list: dict[str, list[ManifestFile]] = {}
+        self._files_by_manifest: dict[str, frozenset[str]] = {}
 
     def __call__(self, table: Table) -> set[str]:
         """Returns the locations of a table's metadata file and all files that it references."""
@@ -77,17 +77,17 @@ class ReferencedFiles:
         return files
 
     def _list_manifests(self, snapshot: Snapshot) -> Iterable[ManifestFile]:
-        if snapshot.manifest_list not in self._lists:
-            self._lists[snapshot.manifest_list] = snapshot.manifests(self._io)
-        return self._lists[snapshot.manifest_list]
+        if snapshot.manifest_list not in self._manifests_by_list:
+            self._manifests_by_list[snapshot.manifest_list] = snapshot.manifests(self._io)
+        return self._manifests_by_list[snapshot.manifest_list]
 
     def _manifest_files(self, manifest: ManifestFile) -> frozenset[str]:
         path = manifest.manifest_path
-        if path not in self._manifests:
+        if path not in self._files_by_manifest:
             entries = manifest.fetch_manifest_entry(self._io, discard_deleted=False)
             files = {entry.data_file.file_path for entry in entries}
-            self._manifests[path] = frozenset({path, *files})
-        return self._manifests[path]
+            self._files_by_manifest[path] = frozenset({path, *files})
+        return self._files_by_manifest[path]
 
 
 _DISK_HINT = "Check the disk and its permissions."
@@ -111,7 +111,7 @@ def translate_storage_errors(subject: str) -> Iterator[None]:
             f"{subject}: too many commit conflicts", "Use one writer per table."
         ) from error
     except Exception as error:
-        cause = database_error(error)
+        cause = unwrap_database_error(error)
         if cause is None:
             raise
         if "full" in str(cause):
@@ -126,7 +126,7 @@ def _disk_full_error(subject: str) -> Unavailable:
     )
 
 
-def database_error(error: Exception) -> BaseException | None:
+def unwrap_database_error(error: Exception) -> BaseException | None:
     """Returns the underlying database error, or None for other kinds of errors."""
     if isinstance(error, SQLAlchemyError):
         return getattr(error, "orig", None) or error

@@ -13,8 +13,8 @@ from dataclasses import replace
 import orjson
 
 from tondo.features.offline.footprint import Footprint
-from tondo.features.offline.iceberg.metadata import parse_expired_snapshots, snapshot_of
-from tondo.features.offline.lake import History
+from tondo.features.offline.iceberg.metadata import build_snapshot, parse_expired_snapshots
+from tondo.features.offline.lake import SnapshotHistory
 
 _SNAPSHOTS_PREFIX = b'"snapshots":['
 
@@ -32,11 +32,13 @@ def read_footprint(content: bytes, version: str, previous: Footprint) -> Footpri
     if not entries:
         return replace(previous, version=version)
     new_snapshots = [
-        snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries
+        build_snapshot(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in entries
     ]
     snapshots = new_snapshots if previous.last is None else [previous.last, *new_snapshots]
-    history = History.of("", snapshots, parse_expired_snapshots(data.get("properties", {})))
+    history = SnapshotHistory.from_snapshots(
+        "", snapshots, parse_expired_snapshots(data.get("properties", {}))
+    )
     text = b"," * bool(length) + orjson.dumps(entries)[1:-1]
     cursor = (length + len(text), zlib.crc32(text, checksum))
-    footprint = previous.extended(history, entries[-1].get("summary", {}))
+    footprint = previous.with_history(history, entries[-1].get("summary", {}))
     return replace(footprint, version=version, cursor=cursor)

@@ -29,69 +29,69 @@ from sqlalchemy import delete, event, insert, select
 
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
-from tondo.features.offline.iceberg.erasure import Erasure
+from tondo.features.offline.iceberg.erasure import RowEraser
 from tondo.features.offline.iceberg.files import (
     LakeIO,
-    database_error,
     files_written_by,
-    remove,
+    remove_files,
     translate_storage_errors,
+    unwrap_database_error,
 )
 from tondo.features.offline.iceberg.footprints import read_footprint
-from tondo.features.offline.iceberg.heads import (
+from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, TableLocks
+from tondo.features.offline.iceberg.metadata import snapshot_summary
+from tondo.features.offline.iceberg.metadata_store import (
     MAX_PREVIOUS_VERSIONS,
     MetadataStore,
     MetadataTransaction,
-    current_snapshot_of,
+    get_current_snapshot,
 )
-from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, TableLocks
-from tondo.features.offline.iceberg.metadata import summary_of
-from tondo.features.offline.iceberg.publishing import Publisher
+from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
-from tondo.features.offline.iceberg.snapshots import expire
+from tondo.features.offline.iceberg.snapshots import expire_snapshots
 from tondo.features.offline.iceberg.tables import (
-    as_stored,
     iceberg_schema,
+    normalize_spec,
     partition_spec,
     pushdown_filter,
     sort_order,
-    spec_of,
     split_by_bucket,
+    to_table_spec,
 )
 from tondo.features.offline.lake import (
     ArrowRows,
     Condition,
     EraseResult,
-    History,
-    Matcher,
-    OnStep,
+    RowMatcher,
+    SnapshotHistory,
+    StepCallback,
     TableInfo,
     TableSpec,
     check_digest_is_new,
     check_operators,
     filter_rows,
     next_summary,
-    unknown_snapshot,
-    unknown_table,
+    snapshot_not_found_error,
+    table_not_found_error,
 )
-from tondo.features.offline.lake_place import CATALOG, LakeLocation
-from tondo.features.offline.null_counts import NullCounts
-from tondo.features.offline.upkeep import (
+from tondo.features.offline.lake_location import CATALOG_FILE, LakeLocation
+from tondo.features.offline.maintenance import (
     CleanupResult,
     ColumnSpan,
     CompactionResult,
     ReplaceResult,
     RetentionPlan,
 )
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.lake_files import file_system, is_local
-from tondo.features.system.storage import copy_all
+from tondo.features.system.lake_files import is_local, resolve_file_system
+from tondo.features.system.storage import copy_recursive
 
 COMMIT_TIMEOUT_S = 60.0
 """The time limit, in seconds, for retrying a commit after conflicts."""
 
-_PROPERTIES = {
+_TABLE_PROPERTIES = {
     "commit.manifest-merge.enabled": "true",
     "commit.manifest.min-count-to-merge": "50",
     "write.metadata.delete-after-commit.enabled": "true",
@@ -137,12 +137,12 @@ class IcebergLake:
         clock: Clock | None = None,
         on_moved: Callable[[str], None] = lambda old_location: None,
     ) -> None:
-        self.place = LakeLocation.of(root)
+        self.place = LakeLocation.coerce(root)
         self._clock = clock or SystemClock()
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
             self._catalog = _open_catalog(self.place)
-            self._heads = MetadataStore(self._catalog)
+            self._metadata_store = MetadataStore(self._catalog)
             database = self.place.database
             self._locks: TableLocks = (
                 DatabaseLocks(database) if database else FileLocks(self.place.folder / "locks")
@@ -170,7 +170,7 @@ class IcebergLake:
                         schema,
                         partition_spec=partition_spec(table, schema),
                         sort_order=sort_order(table, schema),
-                        properties=_PROPERTIES,
+                        properties=_TABLE_PROPERTIES,
                     )
             while self._add_missing_columns(table):
                 pass
@@ -178,13 +178,13 @@ class IcebergLake:
     def _add_missing_columns(self, table: TableSpec) -> bool:
         """Adds missing columns to a table. Returns False if no columns were missing."""
         current_table = self._table(table.name)
-        fields = spec_of(table.name, current_table).lacking(as_stored(table))
+        fields = to_table_spec(table.name, current_table).missing_columns(normalize_spec(table))
         if len(fields):
             transaction = MetadataTransaction(current_table)
             with transaction.update_schema() as update:
                 update.union_by_name(iceberg_schema(TableSpec(table.name, fields)))
             with self.writing(table.name), suppress(CommitFailedException):
-                self._heads.commit(current_table, transaction.result())
+                self._metadata_store.commit(current_table, transaction.result())
         return bool(len(fields))
 
     def append(
@@ -205,49 +205,53 @@ class IcebergLake:
 
         Raises Conflict while rows are being erased.
         """
-        return self._locks.writing(name)
+        return self._locks.write_lock(name)
 
     def erase(
-        self, name: str, columns: Sequence[str], matches: Matcher, told: OnStep | None = None
+        self,
+        name: str,
+        columns: Sequence[str],
+        matches: RowMatcher,
+        told: StepCallback | None = None,
     ) -> EraseResult:
         """Removes rows from every snapshot, as if they had never been appended."""
-        spec_of(name, self._table(name)).checked(columns)
-        with self._locks.erasing(name), translate_storage_errors(name):
-            erasure = Erasure(self._heads, name, told or _ignore_step)
+        to_table_spec(name, self._table(name)).checked(columns)
+        with self._locks.erase_lock(name), translate_storage_errors(name):
+            erasure = RowEraser(self._metadata_store, name, told or _ignore_step)
 
             def read(data: DataFile, columns: Sequence[str] | None) -> pa.Table:
-                return self.read(name, [_lake_file(name, 0, data)], columns=columns)
+                return self.read(name, [_to_lake_file(name, 0, data)], columns=columns)
 
             return erasure.run(columns, matches, read)
 
-    def history(self, name: str) -> History:
+    def history(self, name: str) -> SnapshotHistory:
         """Returns the table's retained snapshots."""
-        return replace(self._heads.stored(self._table(name)).history, table=name)
+        return replace(self._metadata_store.read_metadata(self._table(name)).history, table=name)
 
     def versions(self) -> dict[str, str]:
         """Maps each table name to its current metadata location."""
         with translate_storage_errors("the lake's tables"):
-            return self._heads.locations()
+            return self._metadata_store.metadata_locations()
 
     def footprint(self, name: str, known: Footprint) -> Footprint:
         """Returns a table's storage usage and load history, resuming from ``known``."""
         try:
             with translate_storage_errors(name):
-                location = self._heads.location(name)
-                return read_footprint(self._heads.content(location), location, known)
+                location = self._metadata_store.location(name)
+                return read_footprint(self._metadata_store.content(location), location, known)
         except NoSuchTableError:
-            raise unknown_table(name, self.tables()) from None
+            raise table_not_found_error(name, self.tables()) from None
 
     def reading(self, name: str, snapshot: int) -> AbstractContextManager[None]:
         """Prevents a snapshot from expiring while the context is open."""
         return self._locks.reading(name, snapshot)
 
     @contextmanager
-    def keeping_files(self) -> Iterator[None]:
+    def pin_files(self) -> Iterator[None]:
         """Blocks file deletion in all tables while the context is open, so files can be copied."""
         with ExitStack() as locks:
             for name in self.tables():
-                locks.enter_context(self._locks.rewriting(name, patient=True))
+                locks.enter_context(self._locks.rewrite_lock(name, patient=True))
             yield
 
     def replace(
@@ -260,20 +264,22 @@ class IcebergLake:
         summary: Mapping[str, str] | None = None,
     ) -> ReplaceResult:
         """Replaces the rows that match ``where`` with ``data``, in one snapshot."""
-        with self._locks.rewriting(name, patient=True):
+        with self._locks.rewrite_lock(name, patient=True):
             return replace_rows(self, name, where, data, digest, summary or {})
 
-    def compact(self, name: str, told: OnStep | None = None) -> CompactionResult:
+    def compact(self, name: str, told: StepCallback | None = None) -> CompactionResult:
         """Merges the small files of each bucket."""
-        with self._locks.rewriting(name):
+        with self._locks.rewrite_lock(name):
             return compact_table(self, name, told or _ignore_step)
 
     def retain(
-        self, name: str, verdict: RetentionPlan, unfinished: int, told: OnStep | None = None
+        self, name: str, verdict: RetentionPlan, unfinished: int, told: StepCallback | None = None
     ) -> CleanupResult:
         """Sets tags, expires snapshots, and removes every file that no snapshot needs."""
-        with self._locks.rewriting(name), translate_storage_errors(name):
-            return expire(self._heads, self._locks, name, verdict, unfinished, told or _ignore_step)
+        with self._locks.rewrite_lock(name), translate_storage_errors(name):
+            return expire_snapshots(
+                self._metadata_store, self._locks, name, verdict, unfinished, told or _ignore_step
+            )
 
     def stage(self, name: str, data: ArrowRows, write_id: uuid.UUID | None = None) -> StagedFiles:
         """Writes rows to data files without committing them.
@@ -281,7 +287,7 @@ class IcebergLake:
         If ``data`` is an iterable, only one of its tables is in memory at a time.
         """
         table = self._table(name)
-        spec = spec_of(name, table)
+        spec = to_table_spec(name, table)
         write_id, counter = write_id or uuid.uuid4(), itertools.count()
         files: list[DataFile] = []
         try:
@@ -335,7 +341,7 @@ class IcebergLake:
     ) -> int:
         table = self._table(name)
         self._check_digest_is_new(table, digest)
-        previous_summary = summary_of(current_snapshot_of(table.metadata))
+        previous_summary = snapshot_summary(get_current_snapshot(table.metadata))
         properties = next_summary(previous_summary, summary, digest, self._clock.now())
         transaction = MetadataTransaction(table)
         update = transaction.update_snapshot(snapshot_properties=properties)
@@ -349,7 +355,7 @@ class IcebergLake:
             for file in itertools.chain.from_iterable(group.files for group in staged_files):
                 snapshot.append_data_file(file)
         try:
-            self._heads.commit(table, transaction.result())
+            self._metadata_store.commit(table, transaction.result())
         except CommitFailedException:
             snapshot._clean_all_uncommitted()
             raise
@@ -357,7 +363,9 @@ class IcebergLake:
 
     def _check_digest_is_new(self, table: Table, digest: str) -> None:
         if digest:
-            check_digest_is_new(".".join(table.name()), self._heads.stored(table).digests, digest)
+            check_digest_is_new(
+                ".".join(table.name()), self._metadata_store.read_metadata(table).digests, digest
+            )
 
     def discard(self, name: str, staged: Sequence[StagedFiles]) -> None:
         """Deletes staged files that were not committed."""
@@ -383,34 +391,39 @@ class IcebergLake:
         """Lists the data files that may contain matching rows, sorted by path."""
         table = self._table(name)
         check_operators(where)
-        spec_of(name, table).checked([condition.column for condition in where])
+        to_table_spec(name, table).checked([condition.column for condition in where])
         if snapshot is None:
-            latest_snapshot = current_snapshot_of(table.metadata)
+            latest_snapshot = get_current_snapshot(table.metadata)
             if latest_snapshot is None:
                 return []
             snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
-            raise unknown_snapshot(name, snapshot)
+            raise snapshot_not_found_error(name, snapshot)
         with translate_storage_errors(name):
             tasks = list(
                 table.scan(row_filter=pushdown_filter(where), snapshot_id=snapshot).plan_files()
             )
         data_files = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
-        return [_lake_file(name, snapshot, file) for file in data_files]
+        return [_to_lake_file(name, snapshot, file) for file in data_files]
 
     def ranges(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, int, int]]:
         """Returns per-file min and max values for an integer or timestamp (UTC µs) column."""
         field = self._table(name).schema().find_field(column).field_id
-        return [(file, *_range(file.data, field)) for file in self.files(name, snapshot=snapshot)]
+        return [
+            (file, *_integer_bounds(file.data, field))
+            for file in self.files(name, snapshot=snapshot)
+        ]
 
     def bounds(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, bytes | None, bytes | None]]:
         """Returns per-file UTF-8 bounds for a string column. Unknown bounds are None."""
         field = self._table(name).schema().find_field(column).field_id
-        return [(file, *_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)]
+        return [
+            (file, *_raw_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)
+        ]
 
     def null_counts(
         self, name: str, columns: Sequence[str], *, snapshot: int | None = None
@@ -451,7 +464,7 @@ class IcebergLake:
     ) -> pa.Table:
         """Reads the rows that match all conditions from the given data files."""
         table = self._table(name)
-        spec = spec_of(name, table)
+        spec = to_table_spec(name, table)
         names = spec.checked(columns)
         read_columns = list(dict.fromkeys([*names, *(condition.column for condition in where)]))
         schema = pa.schema([spec.schema.field(column) for column in read_columns])
@@ -475,40 +488,40 @@ class IcebergLake:
     def describe(self, name: str) -> TableInfo:
         """Returns a table's schema, row count and current snapshot."""
         table = self._table(name)
-        latest_snapshot = current_snapshot_of(table.metadata)
-        spec = spec_of(name, table)
+        latest_snapshot = get_current_snapshot(table.metadata)
+        spec = to_table_spec(name, table)
         if latest_snapshot is None:
             return TableInfo(spec, 0, None)
-        summary = summary_of(latest_snapshot)
+        summary = snapshot_summary(latest_snapshot)
         rows = int(summary.get("total-records", 0))
-        digests = self._heads.stored(table).digests
+        digests = self._metadata_store.read_metadata(table).digests
         return TableInfo(spec, rows, latest_snapshot.snapshot_id, digests, summary)
 
     def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
         """Returns a snapshot's summary, falling back to the latest snapshot."""
         table = self._table(name)
-        iceberg_snapshot = table.snapshot_by_id(snapshot) or current_snapshot_of(table.metadata)
-        return {} if iceberg_snapshot is None else summary_of(iceberg_snapshot)
+        iceberg_snapshot = table.snapshot_by_id(snapshot) or get_current_snapshot(table.metadata)
+        return {} if iceberg_snapshot is None else snapshot_summary(iceberg_snapshot)
 
-    def publisher(self, catalog: str, prefix: str) -> Publisher:
+    def publisher(self, catalog: str, prefix: str) -> CatalogPublisher:
         """Returns a publisher that registers the tables in an external catalog."""
-        return Publisher(self._heads, catalog, prefix)
+        return CatalogPublisher(self._metadata_store, catalog, prefix)
 
     def tables(self) -> list[str]:
         """Returns all table names in sorted order."""
-        return sorted(self._heads.locations())
+        return sorted(self._metadata_store.metadata_locations())
 
     def _table(self, name: str) -> Table:
         try:
             with translate_storage_errors(name):
-                return self._heads.load(name)
+                return self._metadata_store.load(name)
         except NoSuchTableError:
-            raise unknown_table(name, self.tables()) from None
+            raise table_not_found_error(name, self.tables()) from None
 
 
 def _open_catalog(location: LakeLocation) -> SqlCatalog:
     properties = {
-        "uri": location.database or f"sqlite:///{location.folder}/{CATALOG}?timeout=30",
+        "uri": location.database or f"sqlite:///{location.folder}/{CATALOG_FILE}?timeout=30",
         "warehouse": location.tables,
         "py-io-impl": f"{LakeIO.__module__}.{LakeIO.__name__}",
         "pool_pre_ping": str(bool(location.database)),
@@ -516,7 +529,7 @@ def _open_catalog(location: LakeLocation) -> SqlCatalog:
     try:
         catalog = SqlCatalog("tondo", **properties)
     except Exception as error:
-        if database_error(error) is None:
+        if unwrap_database_error(error) is None:
             raise
         catalog = SqlCatalog("tondo", **properties)  # another process was creating it
     if location.database:
@@ -533,19 +546,19 @@ def _ignore_step(step: str) -> None:
     return None
 
 
-def _lake_file(name: str, snapshot: int, data_file: DataFile) -> LakeFile:
+def _to_lake_file(name: str, snapshot: int, data_file: DataFile) -> LakeFile:
     bucket = data_file.partition[0] if len(data_file.partition) else None
     return LakeFile(name, snapshot, bucket, data_file.record_count, data_file)
 
 
-def _bounds(data_file: DataFile, field_id: int) -> tuple[bytes | None, bytes | None]:
+def _raw_bounds(data_file: DataFile, field_id: int) -> tuple[bytes | None, bytes | None]:
     return (data_file.lower_bounds or {}).get(field_id), (data_file.upper_bounds or {}).get(
         field_id
     )
 
 
-def _range(data_file: DataFile, field_id: int) -> tuple[int, int]:
-    lower, upper = _bounds(data_file, field_id)
+def _integer_bounds(data_file: DataFile, field_id: int) -> tuple[int, int]:
+    lower, upper = _raw_bounds(data_file, field_id)
     if lower is None or upper is None:  # other engines may omit them
         return -(1 << 63), (1 << 63) - 1
     return int.from_bytes(lower, "little", signed=True), int.from_bytes(
@@ -555,24 +568,24 @@ def _range(data_file: DataFile, field_id: int) -> tuple[int, int]:
 
 def _remove_staged_files(table: Table, write_ids: Sequence[str]) -> None:
     for write_id in write_ids:
-        remove(files_written_by(f"{table.location()}/data", write_id))
+        remove_files(files_written_by(f"{table.location()}/data", write_id))
 
 
 _CATALOG_TABLES = (IcebergNamespaceProperties.__table__, IcebergTables.__table__)
 
 
-def copy_lake(lake: IcebergLake, destination: LakeLocation, report: OnStep) -> None:
+def copy_lake(lake: IcebergLake, destination: LakeLocation, report: StepCallback) -> None:
     """Copies a lake to ``destination``, replacing the tables there. Stop all writers first."""
     target = IcebergLake(destination)
-    with translate_storage_errors(f"the lake at {destination.tables}"), lake.keeping_files():
+    with translate_storage_errors(f"the lake at {destination.tables}"), lake.pin_files():
         for name in lake.tables():
             report(name)
             folder = name.replace(".", "/")
-            source_fs, source_folder = file_system(f"{lake.place.tables}/{folder}")
-            target_fs, target_folder = file_system(f"{destination.tables}/{folder}")
+            source_fs, source_folder = resolve_file_system(f"{lake.place.tables}/{folder}")
+            target_fs, target_folder = resolve_file_system(f"{destination.tables}/{folder}")
             if is_local(destination.tables):
                 target_fs.create_dir(target_folder)
-            copy_all(source_fs, source_folder, target_fs, target_folder)
+            copy_recursive(source_fs, source_folder, target_fs, target_folder)
         with (
             lake._catalog.engine.connect() as source_db,
             target._catalog.engine.begin() as target_db,

@@ -48,23 +48,23 @@ class TableLocks(ABC):
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
         """Returns the subset of the named locks that no process holds."""
 
-    def writing(self, name: str) -> AbstractContextManager[None]:
+    def write_lock(self, name: str) -> AbstractContextManager[None]:
         """Takes a shared write lock. Raises Conflict if an erasure is in progress."""
         return self._acquire(name, exclusive=False, conflict=f"rows are being erased from {name}")
 
-    def erasing(self, name: str) -> AbstractContextManager[None]:
+    def erase_lock(self, name: str) -> AbstractContextManager[None]:
         """Takes an exclusive lock. Raises Conflict if a write is in progress."""
         return self._acquire(name, exclusive=True, conflict=f"another process is writing to {name}")
 
     @contextmanager
-    def rewriting(self, name: str, *, patient: bool = False) -> Iterator[None]:
+    def rewrite_lock(self, name: str, *, patient: bool = False) -> Iterator[None]:
         """Acquires a table's rewrite lock.
 
         If another process holds the lock, raises Conflict, or blocks if ``patient`` is true.
         """
         conflict_message = "" if patient else f"another process is rewriting files in table {name}"
         with (
-            self.writing(name),
+            self.write_lock(name),
             self._acquire(f"{name}@rewriting", exclusive=True, conflict=conflict_message),
         ):
             yield
@@ -77,12 +77,12 @@ class TableLocks(ABC):
                 stack.enter_context(self._acquire(f"{name}@{snapshot}", exclusive=False))
             yield
 
-    def relocating(self) -> AbstractContextManager[None]:
+    def relocation_lock(self) -> AbstractContextManager[None]:
         """Blocks other processes from opening a moved lake until its paths are updated."""
         return self._acquire("@relocating", exclusive=True)
 
     @contextmanager
-    def expiring(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
+    def lock_for_expiry(self, name: str, snapshots: Collection[int]) -> Iterator[frozenset[int]]:
         """Yields the snapshots that have no reader, and blocks new readers until exit."""
         with self._acquire(f"{name}@letting-go", exclusive=True):
             snapshot_by_lock = {f"{name}@{snapshot}": snapshot for snapshot in snapshots}
@@ -106,7 +106,7 @@ class FileLocks(TableLocks):
             try:
                 fcntl.flock(descriptor, kind | (fcntl.LOCK_NB if conflict else 0))
             except BlockingIOError:
-                raise _conflict(conflict) from None
+                raise _conflict_error(conflict) from None
             yield
         finally:
             os.close(descriptor)
@@ -145,7 +145,7 @@ class DatabaseLocks(TableLocks):
                 select(getattr(func, lock_function)(_lock_id(name)))
             ).scalar()
             if is_acquired is False:
-                raise _conflict(conflict)
+                raise _conflict_error(conflict)
             yield
 
     def _find_unlocked(self, names: Collection[str]) -> set[str]:
@@ -173,5 +173,5 @@ def _lock_id(name: str) -> int:
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big", signed=True)
 
 
-def _conflict(message: str) -> Conflict:
+def _conflict_error(message: str) -> Conflict:
     return Conflict(message, "Try again when that operation has finished.")

@@ -19,13 +19,13 @@ from pyiceberg.table.snapshots import Snapshot as IcebergSnapshot
 from tondo.features.offline.lake import (
     COMMIT_KIND_KEY,
     COMMIT_TIME_KEY,
-    DIGEST,
+    DIGEST_KEY,
     REMOVED_ROWS_KEY,
     REPEATED_ROWS_KEY,
     ExpiredSnapshots,
-    History,
     Snapshot,
-    digests_of,
+    SnapshotHistory,
+    summary_digests,
 )
 
 _GROWING_LISTS = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
@@ -45,14 +45,14 @@ class SerializedList:
 
     def extend(self, items: list[Any], text: bytes) -> SerializedList:
         """Returns a copy of this list with ``items`` appended."""
-        summaries = (summary_of(item) for item in items if isinstance(item, IcebergSnapshot))
-        digests = {digest for summary in summaries for digest in digests_of(summary)}
+        summaries = (snapshot_summary(item) for item in items if isinstance(item, IcebergSnapshot))
+        digests = {digest for summary in summaries for digest in summary_digests(summary)}
         combined_json = b",".join(filter(None, [self.text, text]))
         return SerializedList([*self.items, *items], combined_json, self.digests | digests)
 
 
 SerializedLists: TypeAlias = Mapping[str, SerializedList]
-NO_LISTS: SerializedLists = dict.fromkeys(_GROWING_LISTS, SerializedList([]))
+EMPTY_LISTS: SerializedLists = dict.fromkeys(_GROWING_LISTS, SerializedList([]))
 
 
 @dataclass(frozen=True)
@@ -74,7 +74,7 @@ class StoredMetadata:
         data = orjson.loads(content)
         metadata = TableMetadataUtil.parse_obj(data)
         lists = {
-            name: prefixes.get(name, NO_LISTS[name]).extend(
+            name: prefixes.get(name, EMPTY_LISTS[name]).extend(
                 getattr(metadata, attribute), orjson.dumps(data.get(name, []))[1:-1]
             )
             for name, attribute in _GROWING_LISTS.items()
@@ -85,7 +85,7 @@ class StoredMetadata:
         return cls(metadata.model_copy(update=full_lists), lists)
 
     @classmethod
-    def of(cls, metadata: TableMetadata, earlier: SerializedLists) -> StoredMetadata:
+    def from_metadata(cls, metadata: TableMetadata, earlier: SerializedLists) -> StoredMetadata:
         """Wraps metadata for writing, reusing the previously serialized lists in ``earlier``."""
         return cls(metadata, dict(_extend_lists(metadata, earlier)))
 
@@ -103,12 +103,12 @@ class StoredMetadata:
     @cached_property
     def digests(self) -> frozenset[str]:
         """The digests of all appended data, used to detect duplicate appends."""
-        return expired_snapshots_of(self.metadata).digests | self.lists["snapshots"].digests
+        return read_expired_snapshots(self.metadata).digests | self.lists["snapshots"].digests
 
     @cached_property
-    def history(self) -> History:
+    def history(self) -> SnapshotHistory:
         """The retained snapshots. The table name is left empty."""
-        return history_of(self.metadata)
+        return read_history(self.metadata)
 
 
 def _extend_lists(
@@ -117,7 +117,7 @@ def _extend_lists(
     for name, attribute in _GROWING_LISTS.items():
         items, prefix = getattr(metadata, attribute), cached_lists[name]
         if items[: len(prefix.items)] != prefix.items:
-            prefix = NO_LISTS[name]
+            prefix = EMPTY_LISTS[name]
         new_items = items[len(prefix.items) :]
         yield (
             name,
@@ -135,32 +135,32 @@ def _list_prefix(name: str) -> bytes:
 EXPIRED_SNAPSHOTS_KEY = "tondo.past"
 
 
-def summary_of(snapshot: IcebergSnapshot | None) -> dict[str, str]:
+def snapshot_summary(snapshot: IcebergSnapshot | None) -> dict[str, str]:
     """Returns a snapshot's summary properties, or an empty dict."""
     if snapshot is None or snapshot.summary is None:
         return {}
     return dict(snapshot.summary.additional_properties)
 
 
-def history_of(metadata: TableMetadata) -> History:
+def read_history(metadata: TableMetadata) -> SnapshotHistory:
     """Returns the retained snapshots. The table name is left empty."""
     tags: dict[int, list[str]] = {}
     for tag, ref in metadata.refs.items():
         if ref.snapshot_ref_type == SnapshotRefType.TAG:
             tags.setdefault(ref.snapshot_id, []).append(tag)
     snapshots = [
-        snapshot_of(
+        build_snapshot(
             snapshot.snapshot_id,
             snapshot.timestamp_ms,
-            summary_of(snapshot),
+            snapshot_summary(snapshot),
             tags.get(snapshot.snapshot_id, ()),
         )
         for snapshot in metadata.snapshots
     ]
-    return History.of("", snapshots, expired_snapshots_of(metadata))
+    return SnapshotHistory.from_snapshots("", snapshots, read_expired_snapshots(metadata))
 
 
-def snapshot_of(
+def build_snapshot(
     snapshot_id: int, timestamp_ms: int, summary: Mapping[str, str], tags: Iterable[str] = ()
 ) -> Snapshot:
     """Builds a ``Snapshot`` from the fields of an Iceberg snapshot."""
@@ -172,14 +172,14 @@ def snapshot_of(
         files=int(summary.get("total-data-files", 0)),
         bytes=int(summary.get("total-files-size", 0)),
         tags=tuple(sorted(tags)),
-        digest=summary.get(DIGEST, ""),
+        digest=summary.get(DIGEST_KEY, ""),
         removed_rows=int(summary.get(REMOVED_ROWS_KEY, 0)),
         removed_bytes=int(summary.get("removed-files-size", 0)),
         repeated_rows=int(summary.get(REPEATED_ROWS_KEY, 0)),
     )
 
 
-def expired_snapshots_of(metadata: TableMetadata) -> ExpiredSnapshots:
+def read_expired_snapshots(metadata: TableMetadata) -> ExpiredSnapshots:
     """Returns the table's record of expired snapshots."""
     return parse_expired_snapshots(metadata.properties)
 

@@ -35,15 +35,15 @@ from pyiceberg.table.update import (
 )
 
 from tondo.features.errors import Conflict, FeatureError, Unavailable
-from tondo.features.offline.iceberg.catalogs import HINT, open_named_catalog
+from tondo.features.offline.iceberg.catalogs import CATALOG_HINT, open_named_catalog
 from tondo.features.offline.iceberg.copies import ManifestCopies
-from tondo.features.offline.iceberg.files import remove
-from tondo.features.offline.iceberg.heads import MetadataStore
-from tondo.features.offline.iceberg.metadata import EXPIRED_SNAPSHOTS_KEY, summary_of
-from tondo.features.offline.iceberg.rewriting import COMPACT
+from tondo.features.offline.iceberg.files import remove_files
+from tondo.features.offline.iceberg.metadata import EXPIRED_SNAPSHOTS_KEY, snapshot_summary
+from tondo.features.offline.iceberg.metadata_store import MetadataStore
+from tondo.features.offline.iceberg.rewriting import COMPACT_COMMIT_KIND
 from tondo.features.offline.lake import COMMIT_KIND_KEY
 
-_PROPERTIES = {
+_PUBLISHED_PROPERTIES = {
     # Tools that expire snapshots or remove files refuse such a table.
     "gc.enabled": "false",
     "write.metadata.delete-after-commit.enabled": "true",
@@ -55,7 +55,7 @@ _MAX_FAILURES = 3
 """The catalog is considered down after this many consecutive failures."""
 
 
-class Publisher:
+class CatalogPublisher:
     """Republishes each table when it changes.
 
     ``catalog`` is a catalog name from the PyIceberg configuration. ``prefix`` is prepended to the
@@ -63,10 +63,10 @@ class Publisher:
     """
 
     def __init__(self, metadata_store: MetadataStore, catalog: str, prefix: str) -> None:
-        self._heads = metadata_store
+        self._metadata_store = metadata_store
         self._catalog = catalog
         self._prefix = prefix
-        self._published: dict[str, str] = {}
+        self._published_locations: dict[str, str] = {}
         self.problems: dict[str, FeatureError] = {}
 
     def name(self, table: str) -> str:
@@ -78,10 +78,10 @@ class Publisher:
 
         Failures are recorded in ``problems``, keyed by table name.
         """
-        locations = self._heads.locations()
+        locations = self._metadata_store.metadata_locations()
         self.problems = {name: e for name, e in self.problems.items() if name in locations}
         changed_tables = [
-            name for name, path in locations.items() if self._published.get(name) != path
+            name for name, path in locations.items() if self._published_locations.get(name) != path
         ]
         if not changed_tables:
             return []
@@ -97,7 +97,7 @@ class Publisher:
             try:
                 if self._publish(name, catalog):
                     updated_tables.append(name)
-                self._published[name] = locations[name]
+                self._published_locations[name] = locations[name]
                 self.problems.pop(name, None)
                 consecutive_failures = 0
             except FeatureError as error:
@@ -114,8 +114,8 @@ class Publisher:
         with _translate_errors(f"cannot publish {public_name} to catalog {self._catalog}"):
             # Another process publishes it too, or has removed a file meanwhile.
             with suppress(CommitFailedException, FileNotFoundError):
-                return publish(self._heads.load(name), catalog, public_name)
-            return publish(self._heads.load(name), catalog, public_name)
+                return publish_table(self._metadata_store.load(name), catalog, public_name)
+            return publish_table(self._metadata_store.load(name), catalog, public_name)
 
 
 @contextmanager
@@ -127,10 +127,10 @@ def _translate_errors(context: str) -> Iterator[None]:
         raise
     except Exception as error:
         reason = str(error).partition("\n")[0] or type(error).__name__
-        raise Unavailable(f"{context}: {reason}", HINT) from error
+        raise Unavailable(f"{context}: {reason}", CATALOG_HINT) from error
 
 
-def publish(table: Table, catalog: Catalog, name: str) -> bool:
+def publish_table(table: Table, catalog: Catalog, name: str) -> bool:
     """Syncs a lake table to a catalog and returns whether anything changed.
 
     Raises Conflict if the name is taken by an unrelated table.
@@ -146,7 +146,7 @@ def publish(table: Table, catalog: Catalog, name: str) -> bool:
                 {snapshot.snapshot_id for snapshot in new_metadata.snapshots},
             )
         )
-        _register(new_metadata, table.io, catalog, name)
+        _register_table(new_metadata, table.io, catalog, name)
         return True
     if published_table.metadata.table_uuid != new_metadata.table_uuid:
         message = f"the catalog already has another table named {name}"
@@ -196,7 +196,7 @@ def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMe
     return metadata.model_copy(
         update={
             "location": copies.location,
-            "properties": properties | _PROPERTIES,
+            "properties": properties | _PUBLISHED_PROPERTIES,
             "snapshots": snapshots,
             "snapshot_log": [
                 snapshot for snapshot in metadata.snapshot_log if snapshot.snapshot_id in ids
@@ -208,13 +208,13 @@ def _public_metadata(metadata: TableMetadata, copies: ManifestCopies) -> TableMe
 
 def _mark_compaction(snapshot: Snapshot) -> Snapshot:
     """Marks a compaction as a REPLACE operation, so that incremental readers skip it."""
-    summary = summary_of(snapshot)
-    if summary.get(COMMIT_KIND_KEY) != COMPACT:
+    summary = snapshot_summary(snapshot)
+    if summary.get(COMMIT_KIND_KEY) != COMPACT_COMMIT_KIND:
         return snapshot
     return snapshot.model_copy(update={"summary": Summary(Operation.REPLACE, **summary)})
 
 
-def _register(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) -> None:
+def _register_table(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) -> None:
     """Registers existing metadata, since creating the table would reassign field ids."""
     location = f"{metadata.location}/metadata/00000-{uuid.uuid4()}.metadata.json"
     ToOutputFile.table_metadata(metadata, io.new_output(location))
@@ -224,7 +224,7 @@ def _register(metadata: TableMetadata, io: FileIO, catalog: Catalog, name: str) 
     except Exception:
         with suppress(Exception):  # an unresponsive catalog may still have registered it
             if not catalog.table_exists(name):
-                remove([location])
+                remove_files([location])
         raise
 
 

@@ -19,35 +19,39 @@ from sqlalchemy import Engine, select, update
 
 from tondo.features.errors import DamagedData
 from tondo.features.offline.iceberg.avro_paths import (
-    FILE_PATH,
-    MANIFEST_LENGTH,
-    MANIFEST_PATH,
-    Edits,
+    FILE_PATH_FIELD_ID,
+    MANIFEST_LENGTH_FIELD_ID,
+    MANIFEST_PATH_FIELD_ID,
+    FieldEdits,
     edit_avro,
 )
 from tondo.features.offline.iceberg.copies import PUBLISHED_FOLDER
-from tondo.features.offline.iceberg.files import LakeIO, list_files_recursively, remove
+from tondo.features.offline.iceberg.files import LakeIO, list_files_recursively, remove_files
 from tondo.features.offline.iceberg.locks import TableLocks
-from tondo.features.offline.lake_place import LakeLocation, previous_location, previous_locations_in
+from tondo.features.offline.lake_location import (
+    LakeLocation,
+    extract_previous_locations,
+    previous_location,
+)
 from tondo.features.system.files import atomic_write
-from tondo.features.system.lake_files import file_system, is_local, sync
+from tondo.features.system.lake_files import fsync_files, is_local, resolve_file_system
 from tondo.features.system.storage import replace_object
 
-OnMoved = Callable[[str], None]
+RelocationCallback = Callable[[str], None]
 
 
 def relocate(
-    lake_location: LakeLocation, catalog: Engine, locks: TableLocks, on_moved: OnMoved
+    lake_location: LakeLocation, catalog: Engine, locks: TableLocks, on_moved: RelocationCallback
 ) -> None:
     """Updates a lake's paths if its catalog records a different location.
 
     ``on_moved`` is called with each former location, while the catalog still has it.
     Raises DamagedData if files are missing.
     """
-    if not previous_locations_in(lake_location, _metadata_locations(catalog)):
+    if not extract_previous_locations(lake_location, _metadata_locations(catalog)):
         return
-    with locks.relocating():
-        for old_location in previous_locations_in(
+    with locks.relocation_lock():
+        for old_location in extract_previous_locations(
             lake_location, _metadata_locations(catalog)
         ):  # another process may have been faster
             on_moved(old_location)
@@ -60,7 +64,7 @@ def _metadata_locations(catalog: Engine) -> list[str]:
 
 
 def _relocate_tables(lake_location: LakeLocation, catalog: Engine) -> None:
-    remove(
+    remove_files(
         list_files_recursively(f"{lake_location.tables}/{PUBLISHED_FOLDER}")
     )  # they are copied again
     new_locations = {}
@@ -83,15 +87,17 @@ class _Relocator:
     """Rewrites paths under the lake's old location. Other paths are unchanged."""
 
     def __init__(self, old_root: str, new_root: str) -> None:
-        self._former = f"{old_root}/"
-        self._present = f"{new_root}/"
+        self._old_prefix = f"{old_root}/"
+        self._new_prefix = f"{new_root}/"
         self._io: FileIO = LakeIO()
-        self._lengths: dict[str, int] = {}
+        self._manifest_sizes: dict[str, int] = {}
 
     def location(self, old_location: str) -> str:
         """Maps a recorded file location to the current one."""
-        if old_location.startswith(self._former) and not old_location.startswith(self._present):
-            return self._present + old_location.removeprefix(self._former)
+        if old_location.startswith(self._old_prefix) and not old_location.startswith(
+            self._new_prefix
+        ):
+            return self._new_prefix + old_location.removeprefix(self._old_prefix)
         return old_location
 
     def _rewrite_json(self, data: Any) -> Any:
@@ -104,16 +110,16 @@ class _Relocator:
 
     def table(self, location: str) -> None:
         """Rewrites the paths in a metadata file and in all files that it references."""
-        metadata = self._rewrite_json(orjson.loads(_read(location)))
+        metadata = self._rewrite_json(orjson.loads(_read_file(location)))
         for snapshot in metadata.get("snapshots", ()):
             self._rewrite_manifest_list(snapshot["manifest-list"])
         for entry in metadata.get("metadata-log", ()):
             previous_file = entry["metadata-file"]
             if self._io.new_input(previous_file).exists():
-                data = self._rewrite_json(orjson.loads(_read(previous_file)))
-                _replace(previous_file, orjson.dumps(data))
-        _replace(location, orjson.dumps(metadata))
-        sync([location])
+                data = self._rewrite_json(orjson.loads(_read_file(previous_file)))
+                _replace_file(previous_file, orjson.dumps(data))
+        _replace_file(location, orjson.dumps(metadata))
+        fsync_files([location])
 
     def _rewrite_manifest_list(self, location: str) -> None:
         """Updates the manifest paths and file sizes recorded in a manifest list."""
@@ -121,26 +127,28 @@ class _Relocator:
 
         def rewrite_manifest(old_value: str) -> str:
             location = self.location(old_value)
-            if location not in self._lengths:
-                self._lengths[location] = self._rewrite_avro(location, {FILE_PATH: self.location})
-            manifest_sizes.append(self._lengths[location])
+            if location not in self._manifest_sizes:
+                self._manifest_sizes[location] = self._rewrite_avro(
+                    location, {FILE_PATH_FIELD_ID: self.location}
+                )
+            manifest_sizes.append(self._manifest_sizes[location])
             return location
 
         edits = {
-            MANIFEST_PATH: rewrite_manifest,
-            MANIFEST_LENGTH: lambda old_value: manifest_sizes[-1],
+            MANIFEST_PATH_FIELD_ID: rewrite_manifest,
+            MANIFEST_LENGTH_FIELD_ID: lambda old_value: manifest_sizes[-1],
         }
         self._rewrite_avro(location, edits)
 
-    def _rewrite_avro(self, location: str, edits: Edits) -> int:
-        _read(location)
+    def _rewrite_avro(self, location: str, edits: FieldEdits) -> int:
+        _read_file(location)
         content = edit_avro(self._io.new_input(location), edits)
-        _replace(location, content)
+        _replace_file(location, content)
         return len(content)
 
 
-def _read(location: str) -> bytes:
-    files, path = file_system(location)
+def _read_file(location: str) -> bytes:
+    files, path = resolve_file_system(location)
     try:
         with files.open_input_file(path) as file:
             return bytes(file.read())
@@ -151,15 +159,15 @@ def _read(location: str) -> bytes:
         ) from None
 
 
-def _replace(location: str, content: bytes) -> None:
+def _replace_file(location: str, content: bytes) -> None:
     """Replaces a file atomically and syncs it to disk, unless its content is the same."""
-    if _read(location) == content:
+    if _read_file(location) == content:
         return
-    files, path = file_system(location)
+    files, path = resolve_file_system(location)
     if not is_local(location):
         replace_object(files, path, content)
         return
     file = Path(path)
     with atomic_write(file, file.with_name(f".{file.name}")) as temp_path:
         temp_path.write_bytes(content)
-        sync([str(temp_path)])
+        fsync_files([str(temp_path)])

@@ -20,17 +20,17 @@ from tondo.features.offline.lake import (
     REMOVED_ROWS_KEY,
     ArrowRows,
     Condition,
-    OnStep,
+    StepCallback,
     exclude_rows,
 )
-from tondo.features.offline.upkeep import CompactionResult, ReplaceResult
+from tondo.features.offline.maintenance import CompactionResult, ReplaceResult
 
 if TYPE_CHECKING:
     from tondo.features.offline.iceberg.lake import IcebergLake
 
 TARGET_FILE_BYTES = 32 << 20
 """The maximum size of a merged file, in bytes. Files this large are not compacted."""
-COMPACT = "compact"
+COMPACT_COMMIT_KIND = "compact"
 """The snapshot kind for compactions, which do not change any rows."""
 _MIN_FILE_BYTES = 64 << 10
 _MAX_SIZE_RATIO = 4
@@ -69,7 +69,7 @@ def replace_rows(
     return ReplaceResult(snapshot, removed_count)
 
 
-def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionResult:
+def compact_table(lake: IcebergLake, name: str, report: StepCallback) -> CompactionResult:
     """Merges small files bucket by bucket, and replaces all of them in one commit."""
     files = {file.data.file_path: file for file in lake.files(name)}
     groups = group_small_files(file.data for file in files.values())
@@ -80,7 +80,9 @@ def compact_table(lake: IcebergLake, name: str, report: OnStep) -> CompactionRes
     staged_files = lake.stage(name, merged_tables)
     report("exchange")
     old_files = [*itertools.chain.from_iterable(groups)]
-    lake.commit(name, [staged_files], summary={COMMIT_KIND_KEY: COMPACT}, instead_of=old_files)
+    lake.commit(
+        name, [staged_files], summary={COMMIT_KIND_KEY: COMPACT_COMMIT_KIND}, instead_of=old_files
+    )
     return CompactionResult(len(old_files), len(staged_files.files))
 
 
@@ -91,9 +93,9 @@ def group_small_files(files: Iterable[DataFile]) -> list[list[DataFile]]:
     at least a quarter of its own.
     """
     groups = []
-    for _, bucket in itertools.groupby(sorted(files, key=_bucket), key=_bucket):
+    for _, bucket in itertools.groupby(sorted(files, key=_file_bucket), key=_file_bucket):
         small_files = sorted(
-            (f for f in bucket if f.file_size_in_bytes < TARGET_FILE_BYTES), key=_size
+            (f for f in bucket if f.file_size_in_bytes < TARGET_FILE_BYTES), key=_file_size
         )
         while (count := _count_mergeable(small_files)) > 1:
             groups.append(small_files[:count])
@@ -105,19 +107,19 @@ def _count_mergeable(files: Sequence[DataFile]) -> int:
     """Counts the files, smallest first, that are worth merging."""
     mergeable_count = total_bytes = 0
     for count, file in enumerate(files, 1):
-        if total_bytes + _size(file) > TARGET_FILE_BYTES:
+        if total_bytes + _file_size(file) > TARGET_FILE_BYTES:
             break
-        if _size(file) <= _MAX_SIZE_RATIO * total_bytes:
+        if _file_size(file) <= _MAX_SIZE_RATIO * total_bytes:
             mergeable_count = count
-        total_bytes += _size(file)
+        total_bytes += _file_size(file)
     return mergeable_count
 
 
-def _size(file: DataFile) -> int:
+def _file_size(file: DataFile) -> int:
     return max(_MIN_FILE_BYTES, int(file.file_size_in_bytes))
 
 
-def _bucket(file: DataFile) -> int:
+def _file_bucket(file: DataFile) -> int:
     """Returns a file's bucket, or -1 for null keys."""
     bucket = file.partition[0] if len(file.partition) else None
     return -1 if bucket is None else int(bucket)

@@ -13,34 +13,38 @@ from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.refs import SnapshotRef, SnapshotRefType
 
 from tondo.features.offline.iceberg.copies import ManifestCopies
-from tondo.features.offline.iceberg.files import ReferencedFiles, list_files_recursively, remove
-from tondo.features.offline.iceberg.heads import MetadataStore
+from tondo.features.offline.iceberg.files import (
+    ReferencedFileCollector,
+    list_files_recursively,
+    remove_files,
+)
 from tondo.features.offline.iceberg.locks import TableLocks
 from tondo.features.offline.iceberg.metadata import (
     EXPIRED_SNAPSHOTS_KEY,
-    expired_snapshots_of,
-    history_of,
+    read_expired_snapshots,
+    read_history,
     serialize_expired_snapshots,
-    summary_of,
+    snapshot_summary,
 )
-from tondo.features.offline.lake import OnStep, digests_of
-from tondo.features.offline.upkeep import CleanupResult, RetentionPlan
-from tondo.features.system.lake_files import sync
+from tondo.features.offline.iceberg.metadata_store import MetadataStore
+from tondo.features.offline.lake import StepCallback, summary_digests
+from tondo.features.offline.maintenance import CleanupResult, RetentionPlan
+from tondo.features.system.lake_files import fsync_files
 
 _MAX_ATTEMPTS = 20
 
 
-def expire(
+def expire_snapshots(
     store: MetadataStore,
     locks: TableLocks,
     name: str,
     plan: RetentionPlan,
     orphan_cutoff: int,
-    report: OnStep,
+    report: StepCallback,
 ) -> CleanupResult:
     """Sets a table's tags, expires snapshots that have no reader, and removes their files."""
     table = store.load(name)
-    collect_files = ReferencedFiles(table.io)
+    collect_files = ReferencedFileCollector(table.io)
     # List the files first, so that the list has no file that is written later.
     files = list_files_recursively(table.location())
     copies = ManifestCopies(table.io, table.location())
@@ -48,7 +52,7 @@ def expire(
     files_before = collect_files(store.load(name))
     expired_ids: frozenset[int] = frozenset()
     if plan:
-        with locks.expiring(name, plan.gone) as expired_ids:
+        with locks.lock_for_expiry(name, plan.gone) as expired_ids:
             _commit_expiration(store, name, plan, expired_ids, report)
     report("sweep")
     live_files = collect_files(store.load(name))
@@ -59,7 +63,7 @@ def expire(
         if location not in live_files
         and (location in files_before or file.mtime_ns // 1_000 < orphan_cutoff)
     }
-    remove(unreferenced_files)
+    remove_files(unreferenced_files)
     return CleanupResult(
         len(expired_ids), len(unreferenced_files), sum(unreferenced_files.values())
     )
@@ -70,12 +74,12 @@ def _commit_expiration(
     name: str,
     plan: RetentionPlan,
     expired_ids: Collection[int],
-    report: OnStep,
+    report: StepCallback,
 ) -> None:
     """Commits metadata without the expired snapshots, retrying on commit conflicts."""
 
     def before_commit(location: str) -> None:
-        sync([location])
+        fsync_files([location])
         report("commit")
 
     for attempt in range(_MAX_ATTEMPTS):
@@ -98,14 +102,16 @@ def _drop_snapshots(
         if snapshot_id in ids
     }
     refs = {tag: ref for tag, ref in metadata.refs.items() if tag not in plan.untag} | tags
-    expiry_record = expired_snapshots_of(metadata)
+    expiry_record = read_expired_snapshots(metadata)
     if expired_snapshots := [
         entry for entry in metadata.snapshots if entry.snapshot_id in expired_ids
     ]:
         digests = (
-            digest for entry in expired_snapshots for digest in digests_of(summary_of(entry))
+            digest
+            for entry in expired_snapshots
+            for digest in summary_digests(snapshot_summary(entry))
         )
-        expiry_record = expiry_record.after(history_of(metadata).snapshots, expired_ids, digests)
+        expiry_record = expiry_record.after(read_history(metadata).snapshots, expired_ids, digests)
     return metadata.model_copy(
         update={
             "snapshots": [

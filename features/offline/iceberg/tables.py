@@ -78,7 +78,7 @@ def sort_order(table: TableSpec, schema: Schema) -> SortOrder:
     return SortOrder(*sort_fields)
 
 
-def spec_of(name: str, table: Table) -> TableSpec:
+def to_table_spec(name: str, table: Table) -> TableSpec:
     """Builds a ``TableSpec`` from an Iceberg table."""
     schema = table.schema()
     sort_columns = tuple(
@@ -92,7 +92,7 @@ def spec_of(name: str, table: Table) -> TableSpec:
     return TableSpec(name, arrow_schema, None, 0, sort_columns)
 
 
-def as_stored(table: TableSpec) -> TableSpec:
+def normalize_spec(table: TableSpec) -> TableSpec:
     """Normalizes a table spec to Iceberg's storage types, such as large_string to string."""
     return replace(table, schema=_arrow_schema(iceberg_schema(table)))
 

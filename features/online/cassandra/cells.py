@@ -31,8 +31,8 @@ _OFFSET_LIMIT = 1 << _OFFSET_BITS
 _OFFSET_STEP = 1 << (63 - _OFFSET_BITS)
 _MAX_TIMESTAMP = (1 << 63) - 2
 _MAX_REWRITES = (1 << 31) - 1
-_REWRITE_COUNT = struct.Struct("<i")
-_POSITION = b"position"
+_REWRITE_COUNT_STRUCT = struct.Struct("<i")
+_POSITION_CHECKSUM_KEY = b"position"
 TAIL = "tail"
 _US_PER_EVENT = 16  # µs for each event; timestamps stay behind the clock up to 62,500 events/s
 _LEGACY_US_PER_EVENT = 1 << 16
@@ -95,15 +95,16 @@ def pack_position(position: StoredPosition) -> bytes:
     ]
     lag_json = orjson.dumps(lagging_data_centers) if lagging_data_centers else b""
     return seal_cell(
-        _POSITION, pack_head(position.head) + _REWRITE_COUNT.pack(position.again) + lag_json
+        _POSITION_CHECKSUM_KEY,
+        pack_head(position.head) + _REWRITE_COUNT_STRUCT.pack(position.again) + lag_json,
     )
 
 
 def unpack_position(raw: bytes, view: str) -> StoredPosition:
     """Decodes a stored position. Raises DamagedData if the checksum does not match."""
-    payload = unseal_cell(_POSITION, raw, f"a head of {view}")
-    (rewrite_count,) = _REWRITE_COUNT.unpack_from(payload, HEAD_BYTES)
-    lag_json = payload[HEAD_BYTES + _REWRITE_COUNT.size :]
+    payload = unseal_cell(_POSITION_CHECKSUM_KEY, raw, f"a head of {view}")
+    (rewrite_count,) = _REWRITE_COUNT_STRUCT.unpack_from(payload, HEAD_BYTES)
+    lag_json = payload[HEAD_BYTES + _REWRITE_COUNT_STRUCT.size :]
     lagging_data_centers = [
         (name, None if head is None else unpack_head(bytes.fromhex(head)))
         for name, head in (orjson.loads(lag_json) if lag_json else ())

@@ -33,15 +33,21 @@ COOLDOWN_S = 5.0
 CONCURRENCY = 64
 """The maximum number of concurrent statements per call."""
 _MAX_DIRECT_STATEMENTS = 16
-_PROTOCOL = 5  # Cassandra 4.0 and later
+_PROTOCOL_VERSION = 5  # Cassandra 4.0 and later
 _WRITE_ATTEMPTS = 3
-_RECONNECT_S = 1.0
+_RECONNECT_DELAY_S = 1.0
 _RETRY_DELAY_S = 0.05
 _CHECK_NODES_HINT = (
     "Check that the Cassandra nodes are reachable and in the configured data center."
 )
-_SPECULATE_AFTER = 0.25  # fraction of the deadline before a second coordinator is tried
-_ERRORS = (DriverException, ErrorMessage, NoHostAvailable, ConnectionException, ConnectionBusy)
+_SPECULATION_DELAY_FRACTION = 0.25  # fraction of the deadline before a second coordinator is tried
+_DRIVER_ERRORS = (
+    DriverException,
+    ErrorMessage,
+    NoHostAvailable,
+    ConnectionException,
+    ConnectionBusy,
+)
 Row = tuple[Any, ...]
 T = TypeVar("T")
 
@@ -69,7 +75,7 @@ class DataCenters:
             map(self.failed_recently, (*self.all, ALL_DATA_CENTERS))
         )
 
-    def heard(self, name: str, has_responded: bool) -> None:
+    def record_response(self, name: str, has_responded: bool) -> None:
         """Records whether a data center responded."""
         if not has_responded:
             self._failed_at[name] = time.monotonic()
@@ -141,9 +147,9 @@ class Database:
         if options.user:
             password = read_password(options.password_file, "Cassandra")
             self._auth = PlainTextAuthProvider(options.user, password)
-        self._tls = _tls(options)
+        self._tls = _build_tls_context(options)
         self._session: Any = None
-        self._prepared: dict[Statement, Any] = {}
+        self._prepared_statements: dict[Statement, Any] = {}
         self._lock = threading.Lock()
         self._failed_at = -math.inf  # the time of the last failure, by the monotonic clock
 
@@ -166,9 +172,9 @@ class Database:
             with translate_errors():
                 rows = self._execute_with_retry(name, statement, values)
         except Unavailable:
-            self.data_centres.heard(name, has_responded=False)
+            self.data_centres.record_response(name, has_responded=False)
             raise
-        self.data_centres.heard(name, has_responded=True)
+        self.data_centres.record_response(name, has_responded=True)
         return rows
 
     def each(
@@ -276,13 +282,13 @@ class Database:
             self._session.cluster.shutdown()
 
     def _prepare(self, statement: Statement) -> Any:
-        prepared_statement = self._prepared.get(statement)
+        prepared_statement = self._prepared_statements.get(statement)
         if prepared_statement is None:
             prepared_statement = self.session.prepare(statement.cql.format(keyspace=self._keyspace))
             prepared_statement.is_idempotent = statement.idempotent
             if statement.serial:
                 prepared_statement.consistency_level = ConsistencyLevel.LOCAL_SERIAL
-            self._prepared[statement] = prepared_statement
+            self._prepared_statements[statement] = prepared_statement
         return prepared_statement
 
     def _build_profiles(self) -> dict[Any, Any]:
@@ -308,14 +314,14 @@ class Database:
         cluster = Cluster(
             list(options.contact_points),
             port=options.port,
-            protocol_version=_PROTOCOL,
+            protocol_version=_PROTOCOL_VERSION,
             execution_profiles=self._build_profiles(),
             auth_provider=self._auth,
             ssl_context=self._tls,
             connect_timeout=options.deadline_s,
             # The driver's default policy waits longer each time, up to ten minutes.
             reconnection_policy=policies.ConstantReconnectionPolicy(
-                _RECONNECT_S, max_attempts=None
+                _RECONNECT_DELAY_S, max_attempts=None
             ),
             control_connection_timeout=options.deadline_s,
             prepare_on_all_hosts=False,  # each unresponsive host would cost a timeout
@@ -355,12 +361,12 @@ def _execution_profile(data_center: str, consistency: int, deadline_s: float) ->
         request_timeout=deadline_s,
         row_factory=tuple_factory,
         speculative_execution_policy=policies.ConstantSpeculativeExecutionPolicy(
-            deadline_s * _SPECULATE_AFTER, 1
+            deadline_s * _SPECULATION_DELAY_FRACTION, 1
         ),
     )
 
 
-def _tls(options: CassandraOptions) -> ssl.SSLContext | None:
+def _build_tls_context(options: CassandraOptions) -> ssl.SSLContext | None:
     if not options.ca_file:
         return None
     try:
@@ -377,7 +383,7 @@ def translate_errors() -> Iterator[None]:
     """Translates the driver's errors into Unavailable."""
     try:
         yield
-    except _ERRORS as error:
+    except _DRIVER_ERRORS as error:
         message = f"Cassandra request failed: {type(error).__name__}: {error}"
         raise Unavailable(message, _error_hint(error)) from error
 

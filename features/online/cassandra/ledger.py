@@ -15,16 +15,16 @@ from tondo.features.errors import Conflict
 from tondo.features.online.catalog import (
     Entries,
     TailFile,
-    decode,
-    encode,
-    entry_of,
-    piece_names,
+    decode_entries,
+    encode_entries,
+    get_entry,
+    part_names,
     with_tail,
 )
 from tondo.features.online.sealing import seal_cell, unseal_cell
 from tondo.features.online.store import Version
 
-ABANDONED_US = 86_400_000_000
+ABANDONED_AFTER_US = 86_400_000_000
 """The age (µs) at which an unfinished tail is considered abandoned."""
 
 
@@ -41,7 +41,7 @@ class VersionPart:
 
 
 @dataclass(frozen=True, slots=True)
-class Ledger:
+class ViewLedger:
     """A view's versions, in-progress tails and parts awaiting deletion.
 
     ``lacking`` lists a (data center, tail name) pair for each incomplete copy of a tail.
@@ -63,14 +63,16 @@ class Ledger:
 
     def parts(self) -> list[VersionPart]:
         """Returns all live, in-progress and garbage parts, in that order."""
-        live_parts = [VersionPart(number, name, 0) for number, name in _parts(self.entries)]
+        live_parts = [
+            VersionPart(number, name, 0) for number, name in _referenced_parts(self.entries)
+        ]
         return [*live_parts, *self.building, *self.garbage]
 
-    def with_new_tail(self, tail: VersionPart) -> Ledger:
+    def with_new_tail(self, tail: VersionPart) -> ViewLedger:
         """Returns a copy with ``tail`` in progress and any abandoned tails marked as garbage."""
         if tail in self.building:
             return self
-        cutoff = tail.since - ABANDONED_US
+        cutoff = tail.since - ABANDONED_AFTER_US
         abandoned_tails = tuple(
             replace(p, since=tail.since) for p in self.building if p.since < cutoff
         )
@@ -86,14 +88,14 @@ class Ledger:
         cell_count: int,
         now: int,
         incomplete_data_centers: Collection[str] = (),
-    ) -> Ledger:
+    ) -> ViewLedger:
         """Returns a copy in which ``tail`` is marked as complete.
 
         ``incomplete_data_centers`` lists the data centers that missed part of the write. Raises
         Conflict if the tail has already been marked as abandoned.
         """
         file = TailFile(tail.name, cell_count, 0)
-        if entry_of(self.entries, version).tail == file:
+        if get_entry(self.entries, version).tail == file:
             return self
         if tail not in self.building:
             raise Conflict(
@@ -108,7 +110,7 @@ class Ledger:
         ledger = replace(self, building=pending_tails, lacking=incomplete_tails)
         return ledger.with_entries(with_tail(self.entries, version, file), now)
 
-    def with_failed_tail(self, tail: VersionPart, now: int) -> Ledger:
+    def with_failed_tail(self, tail: VersionPart, now: int) -> ViewLedger:
         """Returns a copy with the in-progress ``tail`` marked as garbage."""
         if tail not in self.building:
             return self
@@ -117,12 +119,12 @@ class Ledger:
             self, building=pending_tails, garbage=(*self.garbage, replace(tail, since=now))
         )
 
-    def with_entries(self, entries: Entries, now: int) -> Ledger:
+    def with_entries(self, entries: Entries, now: int) -> ViewLedger:
         """Returns the ledger with new versions; unreferenced parts become garbage."""
-        live_parts = set(_parts(entries))
+        live_parts = set(_referenced_parts(entries))
         obsolete_parts = (
             VersionPart(n, name, now)
-            for n, name in _parts(self.entries)
+            for n, name in _referenced_parts(self.entries)
             if (n, name) not in live_parts
         )
         names = {name for _, name in live_parts}
@@ -133,32 +135,32 @@ class Ledger:
             lacking=tuple(pair for pair in self.lacking if pair[1] in names),
         )
 
-    def without_garbage(self, removed_parts: Collection[VersionPart]) -> Ledger:
+    def without_garbage(self, removed_parts: Collection[VersionPart]) -> ViewLedger:
         """Returns a copy without the garbage parts in ``removed_parts``."""
         return replace(self, garbage=tuple(p for p in self.garbage if p not in removed_parts))
 
 
-def pack_ledger(view: str, ledger: Ledger) -> bytes:
+def pack_ledger(view: str, ledger: ViewLedger) -> bytes:
     """Serializes a ledger with a checksum."""
-    encoded_entries = encode(ledger.entries)
+    encoded_entries = encode_entries(ledger.entries)
     parts_json = orjson.dumps([ledger.building, ledger.garbage, ledger.lacking])
     return seal_cell(
         view.encode(), len(encoded_entries).to_bytes(4, "big") + encoded_entries + parts_json
     )
 
 
-def unpack_ledger(view: str, raw: bytes) -> Ledger:
+def unpack_ledger(view: str, raw: bytes) -> ViewLedger:
     """Decodes a ledger. Raises DamagedData if the checksum does not match."""
     payload = unseal_cell(view.encode(), raw, f"the version list of view {view}")
     end = 4 + int.from_bytes(payload[:4], "big")
     pending_tails, garbage, *optional_fields = orjson.loads(payload[end:])
-    return Ledger(
-        decode(payload[4:end]),
+    return ViewLedger(
+        decode_entries(payload[4:end]),
         tuple(VersionPart(**part) for part in pending_tails),
         tuple(VersionPart(**part) for part in garbage),
         tuple((name, tail) for name, tail in (optional_fields[0] if optional_fields else ())),
     )
 
 
-def _parts(entries: Entries) -> list[tuple[int, str]]:
-    return [(entry.version.number, name) for entry in entries for name in piece_names(entry)]
+def _referenced_parts(entries: Entries) -> list[tuple[int, str]]:
+    return [(entry.version.number, name) for entry in entries for name in part_names(entry)]

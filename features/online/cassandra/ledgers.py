@@ -9,21 +9,24 @@ from dataclasses import dataclass
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra.connection import ALL_DATA_CENTERS, Database, Row, Statement
-from tondo.features.online.cassandra.ledger import Ledger, pack_ledger, unpack_ledger
-from tondo.features.online.cassandra.turns import EarlyRefresh
+from tondo.features.online.cassandra.early_refresh import EarlyRefresh
+from tondo.features.online.cassandra.ledger import ViewLedger, pack_ledger, unpack_ledger
 from tondo.features.system.clock import Clock
 
 _MAX_ATTEMPTS = 60
 _INITIAL_BACKOFF_S, _MAX_BACKOFF_S = 0.005, 0.25
 _MAX_FAILURES = 3
-_SELECT = "SELECT number, ledger FROM {keyspace}.ledgers WHERE feature_view = ?"
-_READ, _READ_SERIAL = Statement(_SELECT), Statement(_SELECT, serial=True)
-_VIEWS = Statement("SELECT DISTINCT feature_view FROM {keyspace}.ledgers")
-_INSERT = Statement(
+_SELECT_LEDGER_CQL = "SELECT number, ledger FROM {keyspace}.ledgers WHERE feature_view = ?"
+_READ_LEDGER, _READ_LEDGER_SERIAL = (
+    Statement(_SELECT_LEDGER_CQL),
+    Statement(_SELECT_LEDGER_CQL, serial=True),
+)
+_LIST_VIEWS = Statement("SELECT DISTINCT feature_view FROM {keyspace}.ledgers")
+_INSERT_LEDGER = Statement(
     "INSERT INTO {keyspace}.ledgers (feature_view, number, ledger) VALUES (?, ?, ?) IF NOT EXISTS",
     idempotent=False,
 )
-_REPLACE = Statement(
+_REPLACE_LEDGER = Statement(
     "UPDATE {keyspace}.ledgers SET number = ?, ledger = ? WHERE feature_view = ? IF number = ?",
     idempotent=False,
 )
@@ -33,7 +36,7 @@ _REPLACE = Statement(
 class CachedLedger:
     """A ledger with its revision number (0 if it is not stored) and read time (UTC µs)."""
 
-    ledger: Ledger
+    ledger: ViewLedger
     number: int
     at: int
 
@@ -44,7 +47,7 @@ class Ledgers:
     def __init__(self, database: Database, clock: Clock, life_us: int) -> None:
         self._database = database
         self._clock = clock
-        self._refresh = EarlyRefresh(life_us)
+        self._early_refresh = EarlyRefresh(life_us)
         self._cache: dict[str, CachedLedger] = {}
         self._lock = threading.Lock()
 
@@ -52,20 +55,20 @@ class Ledgers:
         """Returns cached ledgers by view, refreshing any that are stale."""
         names, now = list(dict.fromkeys(views)), self._clock.now()
         # Threads do not wait for each other's reads, because their deadlines would add up.
-        stale_views = [view for view in names if self._is_due(view, now)]
+        stale_views = [view for view in names if self._needs_refresh(view, now)]
         if stale_views:
             self._fetch(stale_views)
         return {view: self._cache[view] for view in names}
 
-    def now(self, view: str) -> Ledger:
+    def now(self, view: str) -> ViewLedger:
         """Reads a view's ledger from Cassandra, bypassing the cache."""
         return self._fetch([view])[0].ledger
 
     def views(self) -> list[str]:
         """Returns the names of all views that have a ledger."""
-        return [view for (view,) in self._database.rows(_VIEWS, ())]
+        return [view for (view,) in self._database.rows(_LIST_VIEWS, ())]
 
-    def change(self, view: str, change: Callable[[Ledger], Ledger]) -> None:
+    def change(self, view: str, change: Callable[[ViewLedger], ViewLedger]) -> None:
         """Replaces a ledger with the result of ``change``, which may be called several times.
 
         A change may have been applied even though the response was lost, so every attempt starts
@@ -106,7 +109,7 @@ class Ledgers:
     def _read_committed(self, view: str) -> tuple[str, CachedLedger]:
         """Returns (data center, ledger) for the newest committed revision."""
         names, now = self._database.data_centres.write_order(), self._clock.now()
-        results = self._database.each(names, _READ_SERIAL, [(view,)])
+        results = self._database.each(names, _READ_LEDGER_SERIAL, [(view,)])
         ledgers = {name: _parse_ledger(view, rows, now) for name, (rows,) in results.items()}
         newest_data_center = max(ledgers, key=lambda name: ledgers[name].number)
         self._update_cache(view, ledgers[newest_data_center])
@@ -122,9 +125,11 @@ class Ledgers:
             ALL_DATA_CENTERS if is_home and self._database.can_write_everywhere() else data_center
         )
         if revision:
-            (rows,) = self._database.at(target, _REPLACE, [(revision + 1, raw, view, revision)])
+            (rows,) = self._database.at(
+                target, _REPLACE_LEDGER, [(revision + 1, raw, view, revision)]
+            )
         else:
-            (rows,) = self._database.at(target, _INSERT, [(view, 1, raw)])
+            (rows,) = self._database.at(target, _INSERT_LEDGER, [(view, 1, raw)])
         return bool(rows[0][0])
 
     def _fetch(self, views: list[str]) -> list[CachedLedger]:
@@ -135,9 +140,9 @@ class Ledgers:
         now, names = self._clock.now(), self._database.data_centres.read_order()
         values = [(view,) for view in views]
         if all(view in self._cache for view in views):
-            results = [self._database.execute_many(_READ, values)]
+            results = [self._database.execute_many(_READ_LEDGER, values)]
         else:
-            results = list(self._database.each(names, _READ, values).values())
+            results = list(self._database.each(names, _READ_LEDGER, values).values())
         for result in results:
             for view, rows in zip(views, result, strict=True):
                 self._update_cache(view, _parse_ledger(view, rows, now))
@@ -151,11 +156,13 @@ class Ledgers:
                 self._cache[view] = cached_ledger = snapshot
             return cached_ledger
 
-    def _is_due(self, view: str, now: int) -> bool:
+    def _needs_refresh(self, view: str, now: int) -> bool:
         snapshot = self._cache.get(view)
-        return snapshot is None or self._refresh.is_due(view, snapshot.at, now)
+        return snapshot is None or self._early_refresh.is_due(view, snapshot.at, now)
 
 
 def _parse_ledger(view: str, rows: list[Row], read_at: int) -> CachedLedger:
     revision, raw = rows[0] if rows else (0, None)
-    return CachedLedger(Ledger() if raw is None else unpack_ledger(view, raw), revision, read_at)
+    return CachedLedger(
+        ViewLedger() if raw is None else unpack_ledger(view, raw), revision, read_at
+    )

@@ -17,21 +17,21 @@ from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.sealing import seal_cell
 from tondo.features.online.store import Cell, Head, batch_cells
 
-_BUCKETS = 64
+_MANIFEST_BUCKETS = 64
 _CHUNK_CELLS, _CHUNK_BYTES = 512, 1 << 20
 _MAX_TRACKED_ENTITIES = 200_000
 
 _WHERE_CELL = "WHERE entity = ? AND feature_view = ? AND version = ? AND part = ?"
-_WRITE = Statement(
+_WRITE_CELL = Statement(
     "INSERT INTO {keyspace}.cells (entity, feature_view, version, part, cell) "
     "VALUES (?, ?, ?, ?, ?) USING TIMESTAMP ?"
 )
-_READ = Statement(
+_READ_CELLS = Statement(
     "SELECT part, cell FROM {keyspace}.cells "
     "WHERE entity = ? AND (feature_view, version, part) IN ?"
 )
-_EXISTS = Statement(f"SELECT part FROM {{keyspace}}.cells {_WHERE_CELL}")
-_REMOVE = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_WHERE_CELL}")
+_CELL_EXISTS = Statement(f"SELECT part FROM {{keyspace}}.cells {_WHERE_CELL}")
+_DELETE_CELL = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_WHERE_CELL}")
 _READ_WRITE_TIME = Statement(f"SELECT WRITETIME(cell) FROM {{keyspace}}.cells {_WHERE_CELL}")
 _WRITE_MANIFEST = Statement(
     "INSERT INTO {keyspace}.manifests (part, bucket, chunk, entities) VALUES (?, ?, ?, ?)"
@@ -62,7 +62,7 @@ class PartStore:
         self._manifest_cache: set[tuple[str, bytes]] = set()
         self.backlog = Backlog(database.data_centres.all)
 
-    def fill_tail(
+    def write_tail(
         self, view: str, tail: VersionPart, cells: Iterable[Cell]
     ) -> tuple[int, frozenset[str]]:
         """Writes a tail. Returns the cell count and the data centers with a complete copy.
@@ -79,7 +79,7 @@ class PartStore:
             sealed_cells = {key: seal_cell(key, cell) for key, cell in chunk.items()}
             cells_by_entity = {partition_key(key): cell for key, cell in sealed_cells.items()}
             self._add_to_manifest(tail.name, list(cells_by_entity))
-            acked_by &= self._put(view, tail, cells_by_entity, tail.since + index)
+            acked_by &= self._write_cells(view, tail, cells_by_entity, tail.since + index)
         return count, _require_complete_copy(acked_by)
 
     def fill_head(
@@ -99,7 +99,7 @@ class PartStore:
         acked_by = frozenset(self._database.data_centres.all)
         for chunk in batch_cells(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
             self._add_new_to_manifest(head.name, list(chunk))
-            acked_by &= self._put(view, head, chunk, timestamp)
+            acked_by &= self._write_cells(view, head, chunk, timestamp)
         return all_cells, _require_complete_copy(acked_by)
 
     def read(
@@ -107,7 +107,7 @@ class PartStore:
     ) -> dict[tuple[bytes, str], bytes]:
         """Returns the stored cells by (key, part name), using one query per entity."""
         queries = [(partition_key(key), list(parts)) for key, parts in places.items()]
-        results = self._database.at(data_centre, _READ, queries)
+        results = self._database.at(data_centre, _READ_CELLS, queries)
         return {
             (key, part): cell
             for key, rows in zip(places, results, strict=True)
@@ -116,10 +116,10 @@ class PartStore:
 
     def remove(self, view: str, part: VersionPart, timestamp: int) -> None:
         """Deletes a part's cells and then its manifest. Safe to retry if interrupted."""
-        for bucket in range(_BUCKETS):
+        for bucket in range(_MANIFEST_BUCKETS):
             for (entities,) in self._database.rows(_READ_MANIFEST, (part.name, bucket)):
                 rows = [(timestamp, entity, view, part.number, part.name) for entity in entities]
-                self._database.write(_REMOVE, rows)
+                self._database.write(_DELETE_CELL, rows)
             self._database.write(_DELETE_MANIFEST, [(part.name, bucket)])
 
     def erase(self, view: str, part: VersionPart, keys: Collection[bytes]) -> int:
@@ -137,8 +137,8 @@ class PartStore:
                 if rows:
                     write_times[row] = max(rows[0][0], write_times.get(row, 0))
         cells = [(timestamp, *row) for row, timestamp in write_times.items()]
-        self._database.write_everywhere(_REMOVE, cells)
-        for bucket in range(_BUCKETS):
+        self._database.write_everywhere(_DELETE_CELL, cells)
+        for bucket in range(_MANIFEST_BUCKETS):
             for chunk_id, manifest in self._database.rows(
                 _READ_MANIFEST_CHUNKS, (part.name, bucket)
             ):
@@ -152,22 +152,24 @@ class PartStore:
                         _WRITE_MANIFEST, [(part.name, bucket, chunk_id, remaining_entities)]
                     )
         self._manifest_cache -= {(part.name, entity) for entity in entities}
-        self.backlog.forget(part.name, entities)
+        self.backlog.discard_entities(part.name, entities)
         return len(cells)
 
-    def _put(
+    def _write_cells(
         self, view: str, part: VersionPart, cells_by_entity: Mapping[bytes, bytes], timestamp: int
     ) -> frozenset[str]:
         rows = [
             (entity, view, part.number, part.name, cell, timestamp)
             for entity, cell in cells_by_entity.items()
         ]
-        return self._database.write(_WRITE, rows)
+        return self._database.write(_WRITE_CELL, rows)
 
     def _add_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Appends entities to a part's manifest."""
         chunk_id = uuid.uuid4()
-        self._database.write(_WRITE_MANIFEST, [(name, chunk_id.int % _BUCKETS, chunk_id, entities)])
+        self._database.write(
+            _WRITE_MANIFEST, [(name, chunk_id.int % _MANIFEST_BUCKETS, chunk_id, entities)]
+        )
 
     def _add_new_to_manifest(self, name: str, entities: list[bytes]) -> None:
         """Appends entities to a part's manifest, skipping any this process added recently."""
@@ -181,7 +183,7 @@ class PartStore:
     def _count_existing(self, view: str, tail: VersionPart, keys: list[bytes]) -> int:
         """Counts the keys that are already in the tail."""
         rows = [(partition_key(key), view, tail.number, tail.name) for key in keys]
-        return sum(bool(key_rows) for key_rows in self._database.execute_many(_EXISTS, rows))
+        return sum(bool(key_rows) for key_rows in self._database.execute_many(_CELL_EXISTS, rows))
 
 
 def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
@@ -203,12 +205,12 @@ class Backlog:
     """
 
     def __init__(self, data_centers: Collection[str]) -> None:
-        self._all = tuple(data_centers)
-        self._pending: dict[str, dict[bytes, bytes]] = {}
+        self._data_centers = tuple(data_centers)
+        self._pending_cells: dict[str, dict[bytes, bytes]] = {}
 
     def with_pending(self, part: str, cells: dict[bytes, bytes]) -> dict[bytes, bytes]:
         """Returns ``cells`` merged with the unacknowledged cells of earlier flushes."""
-        pending_cells = self._pending.get(part)
+        pending_cells = self._pending_cells.get(part)
         return cells if pending_cells is None else {**pending_cells, **cells}
 
     def after(
@@ -219,24 +221,24 @@ class Backlog:
         acked_by: Collection[str],
     ) -> LaggingDataCenters:
         """Records a flush's acknowledgments and returns the data centers that still lag."""
-        if len(acked_by) == len(self._all) and not previous_position.behind:
-            self._pending.pop(part, None)
+        if len(acked_by) == len(self._data_centers) and not previous_position.behind:
+            self._pending_cells.pop(part, None)
             return ()
-        has_full_backlog = not previous_position.behind or part in self._pending
+        has_full_backlog = not previous_position.behind or part in self._pending_cells
         previous_head = None if previous_position.again < 0 else previous_position.head
         lagging_data_centers = dict(previous_position.behind)
-        for name in self._all:
+        for name in self._data_centers:
             if name not in acked_by:
                 lagging_data_centers.setdefault(name, previous_head)
             elif has_full_backlog:
                 lagging_data_centers.pop(name, None)
         if lagging_data_centers and has_full_backlog and len(cells) <= _MAX_BACKLOG_CELLS:
-            self._pending[part] = dict(cells)
+            self._pending_cells[part] = dict(cells)
         else:
-            self._pending.pop(part, None)
+            self._pending_cells.pop(part, None)
         return tuple(sorted(lagging_data_centers.items()))
 
-    def forget(self, part: str, entities: Collection[bytes]) -> None:
+    def discard_entities(self, part: str, entities: Collection[bytes]) -> None:
         """Drops the pending cells of erased entities."""
         for entity in entities:
-            self._pending.get(part, {}).pop(entity, None)
+            self._pending_cells.get(part, {}).pop(entity, None)

@@ -12,15 +12,15 @@ from collections.abc import Sequence
 
 from tondo.features.online.cassandra.cells import StoredPosition, pack_position, unpack_position
 from tondo.features.online.cassandra.connection import Database, Statement
-from tondo.features.online.cassandra.turns import EarlyRefresh
+from tondo.features.online.cassandra.early_refresh import EarlyRefresh
 from tondo.features.online.store import Head
 from tondo.features.system.clock import Clock
 
-_READ = Statement("SELECT position FROM {keyspace}.positions WHERE part = ?")
-_WRITE = Statement(
+_READ_POSITION = Statement("SELECT position FROM {keyspace}.positions WHERE part = ?")
+_WRITE_POSITION = Statement(
     "INSERT INTO {keyspace}.positions (part, position) VALUES (?, ?) USING TIMESTAMP ?"
 )
-_REMOVE = Statement("DELETE FROM {keyspace}.positions USING TIMESTAMP ? WHERE part = ?")
+_DELETE_POSITION = Statement("DELETE FROM {keyspace}.positions USING TIMESTAMP ? WHERE part = ?")
 
 _DELETE_TIMESTAMP = (1 << 63) - 1  # names of parts are never reused, so nothing is written after it
 _MAX_CACHE_SIZE = 10_000
@@ -33,14 +33,14 @@ class Positions:
     def __init__(self, database: Database, clock: Clock, ttl_us: int) -> None:
         self._database = database
         self._clock = clock
-        self._refresh = EarlyRefresh(ttl_us)
+        self._early_refresh = EarlyRefresh(ttl_us)
         self._cache: dict[str, tuple[int, StoredPosition]] = {}
         self._lock = threading.Lock()
 
     def seen(self, view: str, parts: Sequence[str]) -> list[StoredPosition]:
         """Returns the cached positions of a view's heads, refreshing any that are stale."""
         now = self._clock.now()
-        stale_parts = [part for part in parts if self._is_due(part, now)]
+        stale_parts = [part for part in parts if self._needs_refresh(part, now)]
         # On first use, query every data center: one that just recovered may be behind.
         data_centers = (
             ()
@@ -63,12 +63,12 @@ class Positions:
 
     def write(self, part: str, position: StoredPosition) -> None:
         """Writes a head's position. Has no effect if a later position is already stored."""
-        self._database.write(_WRITE, [(part, pack_position(position), position.timestamp)])
+        self._database.write(_WRITE_POSITION, [(part, pack_position(position), position.timestamp)])
         self._update_cache(part, position, self._clock.now())
 
     def remove(self, part: str) -> None:
         """Removes a head's position permanently."""
-        self._database.write(_REMOVE, [(_DELETE_TIMESTAMP, part)])
+        self._database.write(_DELETE_POSITION, [(_DELETE_TIMESTAMP, part)])
         self._cache.pop(part, None)
 
     def _fetch(
@@ -80,9 +80,9 @@ class Positions:
             self._cache.clear()
         values = [(part,) for part in parts]
         if names:
-            results = list(self._database.each(names, _READ, values).values())
+            results = list(self._database.each(names, _READ_POSITION, values).values())
         else:
-            results = [self._database.execute_many(_READ, values)]
+            results = [self._database.execute_many(_READ_POSITION, values)]
         latest_positions: dict[str, StoredPosition] = {}
         for result in results:
             for part, rows in zip(parts, result, strict=True):
@@ -98,6 +98,6 @@ class Positions:
             self._cache[part] = now, position
             return position
 
-    def _is_due(self, part: str, now: int) -> bool:
+    def _needs_refresh(self, part: str, now: int) -> bool:
         entry = self._cache.get(part)
-        return entry is None or self._refresh.is_due(part, entry[0], now)
+        return entry is None or self._early_refresh.is_due(part, entry[0], now)

@@ -12,7 +12,7 @@ from tondo.features.errors import BadInput, Unavailable
 
 _TIMEOUT_S = 60.0
 
-TABLES = (
+CREATE_TABLE_STATEMENTS = (
     # Each entity is one partition. A part is a whole tail or a head.
     """CREATE TABLE IF NOT EXISTS {keyspace}.cells (
         entity blob, feature_view text, version bigint, part text, cell blob,
@@ -28,7 +28,7 @@ TABLES = (
         part text, bucket int, chunk uuid, entities list<blob>,
         PRIMARY KEY ((part, bucket), chunk))""",
 )
-_STRATEGY = "NetworkTopologyStrategy"
+_REPLICATION_STRATEGY = "NetworkTopologyStrategy"
 _TABLE_NAMES = ("cells", "ledgers", "positions", "manifests")
 SCHEMA_MISMATCH_HINT = (
     "A newly started node needs a moment to receive the schema. If the error persists, run "
@@ -70,7 +70,7 @@ def create_schema(
             keyspace, metadata.replication_strategy, data_centers, replication_factor
         )
     if metadata is None or not metadata.tables.keys() >= set(_TABLE_NAMES):
-        for table in TABLES:
+        for table in CREATE_TABLE_STATEMENTS:
             session.execute(table.format(keyspace=keyspace), timeout=_TIMEOUT_S)
 
 
@@ -93,7 +93,7 @@ def _replication_cql(replica_counts: Mapping[str, int]) -> str:
         name.replace("'", "''"): count for name, count in replica_counts.items()
     }
     factors = "".join(f", '{name}': {count:d}" for name, count in counts_by_escaped_name.items())
-    return f"{{'class': '{_STRATEGY}'{factors}}}"
+    return f"{{'class': '{_REPLICATION_STRATEGY}'{factors}}}"
 
 
 def _check_replication(

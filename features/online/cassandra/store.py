@@ -21,7 +21,7 @@ from tondo.features.online.cassandra.cells import (
     unpack_head_cell,
 )
 from tondo.features.online.cassandra.connection import Database, first_success
-from tondo.features.online.cassandra.ledger import Ledger, VersionPart
+from tondo.features.online.cassandra.ledger import VersionPart, ViewLedger
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.parts import PartKey, PartStore
 from tondo.features.online.cassandra.positions import Positions
@@ -30,13 +30,13 @@ from tondo.features.online.sealing import unseal_cell
 from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
 from tondo.features.system.clock import Clock
 
-GRACE_S = 600.0
+GRACE_PERIOD_S = 600.0
 """How long dropped versions can still be read, in seconds."""
 
 CACHE_TTL_S = 1.0
 """How long versions and positions are cached, in seconds."""
 
-_SECOND = 1_000_000
+_US_PER_SECOND = 1_000_000
 _MAX_TIME = (1 << 63) - 1
 _MAX_ATTEMPTS = 3
 
@@ -54,13 +54,13 @@ class CassandraStore(OnlineStore):
         database: Database,
         *,
         clock: Clock,
-        grace_s: float = GRACE_S,
+        grace_s: float = GRACE_PERIOD_S,
         life_s: float = CACHE_TTL_S,
     ) -> None:
         self._database = database
         self._clock = clock
-        self._grace_us = int(grace_s * _SECOND)
-        ttl_us = int(life_s * _SECOND)
+        self._grace_us = int(grace_s * _US_PER_SECOND)
+        ttl_us = int(life_s * _US_PER_SECOND)
         self._ledgers = Ledgers(database, clock, ttl_us)
         self._positions = Positions(database, clock, ttl_us)
         self._parts = PartStore(database)
@@ -75,7 +75,7 @@ class CassandraStore(OnlineStore):
         tail = VersionPart(version.number, new_tail_name(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
-            count, acked_by = self._parts.fill_tail(view, tail, cells)
+            count, acked_by = self._parts.write_tail(view, tail, cells)
             incomplete_data_centers = set(self._database.data_centres.all) - acked_by
             ledgers.change(
                 view,
@@ -89,7 +89,7 @@ class CassandraStore(OnlineStore):
                     view, lambda ledger: ledger.with_failed_tail(tail, self._clock.now())
                 )
             raise
-        self._sweep(view)
+        self._collect_garbage(view)
         return count
 
     def write_head(
@@ -128,7 +128,7 @@ class CassandraStore(OnlineStore):
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         for _ in range(_MAX_ATTEMPTS):
             started_at = self._clock.now()
-            results = self._answered(entities, at)
+            results = self._read_with_failover(entities, at)
             # A process that was suspended may have read a version while it was being removed.
             if not self._grace_us or self._clock.now() - started_at < self._grace_us // 2:
                 return results
@@ -147,13 +147,13 @@ class CassandraStore(OnlineStore):
         This includes dropped versions, and tails that are being written or were never finished.
         """
         keys_to_erase, ledger = set(keys), self._ledgers.now(view)
-        live_parts = {part.name for part in Ledger(ledger.entries).parts()}
+        live_parts = {part.name for part in ViewLedger(ledger.entries).parts()}
         removed_counts = {
             part.name: self._parts.erase(view, part, keys_to_erase) for part in ledger.parts()
         }
         return sum(count for name, count in removed_counts.items() if name in live_parts)
 
-    def missed(self) -> dict[str, tuple[str, ...]]:
+    def incomplete_views(self) -> dict[str, tuple[str, ...]]:
         """Returns the views that are incomplete in each data center."""
         views_by_data_center: dict[str, list[str]] = {
             name: [] for name in self._database.data_centres.all
@@ -164,8 +164,8 @@ class CassandraStore(OnlineStore):
                 try:
                     entry = _entry_at(ledger, _MAX_TIME, name, strict=True)
                     if entry is not None:
-                        self._moment(entry, name, strict=True)
-                except Lacking:
+                        self._head_positions(entry, name, strict=True)
+                except IncompleteCopy:
                     views.append(view)
         return {name: tuple(views) for name, views in views_by_data_center.items()}
 
@@ -190,9 +190,11 @@ class CassandraStore(OnlineStore):
                 catalog.without_version(ledger.entries, version), self._clock.now()
             ),
         )
-        self._sweep(version.view)
+        self._collect_garbage(version.view)
 
-    def _answered(self, entities: Sequence[EntityKey], query_time: int) -> list[EntityCells]:
+    def _read_with_failover(
+        self, entities: Sequence[EntityKey], query_time: int
+    ) -> list[EntityCells]:
         """Reads entities from the first data center that has complete data.
 
         Falls back to the first data center that responds.
@@ -201,21 +203,24 @@ class CassandraStore(OnlineStore):
         lagging_data_centers: list[str] = []
         for name in names[:-1]:
             try:
-                return self._read(name, entities, query_time, strict=True)
-            except Lacking:
+                return self._read_from_data_center(name, entities, query_time, strict=True)
+            except IncompleteCopy:
                 lagging_data_centers.append(name)
             except Unavailable:
                 continue
         try:
-            return self._read(names[-1], entities, query_time, strict=bool(lagging_data_centers))
+            return self._read_from_data_center(
+                names[-1], entities, query_time, strict=bool(lagging_data_centers)
+            )
         except Unavailable:
             if not lagging_data_centers:
                 raise
         return first_success(
-            lagging_data_centers, lambda name: self._read(name, entities, query_time, strict=False)
+            lagging_data_centers,
+            lambda name: self._read_from_data_center(name, entities, query_time, strict=False),
         )
 
-    def _read(
+    def _read_from_data_center(
         self, name: str, entities: Sequence[EntityKey], query_time: int, strict: bool
     ) -> list[EntityCells]:
         """Reads from one data center. In ``strict`` mode, fails if its data is incomplete."""
@@ -225,7 +230,9 @@ class CassandraStore(OnlineStore):
             for view, snapshot in ledgers.items()
         }
         positions = {
-            view: self._moment(entry, name, strict) for view, entry in entries.items() if entry
+            view: self._head_positions(entry, name, strict)
+            for view, entry in entries.items()
+            if entry
         }
         parts_by_key: dict[bytes, list[PartKey]] = {}
         for view, key in dict.fromkeys(entities):
@@ -236,16 +243,16 @@ class CassandraStore(OnlineStore):
         return [
             EntityCells()
             if (entry := entries[view]) is None
-            else _entity_cells(entry, key, cells, positions[view])
+            else _decode_entity_cells(entry, key, cells, positions[view])
             for view, key in entities
         ]
 
-    def _moment(self, entry: VersionEntry, data_center: str, strict: bool) -> list[Head]:
+    def _head_positions(self, entry: VersionEntry, data_center: str, strict: bool) -> list[Head]:
         """Returns a lower bound on each partition's head position in a data center."""
         names = [name for name in entry.heads if name is not None]
         positions = dict(zip(names, self._positions.seen(entry.version.view, names), strict=True))
         if strict and any(data_center in dict(position.behind) for position in positions.values()):
-            raise Lacking(data_center, entry.version.view)
+            raise IncompleteCopy(data_center, entry.version.view)
         initial_position = Head(0, None, entry.version.cut)
         return [
             initial_position
@@ -256,15 +263,15 @@ class CassandraStore(OnlineStore):
 
     def _head(self, version: Version, partition: int, offset: int) -> str:
         """Returns the name of a partition's head, creating it at ``offset`` if necessary."""
-        existing_name = catalog.entry_of(self._ledgers.now(version.view).entries, version).heads[
+        existing_name = catalog.get_entry(self._ledgers.now(version.view).entries, version).heads[
             partition
         ]
         if existing_name is not None:
             return existing_name
         name = new_head_name(partition, offset, self._clock.now())
 
-        def with_new_head(ledger: Ledger) -> Ledger:
-            if catalog.entry_of(ledger.entries, version).heads[partition] is not None:
+        def with_new_head(ledger: ViewLedger) -> ViewLedger:
+            if catalog.get_entry(ledger.entries, version).heads[partition] is not None:
                 return ledger
             entries = catalog.with_head(ledger.entries, version, partition, name)
             return ledger.with_entries(entries, self._clock.now())
@@ -272,7 +279,7 @@ class CassandraStore(OnlineStore):
         self._ledgers.change(version.view, with_new_head)
         return self._head(version, partition, offset)
 
-    def _sweep(self, view: str) -> None:
+    def _collect_garbage(self, view: str) -> None:
         """Deletes garbage older than the grace period. Failures are retried on the next write."""
         now = self._clock.now()
         cutoff = now - self._grace_us
@@ -286,7 +293,7 @@ class CassandraStore(OnlineStore):
                 self._ledgers.change(view, lambda ledger: ledger.without_garbage(expired_parts))
 
 
-class Lacking(Unavailable):
+class IncompleteCopy(Unavailable):
     """Raised when a data center is reachable but its copy of a view is incomplete."""
 
     def __init__(self, data_center: str, view: str) -> None:
@@ -297,7 +304,7 @@ class Lacking(Unavailable):
 
 
 def _entry_at(
-    ledger: Ledger, query_time: int, data_center: str, strict: bool
+    ledger: ViewLedger, query_time: int, data_center: str, strict: bool
 ) -> VersionEntry | None:
     """Returns the version entry to serve at query time ``query_time``.
 
@@ -310,17 +317,17 @@ def _entry_at(
     available_versions = [entry.version for entry in entries]
     if version not in available_versions:
         if strict or not available_versions:
-            raise Lacking(data_center, version.view)
+            raise IncompleteCopy(data_center, version.view)
         version = catalog.version_at(available_versions, query_time) or version
-    return catalog.entry_of(entries, version)
+    return catalog.get_entry(entries, version)
 
 
 def _part_keys(entry: VersionEntry) -> list[PartKey]:
     version = entry.version
-    return [(version.view, version.number, name) for name in catalog.piece_names(entry)]
+    return [(version.view, version.number, name) for name in catalog.part_names(entry)]
 
 
-def _entity_cells(
+def _decode_entity_cells(
     entry: VersionEntry,
     key: bytes,
     cells: Mapping[tuple[bytes, str], bytes],

@@ -9,11 +9,17 @@ from dataclasses import dataclass
 from typing import Any
 from zlib import crc32
 
-from tondo.features.online.sealing import RESIDUE, damage_error, pack_head, seal_cell, unpack_head
+from tondo.features.online.sealing import (
+    CRC32_RESIDUE,
+    damaged_data_error,
+    pack_head,
+    seal_cell,
+    unpack_head,
+)
 from tondo.features.online.store import EntityCells, Head, Version
 
-_KEY_BYTES = 511  # LMDB's limit
-_POSITION = bytes(_KEY_BYTES)  # the key of a head's position; no cell has it
+_MAX_KEY_BYTES = 511  # LMDB's limit
+_POSITION_KEY = bytes(_MAX_KEY_BYTES)  # the key of a head's position; no cell has it
 
 KeyLookup = Callable[[bytes], Any]
 """Looks up a stored key in one file, in one transaction; returns bytes or None."""
@@ -47,7 +53,7 @@ class VersionFiles:
     never: Head
     positions: tuple[Head, ...] = ()
 
-    def moment(self) -> ReadSnapshot:
+    def open_snapshot(self) -> ReadSnapshot:
         """Opens a snapshot of the version, which stays readable while it is referenced."""
         get_tail_cell = self.tail().get
         if not self.heads:
@@ -75,12 +81,12 @@ class VersionFiles:
 def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     """Looks up an entity's cells. Raises DamagedData if a cell is corrupt."""
     version, get_tail_cell, head_getters, positions = snapshot
-    lmdb_key = key if 0 < len(key) < _KEY_BYTES else stored_key(key)
+    lmdb_key = key if 0 < len(key) < _MAX_KEY_BYTES else to_lmdb_key(key)
     crc_seed = crc32(key)
     cell = get_tail_cell(lmdb_key)
     if cell is not None:
-        if crc32(cell, crc_seed) != RESIDUE:
-            raise damage_error(f"a cell of view {version.view}")
+        if crc32(cell, crc_seed) != CRC32_RESIDUE:
+            raise damaged_data_error(f"a cell of view {version.view}")
         cell = cell[:-4]
     if not head_getters:
         return EntityCells(version, cell)
@@ -88,25 +94,25 @@ def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:
     for get_head_cell in head_getters:
         raw = None if get_head_cell is None else get_head_cell(lmdb_key)
         if raw is not None:
-            if crc32(raw, crc_seed) != RESIDUE:
-                raise damage_error(f"a cell of view {version.view}")
+            if crc32(raw, crc_seed) != CRC32_RESIDUE:
+                raise damaged_data_error(f"a cell of view {version.view}")
             raw = raw[:-4]
         cells.append(raw)
     return EntityCells(version, cell, tuple(cells), positions)
 
 
-def stored_key(key: bytes) -> bytes:
+def to_lmdb_key(key: bytes) -> bytes:
     """Returns a valid LMDB key. Empty and long keys are hashed to a reserved length."""
-    if 0 < len(key) < _KEY_BYTES:
+    if 0 < len(key) < _MAX_KEY_BYTES:
         return key
-    return (hashlib.sha256(key).digest() * 16)[:_KEY_BYTES]
+    return (hashlib.sha256(key).digest() * 16)[:_MAX_KEY_BYTES]
 
 
 def read_position(txn: Any) -> Head:
     """Reads a head's position. Raises DamagedData if it is missing or corrupt."""
-    raw = txn.get(_POSITION)
-    if raw is None or crc32(raw, crc32(_POSITION)) != RESIDUE:
-        raise damage_error("a head's log position")
+    raw = txn.get(_POSITION_KEY)
+    if raw is None or crc32(raw, crc32(_POSITION_KEY)) != CRC32_RESIDUE:
+        raise damaged_data_error("a head's log position")
     return unpack_head(raw[:-4])
 
 
@@ -119,4 +125,4 @@ def write_to_head(environment: Any, rows: list[tuple[bytes, bytes]], head: Head)
             return
         for key, cell in rows:
             txn.put(key, cell)
-        txn.put(_POSITION, seal_cell(_POSITION, packed_position))
+        txn.put(_POSITION_KEY, seal_cell(_POSITION_KEY, packed_position))

@@ -16,11 +16,11 @@ from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.lmdb.files import open_environment
 from tondo.features.online.lmdb.store import LmdbStore
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
-from tondo.features.system.storage import Storage, folder_on_disk
+from tondo.features.system.storage import Storage, local_storage
 
-_CATALOG = "versions.lmdb"
+_CATALOG_FILE = "versions.lmdb"
 _log = logging.getLogger("tondo.features")
-Stamp = tuple[int, int]
+CatalogStamp = tuple[int, int]
 
 
 class CopiedStore(OnlineReads):
@@ -32,19 +32,17 @@ class CopiedStore(OnlineReads):
 
     def __init__(self, shared_storage: Path | Storage) -> None:
         self._shared = (
-            shared_storage
-            if isinstance(shared_storage, Storage)
-            else folder_on_disk(shared_storage)
+            shared_storage if isinstance(shared_storage, Storage) else local_storage(shared_storage)
         )
         self._copy: LmdbStore | None = None
-        self._stamp: Stamp | None = None
+        self._stamp: CatalogStamp | None = None
         self._refresh_lock = threading.Lock()
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        return self._current().versions(view)
+        return self._require_local_copy().versions(view)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
-        return self._current().read(entities, at)
+        return self._require_local_copy().read(entities, at)
 
     def refresh(self) -> bool:
         """Updates the local copy if the shared store has changed. Returns True if it did.
@@ -73,7 +71,7 @@ class CopiedStore(OnlineReads):
 
         threading.Thread(target=refresh_loop, name="tondo:copy", daemon=True).start()
 
-    def _current(self) -> LmdbStore:
+    def _require_local_copy(self) -> LmdbStore:
         if self._copy is None:
             raise Unavailable(
                 f"online store {self._shared.root} has not been copied to this node yet",
@@ -84,33 +82,33 @@ class CopiedStore(OnlineReads):
     def _copied(self) -> LmdbStore:
         with tempfile.TemporaryDirectory(prefix="tondo-outage-") as folder:
             # Download the catalog first, so that a concurrently deleted tail is detected.
-            for name in (_CATALOG, *filter(_is_tail, self._shared.sizes())):
+            for name in (_CATALOG_FILE, *filter(_is_tail, self._shared.object_sizes())):
                 self._shared.download(name, Path(folder) / name)
             store = LmdbStore(Path(folder))
             store.open_all()
             return store
 
-    def _read_stamp(self) -> Stamp | None:
+    def _read_stamp(self) -> CatalogStamp | None:
         files = {file.base_name: file for file in self._shared.found()}
-        catalog = files.get(_CATALOG)
+        catalog = files.get(_CATALOG_FILE)
         return None if catalog is None else (catalog.mtime_ns, catalog.size)
 
 
 def share(store: Path, storage: Storage) -> None:
     """Uploads a store's files to shared storage, from which ``CopiedStore`` downloads them."""
     local_sizes = {
-        name: size for name, size in folder_on_disk(store).sizes().items() if _is_tail(name)
+        name: size for name, size in local_storage(store).object_sizes().items() if _is_tail(name)
     }
-    remote_sizes = storage.sizes()
+    remote_sizes = storage.object_sizes()
     for name, size in local_sizes.items():
         if remote_sizes.get(name) != size:  # a killed upload leaves an empty file on Azure
             storage.upload(store / name, name)
-    catalog = open_environment(store / _CATALOG)
+    catalog = open_environment(store / _CATALOG_FILE)
     with tempfile.TemporaryDirectory(prefix="tondo-outage-") as folder:
-        catalog_copy = Path(folder) / _CATALOG
+        catalog_copy = Path(folder) / _CATALOG_FILE
         catalog.copy(str(catalog_copy))
-        storage.replace(_CATALOG, catalog_copy.read_bytes())
-    for name in remote_sizes.keys() - local_sizes.keys() - {_CATALOG}:
+        storage.replace(_CATALOG_FILE, catalog_copy.read_bytes())
+    for name in remote_sizes.keys() - local_sizes.keys() - {_CATALOG_FILE}:
         storage.remove(name)
 
 

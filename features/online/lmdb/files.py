@@ -17,16 +17,16 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import FeatureError, Unavailable
-from tondo.features.online.lmdb.cells import stored_key
-from tondo.features.online.sealing import damage_error, seal_cell
+from tondo.features.online.lmdb.cells import to_lmdb_key
+from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import Cell, batch_cells
 from tondo.features.system.files import sync_folder
 
 _TAIL_BYTES = 1 << 30  # doubled as often as necessary while a tail is built
-_PORTION_BYTES = 16 << 20
+_BATCH_BYTES = 16 << 20
 _SPARE_TXNS = 8  # read transactions that are kept for reuse: ten times faster than new ones
 
-_ALREADY_OPEN = "already open in this process"
+_ALREADY_OPEN_MESSAGE = "already open in this process"
 _OPEN_RETRIES, _OPEN_RETRY_DELAY_S = 100, 0.01
 
 _CORRUPTION_ERRORS = (
@@ -44,7 +44,7 @@ _OPEN_LOCK = threading.Lock()
 
 def build_tail(path: Path, cells: Iterable[Cell]) -> int:
     """Writes cells to a new tail file, syncs it to disk and returns the cell count."""
-    return _build(path, ((stored_key(key), seal_cell(key, cell)) for key, cell in cells))
+    return _build_file(path, ((to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells))
 
 
 def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes]) -> None:
@@ -53,12 +53,12 @@ def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes])
     LMDB's compacting copy is unsuitable because it copies whole pages, including deleted data.
     """
     with environment.begin(buffers=False) as txn:
-        _build(path, ((key, cell) for key, cell in txn.cursor() if key not in excluded_keys))
+        _build_file(path, ((key, cell) for key, cell in txn.cursor() if key not in excluded_keys))
 
 
-def _build(path: Path, rows: Iterable[tuple[bytes, bytes]]) -> int:
-    with _open(path, map_size=_TAIL_BYTES, lock=False, sync=False) as environment:
-        for batch in batch_cells(rows, _PORTION_BYTES):
+def _build_file(path: Path, rows: Iterable[tuple[bytes, bytes]]) -> int:
+    with _open_with_retry(path, map_size=_TAIL_BYTES, lock=False, sync=False) as environment:
+        for batch in batch_cells(rows, _BATCH_BYTES):
             # LMDB splits fewer pages if the keys are sorted.
             while not _try_write(environment, sorted(batch.items())):
                 environment.set_mapsize(2 * environment.info()["map_size"])
@@ -89,7 +89,7 @@ def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any
         if not (create or options.get("readonly") or new_environment.stat()["entries"]):
             # Valid files are never empty, so LMDB must have recreated a just-deleted file.
             new_environment.close()
-            remove(path)
+            remove_with_lock_file(path)
             raise _not_found_error(path)
         _ENVIRONMENTS[_inode_key(path)] = new_environment
         return new_environment
@@ -97,14 +97,14 @@ def open_environment(path: Path, *, create: bool = False, **options: Any) -> Any
 
 def _open_or_raise(path: Path, options: dict[str, Any]) -> Any:
     try:
-        return _open(path, max_spare_txns=_SPARE_TXNS, **options)
+        return _open_with_retry(path, max_spare_txns=_SPARE_TXNS, **options)
     except lmdb.Error as error:
         if error.code == errno.ENOENT:
             raise _not_found_error(path) from error
         raise
 
 
-def _open(path: Path, **options: Any) -> Any:
+def _open_with_retry(path: Path, **options: Any) -> Any:
     """Opens an LMDB file, retrying on spurious "already open" errors.
 
     The binding tracks open files by inode. A new file may reuse the inode of a file that another
@@ -114,7 +114,7 @@ def _open(path: Path, **options: Any) -> Any:
         try:
             return lmdb.open(str(path), subdir=False, mode=0o644, **options)
         except lmdb.Error as error:
-            if _ALREADY_OPEN not in str(error):
+            if _ALREADY_OPEN_MESSAGE not in str(error):
                 raise
         time.sleep(_OPEN_RETRY_DELAY_S)
     return lmdb.open(str(path), subdir=False, mode=0o644, **options)
@@ -144,14 +144,14 @@ def is_locked(path: Path) -> bool:
     return False
 
 
-def remove(path: Path) -> None:
+def remove_with_lock_file(path: Path) -> None:
     """Removes a file and its lock file, if they exist."""
     # Delete the lock file last, so that LMDB never pairs a new lock file with old data.
     path.unlink(missing_ok=True)
     path.with_name(f"{path.name}-lock").unlink(missing_ok=True)
 
 
-def checksum_of(path: Path) -> int:
+def file_checksum(path: Path) -> int:
     """Computes a file's CRC-32."""
     checksum = 0
     with path.open("rb") as file:
@@ -172,7 +172,7 @@ def translate_errors(subject: str) -> Iterator[None]:
 def translate_error(subject: str, error: Exception) -> FeatureError:
     """Maps an error to DamagedData for missing or corrupt data, and otherwise to Unavailable."""
     if isinstance(error, _CORRUPTION_ERRORS):
-        return damage_error(subject)
+        return damaged_data_error(subject)
     if isinstance(error, lmdb.MapFullError):
         return Unavailable(f"{subject} is full: {error}", "Materialize the view more often.")
     return Unavailable(

@@ -33,10 +33,10 @@ from tondo.features.online.lmdb.cells import (
     ReadSnapshot,
     VersionFiles,
     find_cells,
-    stored_key,
+    to_lmdb_key,
     write_to_head,
 )
-from tondo.features.online.sealing import damage_error, seal_cell
+from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -44,14 +44,14 @@ from tondo.features.online.store import (
     Head,
     OnlineStore,
     Version,
-    file_label,
+    view_file_prefix,
 )
 from tondo.features.system.files import sync_folder
 
-HEAD_BYTES = 16 << 30
+HEAD_MAP_SIZE = 16 << 30
 """The maximum size of a partition's head file, which grows on demand."""
 
-_CATALOG_BYTES = 1 << 30
+_CATALOG_MAP_SIZE = 1 << 30
 _MAX_READERS = 1024
 
 
@@ -86,12 +86,12 @@ class _CatalogState:
     entries: dict[bytes, Entries] = field(default_factory=dict)
     serving: dict[str, _OpenView] = field(default_factory=dict)
 
-    def of(self, view: str) -> Entries:
+    def entries_for(self, view: str) -> Entries:
         """Returns a view's version entries. Raises DamagedData if they are corrupt."""
-        key = stored_key(view.encode())
+        key = to_lmdb_key(view.encode())
         entries = self.entries.get(key)
         if entries is None and key in self.raw:
-            return catalog.decode(self.raw[key])
+            return catalog.decode_entries(self.raw[key])
         return entries or ()
 
 
@@ -102,7 +102,7 @@ class LmdbStore(OnlineStore):
     DamagedData for corrupt cells and Unavailable if the disk is full.
     """
 
-    def __init__(self, root: Path, *, head_bytes: int = HEAD_BYTES) -> None:
+    def __init__(self, root: Path, *, head_bytes: int = HEAD_MAP_SIZE) -> None:
         self._root = root
         self._head_bytes = head_bytes
         self._environments: dict[str, Any] = {}
@@ -113,7 +113,7 @@ class LmdbStore(OnlineStore):
             self._catalog = files.open_environment(
                 root / "versions.lmdb",
                 create=True,
-                map_size=_CATALOG_BYTES,
+                map_size=_CATALOG_MAP_SIZE,
                 max_readers=_MAX_READERS,
             )
             self._catalog.reader_check()
@@ -121,18 +121,20 @@ class LmdbStore(OnlineStore):
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         with (
             files.translate_errors(f"the tail of view {version.view}"),
-            self._new_file(version) as path,
+            self._create_tail_file(version) as path,
         ):
             count = files.build_tail(path, cells)
-            tail = _tail_file(path)
-            self._change(version.view, lambda entries: catalog.with_tail(entries, version, tail))
+            tail = _describe_tail_file(path)
+            self._update_entries(
+                version.view, lambda entries: catalog.with_tail(entries, version, tail)
+            )
             return count
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
         catalog.check_partition(version, partition)
-        rows = [(stored_key(key), seal_cell(key, cell)) for key, cell in cells]
+        rows = [(to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells]
         with files.translate_errors(f"the head of view {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
@@ -142,16 +144,16 @@ class LmdbStore(OnlineStore):
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with files.translate_errors(f"version {version.number} of view {version.view}"):
-            tail = catalog.entry_of(self._now().of(version.view), version).tail
+            tail = catalog.get_entry(self._current_state().entries_for(version.view), version).tail
             if tail is not None:
                 self._check_tail(tail)
-            self._change(
+            self._update_entries(
                 version.view, lambda entries: catalog.with_current_version(entries, version)
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
         with files.translate_errors(f"the version list of view {view}"):
-            return catalog.published_versions(self._now().of(view))
+            return catalog.published_versions(self._current_state().entries_for(view))
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         while True:
@@ -174,18 +176,18 @@ class LmdbStore(OnlineStore):
         """
         for view in self.views():
             with files.translate_errors(f"the version list of view {view}"):
-                state = self._now()
-                for version in catalog.published_versions(state.of(view)):
-                    tail = catalog.entry_of(state.of(view), version).tail
-                    open_view = state.serving.get(view) or self._serve(state, view)
+                state = self._current_state()
+                for version in catalog.published_versions(state.entries_for(view)):
+                    tail = catalog.get_entry(state.entries_for(view), version).tail
+                    open_view = state.serving.get(view) or self._open_view(state, view)
                     assert tail is not None, "a published version must have a tail"
                     assert open_view is not None, "a published version must be readable"
                     self._check_tail(tail)
                     open_view.at(version.cut)
 
     def _check_tail(self, tail: TailFile) -> None:
-        if files.checksum_of(self._root / tail.name) != tail.checksum:
-            raise damage_error(f"tail file {tail.name}")
+        if files.file_checksum(self._root / tail.name) != tail.checksum:
+            raise damaged_data_error(f"tail file {tail.name}")
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple: erasure rewrites the files and leaves no residual data."""
@@ -193,12 +195,14 @@ class LmdbStore(OnlineStore):
 
     def drop(self, version: Version) -> None:
         with files.translate_errors(f"version {version.number} of view {version.view}"):
-            self._change(version.view, lambda entries: catalog.without_version(entries, version))
-            self._now()
+            self._update_entries(
+                version.view, lambda entries: catalog.without_version(entries, version)
+            )
+            self._current_state()
 
     def views(self) -> tuple[str, ...]:
         with files.translate_errors("the online store's version lists"):
-            state = self._now()
+            state = self._current_state()
             return tuple(sorted({e.version.view for view in state.entries.values() for e in view}))
 
     def erase(self, view: str, keys: Collection[bytes]) -> int:
@@ -207,7 +211,7 @@ class LmdbStore(OnlineStore):
         Each affected file is rewritten without the entities. A single transaction on
         ``versions.lmdb`` then switches to the new files.
         """
-        stored_keys, removed_counts = frozenset(map(stored_key, keys)), list[int]()
+        stored_keys, removed_counts = frozenset(map(to_lmdb_key, keys)), list[int]()
 
         def erase_from_entry(entry: VersionEntry) -> VersionEntry:
             heads = tuple(
@@ -222,12 +226,12 @@ class LmdbStore(OnlineStore):
                 name = self._rewrite_without_keys(
                     self._open_tail(tail), tail.name, stored_keys, removed_counts
                 )
-                tail = tail if name == tail.name else _tail_file(self._root / name)
+                tail = tail if name == tail.name else _describe_tail_file(self._root / name)
             return replace(entry, tail=tail, heads=heads)
 
         with files.translate_errors(f"the version list of view {view}"):
-            self._change(view, lambda entries: tuple(map(erase_from_entry, entries)))
-            self._now()
+            self._update_entries(view, lambda entries: tuple(map(erase_from_entry, entries)))
+            self._current_state()
         return sum(removed_counts)
 
     def _rewrite_without_keys(
@@ -252,21 +256,21 @@ class LmdbStore(OnlineStore):
         for view, key in entities:
             snapshot = snapshots.get(view)
             if snapshot is None:
-                open_view = open_views.get(view) or self._serve(state, view)
+                open_view = open_views.get(view) or self._open_view(state, view)
                 if open_view is None:
                     results.append(EntityCells())
                     continue
-                snapshot = snapshots[view] = open_view.at(query_time).moment()
+                snapshot = snapshots[view] = open_view.at(query_time).open_snapshot()
             results.append(find_cells(snapshot, key))
         return results
 
-    def _serve(self, state: _CatalogState, view: str) -> _OpenView | None:
-        entries = state.of(view)
+    def _open_view(self, state: _CatalogState, view: str) -> _OpenView | None:
+        entries = state.entries_for(view)
         versions = catalog.published_versions(entries)
         if not versions:
             return None
         open_current, *previous_openers = [
-            functools.partial(self._open, catalog.entry_of(entries, version))
+            functools.partial(self._open_version, catalog.get_entry(entries, version))
             for version in versions[:2]
         ]
         open_view = _OpenView(
@@ -275,7 +279,7 @@ class LmdbStore(OnlineStore):
         state.serving[view] = open_view
         return open_view
 
-    def _open(self, entry: VersionEntry) -> VersionFiles:
+    def _open_version(self, entry: VersionEntry) -> VersionFiles:
         assert entry.tail is not None, "a published version must have a tail"
         txn_factories = [self._open_head(name).begin if name else None for name in entry.heads]
         return VersionFiles(
@@ -288,22 +292,22 @@ class LmdbStore(OnlineStore):
     def _open_tail(self, tail: TailFile) -> Any:
         path = self._root / tail.name
         if path.stat().st_size != tail.size:
-            raise damage_error(f"tail file {tail.name}")
-        return self._opened(tail.name, readonly=True, lock=False, map_size=tail.size)
+            raise damaged_data_error(f"tail file {tail.name}")
+        return self._get_environment(tail.name, readonly=True, lock=False, map_size=tail.size)
 
     def _open_head(self, name: str, create: bool = False) -> Any:
-        return self._opened(
+        return self._get_environment(
             name, create=create, map_size=self._head_bytes, max_readers=_MAX_READERS
         )
 
-    def _opened(self, name: str, *, create: bool = False, **options: Any) -> Any:
+    def _get_environment(self, name: str, *, create: bool = False, **options: Any) -> Any:
         with self._lock:
             if name not in self._environments:
                 path = self._root / name
                 self._environments[name] = files.open_environment(path, create=create, **options)
             return self._environments[name]
 
-    def _now(self) -> _CatalogState:
+    def _current_state(self) -> _CatalogState:
         state = self._state
         return state if self._catalog.begin().id() == state.number else self._refresh()
 
@@ -322,10 +326,12 @@ class LmdbStore(OnlineStore):
             open_views = {
                 view: open_view
                 for view, open_view in list(old_state.serving.items())
-                if old_state.raw.get(key := stored_key(view.encode())) == raw_entries.get(key)
+                if old_state.raw.get(key := to_lmdb_key(view.encode())) == raw_entries.get(key)
             }
             self._state = _CatalogState(txn.id(), raw_entries, entries, open_views)
-            referenced_files = catalog.files(entry for view in entries.values() for entry in view)
+            referenced_files = catalog.referenced_files(
+                entry for view in entries.values() for entry in view
+            )
             for name in self._environments.keys() - referenced_files:
                 del self._environments[name]
             return self._state
@@ -333,33 +339,33 @@ class LmdbStore(OnlineStore):
     def _head(self, version: Version, partition: int) -> Any:
         """Opens a partition's head file, creating it if necessary."""
         while True:
-            state = self._now()
-            name = catalog.entry_of(state.of(version.view), version).heads[partition]
+            state = self._current_state()
+            name = catalog.get_entry(state.entries_for(version.view), version).heads[partition]
             if name is None:
-                return self._new_head(version, partition)
+                return self._create_head(version, partition)
             try:
                 return self._open_head(name)
             except FileNotFoundError:
-                if self._now() is state:
+                if self._current_state() is state:
                     raise
 
-    def _new_head(self, version: Version, partition: int) -> Any:
+    def _create_head(self, version: Version, partition: int) -> Any:
         def with_new_head(entries: Entries) -> Entries:
-            if catalog.entry_of(entries, version).heads[partition]:
+            if catalog.get_entry(entries, version).heads[partition]:
                 return entries
             name = _file_name(version, f"{partition}", "head")
             write_to_head(self._open_head(name, create=True), [], Head(0, None, version.cut))
             sync_folder(self._root)
             return catalog.with_head(entries, version, partition, name)
 
-        self._change(version.view, with_new_head)
+        self._update_entries(version.view, with_new_head)
         return self._head(version, partition)
 
     @contextlib.contextmanager
-    def _new_file(self, version: Version) -> Iterator[Path]:
+    def _create_tail_file(self, version: Version) -> Iterator[Path]:
         """Yields a new, locked tail file, which is deleted on exit unless it was committed."""
         with self._catalog.begin(write=True) as txn:
-            self._sweep(txn)
+            self._delete_orphaned_files(txn)
             path = self._root / _file_name(version, "tail")
             descriptor = os.open(path, os.O_CREAT | os.O_EXCL | os.O_RDWR, 0o644)
             fcntl.flock(descriptor, fcntl.LOCK_EX)
@@ -368,38 +374,40 @@ class LmdbStore(OnlineStore):
         finally:
             os.close(descriptor)
             with contextlib.suppress(lmdb.Error, OSError), self._catalog.begin(write=True) as txn:
-                self._sweep(txn)
+                self._delete_orphaned_files(txn)
 
-    def _change(self, view: str, transform: Callable[[Entries], Entries]) -> None:
+    def _update_entries(self, view: str, transform: Callable[[Entries], Entries]) -> None:
         """Replaces a view's versions, and removes the files that are no longer used."""
-        key = stored_key(view.encode())
+        key = to_lmdb_key(view.encode())
         with self._catalog.begin(write=True) as txn:
-            self._sweep(txn)
+            self._delete_orphaned_files(txn)
             raw = txn.get(key)
-            old_entries = catalog.decode(raw) if raw else ()
+            old_entries = catalog.decode_entries(raw) if raw else ()
             new_entries = transform(old_entries)
             if new_entries != old_entries:
-                txn.put(key, catalog.encode(new_entries))
+                txn.put(key, catalog.encode_entries(new_entries))
         with contextlib.suppress(OSError):  # the next write removes what is left
-            for name in catalog.files(old_entries) - catalog.files(new_entries):
-                files.remove(self._root / name)
+            for name in catalog.referenced_files(old_entries) - catalog.referenced_files(
+                new_entries
+            ):
+                files.remove_with_lock_file(self._root / name)
 
-    def _sweep(self, txn: Any) -> None:
+    def _delete_orphaned_files(self, txn: Any) -> None:
         """Deletes files orphaned by interrupted writes.
 
         The caller holds the catalog's write transaction, so the only unreferenced files still in
         use are tails being built, which are locked.
         """
         try:
-            referenced_files = catalog.files(
-                entry for _, raw in txn.cursor() for entry in catalog.decode(raw)
+            referenced_files = catalog.referenced_files(
+                entry for _, raw in txn.cursor() for entry in catalog.decode_entries(raw)
             )
         except DamagedData:
             return
         names = {name.removesuffix("-lock") for name in os.listdir(self._root)}
         for name in names - referenced_files:
             if name.endswith((".tail", ".head")) and not files.is_locked(self._root / name):
-                files.remove(self._root / name)
+                files.remove_with_lock_file(self._root / name)
 
 
 def _decode_entries(old_state: _CatalogState, key: bytes, raw: bytes) -> Entries | None:
@@ -407,16 +415,16 @@ def _decode_entries(old_state: _CatalogState, key: bytes, raw: bytes) -> Entries
     if old_state.raw.get(key) == raw:
         return old_state.entries.get(key)
     try:
-        return catalog.decode(raw)
+        return catalog.decode_entries(raw)
     except DamagedData:
         return None
 
 
-def _tail_file(path: Path) -> TailFile:
-    return TailFile(path.name, path.stat().st_size, files.checksum_of(path))
+def _describe_tail_file(path: Path) -> TailFile:
+    return TailFile(path.name, path.stat().st_size, files.file_checksum(path))
 
 
 def _file_name(version: Version, *parts: str) -> str:
-    label = file_label(version.view)
+    label = view_file_prefix(version.view)
     *middle_parts, extension = parts
     return ".".join([label, str(version.number), *middle_parts, secrets.token_hex(6), extension])

@@ -15,7 +15,7 @@ from tondo.features.online.redis.erasure import keys_with_prefix
 from tondo.features.online.tiers.cached import CacheItem, CacheTier
 from tondo.features.system.redis_server import is_in_cluster
 
-_MILLISECOND = 1_000
+_US_PER_MS = 1_000
 _BATCH_SIZE = 1_000
 
 
@@ -41,7 +41,7 @@ class RedisTier(CacheTier):
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         values: list[bytes | None] = [None] * len(names)
-        with self._answers():
+        with self._track_failures():
             for server, indexes in self._group_by_server(names):
                 keys = [self._prefix + names[index] for index in indexes]
                 for index, value in zip(indexes, self._read(server, keys), strict=True):
@@ -49,16 +49,16 @@ class RedisTier(CacheTier):
         return values
 
     def put(self, items: Sequence[CacheItem]) -> None:
-        with self._answers():
+        with self._track_failures():
             for server, indexes in self._group_by_server([name for name, _, _ in items]):
                 with server.pipeline(transaction=False) as pipe:
                     for name, raw, ttl_us in (items[index] for index in indexes):
-                        pipe.set(self._prefix + name, raw, px=max(ttl_us // _MILLISECOND, 1))
+                        pipe.set(self._prefix + name, raw, px=max(ttl_us // _US_PER_MS, 1))
                     pipe.execute()
 
     def clear(self) -> int:
         """Deletes all cached items and returns their count."""
-        with self._answers():
+        with self._track_failures():
             names = [
                 name
                 for server in self._servers()
@@ -75,7 +75,7 @@ class RedisTier(CacheTier):
 
     def may_evict(self) -> bool:
         """Whether the server uses an ``allkeys-*`` eviction policy, as a cache should."""
-        with self._answers():
+        with self._track_failures():
             memory_info: Any = self._client.info("memory")
             return str(memory_info["maxmemory_policy"]).startswith("allkeys")
 
@@ -89,7 +89,7 @@ class RedisTier(CacheTier):
 
     def _group_by_server(self, names: Sequence[bytes]) -> list[tuple[Any, Sequence[int]]]:
         """Groups cache keys by server, returning each server with its indexes into ``names``."""
-        self._find_servers()
+        self._refresh_cluster()
         if self._cluster is None:
             return [(self._client, range(len(names)))]
         indexes_by_node: dict[Any, list[int]] = defaultdict(list)
@@ -101,13 +101,13 @@ class RedisTier(CacheTier):
         ]
 
     def _servers(self) -> list[Any]:
-        self._find_servers()
+        self._refresh_cluster()
         if self._cluster is None:
             return [self._client]
         self._cluster.nodes_manager.initialize()  # no error would reveal a new primary
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
-    def _find_servers(self) -> None:
+    def _refresh_cluster(self) -> None:
         """Connects to the cluster, if there is one, and refreshes its slot map after errors."""
         connect = self._connect
         if connect is not None:
@@ -119,7 +119,7 @@ class RedisTier(CacheTier):
         self._has_failed = False
 
     @contextmanager
-    def _answers(self) -> Iterator[None]:
+    def _track_failures(self) -> Iterator[None]:
         try:
             with translate_errors("the shared cache"):
                 yield

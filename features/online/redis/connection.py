@@ -38,7 +38,7 @@ def connect(options: RedisOptions) -> redis.Redis:
     """
     retry = Retry(NoBackoff(), 1, supported_errors=(redis.ConnectionError,))
     try:
-        return redis.Redis.from_url(options.url, retry=retry, **_settings(options))
+        return redis.Redis.from_url(options.url, retry=retry, **_connection_kwargs(options))
     except ValueError as error:
         raise BadInput(
             f"invalid Redis URL: {error}", "Use a URL such as redis://HOST:6379/0."
@@ -47,10 +47,12 @@ def connect(options: RedisOptions) -> redis.Redis:
 
 def connect_cluster(options: RedisOptions) -> RedisCluster:
     """Connects to a Redis Cluster, discovering its nodes from one server. Retries are disabled."""
-    return RedisCluster.from_url(options.url, retry=Retry(NoBackoff(), 0), **_settings(options))
+    return RedisCluster.from_url(
+        options.url, retry=Retry(NoBackoff(), 0), **_connection_kwargs(options)
+    )
 
 
-def _settings(options: RedisOptions) -> dict[str, Any]:
+def _connection_kwargs(options: RedisOptions) -> dict[str, Any]:
     settings: dict[str, Any] = dict.fromkeys(
         ("socket_timeout", "socket_connect_timeout"), options.deadline_s
     )

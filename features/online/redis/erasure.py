@@ -12,28 +12,34 @@ from collections.abc import Collection
 
 import redis
 
-from tondo.features.online.catalog import Entries, TailFile, VersionEntry, encode, files
-from tondo.features.online.redis.scripts import CELL, DISCARD, ERASE
-from tondo.features.online.redis.versions import HEAD, TAIL, StoredVersions, Versions
-from tondo.features.system.redis_server import rewrite_files
+from tondo.features.online.catalog import (
+    Entries,
+    TailFile,
+    VersionEntry,
+    encode_entries,
+    referenced_files,
+)
+from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, DISCARD_SCRIPT, ERASE_SCRIPT
+from tondo.features.online.redis.versions import HEAD, TAIL, StoredVersions, VersionCatalog
+from tondo.features.system.redis_server import rewrite_persistence_files
 
 
-class Erasure:
+class CellEraser:
     """Erases entities from the tails and heads stored in Redis."""
 
-    def __init__(self, client: redis.Redis, versions: Versions) -> None:
+    def __init__(self, client: redis.Redis, versions: VersionCatalog) -> None:
         self._client = client
         self._versions = versions
-        self._mark = versions.piece_key("erasing")
-        self._erase_script = client.register_script(ERASE)
-        self._discard_script = client.register_script(DISCARD)
+        self._marker_key = versions.piece_key("erasing")
+        self._erase_script = client.register_script(ERASE_SCRIPT)
+        self._discard_script = client.register_script(DISCARD_SCRIPT)
 
     def plan(self, entries: Entries, keys: Collection[bytes]) -> tuple[Entries, int]:
         """Returns the view's post-erasure entries and the number of cells to delete."""
         if not keys:
             return entries, 0
-        fields = [CELL + key for key in keys]
-        names = sorted(files(entries))
+        fields = [CELL_FIELD_PREFIX + key for key in keys]
+        names = sorted(referenced_files(entries))
         with self._client.pipeline(transaction=True) as pipe:
             for name in names:
                 pipe.hmget(self._versions.piece_key(name), fields)
@@ -48,17 +54,17 @@ class Erasure:
         tails = [entry.tail for entry in after if entry.tail is not None]
         heads = [name for entry in after for name in entry.heads if name is not None]
         piece_names = [*(tail.name for tail in tails), *heads]
-        fields = [CELL + key for key in keys]
+        fields = [CELL_FIELD_PREFIX + key for key in keys]
         return bool(
             self._erase_script(
                 keys=[
                     self._versions.key(view),
-                    self._mark,
+                    self._marker_key,
                     *map(self._versions.piece_key, piece_names),
                 ],
                 args=[
                     known.raw or b"",
-                    encode(after),
+                    encode_entries(after),
                     len(tails),
                     *(t.size for t in tails),
                     *fields,
@@ -71,10 +77,10 @@ class Erasure:
         for kind in (TAIL, HEAD):
             prefix = self._versions.piece_key(f"{kind}:")
             for name in keys_with_prefix(self._client, prefix):
-                self._discard_script(keys=[prefix + name, self._mark])
-        if self._client.exists(self._mark):
-            rewrite_files(self._client)
-            self._client.delete(self._mark)
+                self._discard_script(keys=[prefix + name, self._marker_key])
+        if self._client.exists(self._marker_key):
+            rewrite_persistence_files(self._client)
+            self._client.delete(self._marker_key)
 
 
 def keys_with_prefix(client: redis.Redis, prefix: bytes) -> list[bytes]:

@@ -16,20 +16,33 @@ from collections.abc import Iterable, Mapping
 
 import redis
 
-from tondo.features.online.catalog import Entries, encode, entry_of, files, with_head
-from tondo.features.online.redis.scripts import ATTACH_OVERLAY, LOST, MARK, MERGE, STALE, WRITE_HEAD
+from tondo.features.online.catalog import (
+    Entries,
+    encode_entries,
+    get_entry,
+    referenced_files,
+    with_head,
+)
+from tondo.features.online.redis.scripts import (
+    ATTACH_OVERLAY_SCRIPT,
+    MARKER_FIELD,
+    MERGE_OVERLAY_SCRIPT,
+    STATUS_DATA_LOST,
+    STATUS_STALE,
+    WRITE_HEAD_SCRIPT,
+)
 from tondo.features.online.redis.versions import (
     HEAD,
     MAX_ATTEMPTS,
     BatchLimits,
-    Piece,
+    PendingPiece,
     StoredVersions,
-    Versions,
+    VersionCatalog,
     contention_error,
-    layers,
-    pieces,
+    referenced_pieces,
+    split_layers,
 )
-from tondo.features.online.sealing import damage_error, pack_head, seal_cell
+from tondo.features.online.sealing import damaged_data_error, pack_head, seal_cell
 from tondo.features.online.store import Cell, Head, Version
 
 _INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
@@ -38,24 +51,26 @@ _INITIAL_COPY_BATCH, _MAX_COPY_BATCH = 16, 512  # cells
 class RedisHeadWriter:
     """Writes head cells and positions to Redis. Errors from redis-py are not translated."""
 
-    def __init__(self, client: redis.Redis, versions: Versions, batch_limits: BatchLimits) -> None:
+    def __init__(
+        self, client: redis.Redis, versions: VersionCatalog, batch_limits: BatchLimits
+    ) -> None:
         self._client = client
         self._versions = versions
         self._portion = batch_limits
         self._written_offsets: dict[str, int] = {}
-        self._write_script = client.register_script(WRITE_HEAD)
-        self._attach_script = client.register_script(ATTACH_OVERLAY)
-        self._merge_script = client.register_script(MERGE)
+        self._write_script = client.register_script(WRITE_HEAD_SCRIPT)
+        self._attach_script = client.register_script(ATTACH_OVERLAY_SCRIPT)
+        self._merge_script = client.register_script(MERGE_OVERLAY_SCRIPT)
 
     def write(self, version: Version, partition: int, cells: Iterable[Cell], head: Head) -> None:
         """Upserts head cells and sets the position. Raises DamagedData if Redis lost data."""
-        batches = self._portion.of(cells)
+        batches = self._portion.encode_batches(cells)
         first_batch = next(batches, {})
         second_batch = next(batches, None)
         if second_batch is None:
-            self._write_small(version, partition, first_batch, head)
+            self._write_in_place(version, partition, first_batch, head)
         else:
-            self._write_large(
+            self._write_as_overlay(
                 version, partition, itertools.chain((first_batch, second_batch), batches), head
             )
 
@@ -66,44 +81,46 @@ class RedisHeadWriter:
         """
         for _ in range(MAX_ATTEMPTS):
             stored_versions = self._versions.now(view)
-            if pieces(stored_versions.entries) == files(stored_versions.entries):
+            if referenced_pieces(stored_versions.entries) == referenced_files(
+                stored_versions.entries
+            ):
                 return stored_versions
             for entry in stored_versions.entries:
                 for partition in range(len(entry.heads)):
                     self._merge_overlay(entry.version, partition)
         raise contention_error(view)
 
-    def _write_small(
+    def _write_in_place(
         self, version: Version, partition: int, cells: Mapping[bytes, bytes], head: Head
     ) -> None:
         view, fields = version.view, [part for pair in cells.items() for part in pair]
         for _ in range(MAX_ATTEMPTS):
             stored_versions, name = self._merge_overlay(version, partition)
             if name is None:
-                self._create(version, partition)
+                self._create_head(version, partition)
                 continue
             status = self._write_script(
                 keys=[self._versions.key(view), self._versions.piece_key(name)],
                 args=[*self._script_args(stored_versions, name, head), *fields],
             )
-            if self._is_done(view, name, head, status):
+            if self._check_write_status(view, name, head, status):
                 return
         raise contention_error(view)
 
-    def _write_large(
+    def _write_as_overlay(
         self,
         version: Version,
         partition: int,
         batches: Iterable[Mapping[bytes, bytes]],
         head: Head,
     ) -> None:
-        overlay = _new_name()
+        overlay = _new_head_name()
         try:
             cell_count = self._versions.fill(overlay, batches)
             self._cover(version, partition, overlay, cell_count, head)
         finally:
             with contextlib.suppress(redis.RedisError):  # it expires, or the next write merges it
-                if overlay in pieces(self._versions.now(version.view).entries):
+                if overlay in referenced_pieces(self._versions.now(version.view).entries):
                     self._merge_overlay(version, partition)
                 else:
                     self._client.unlink(self._versions.piece_key(overlay))
@@ -116,7 +133,7 @@ class RedisHeadWriter:
         for _ in range(MAX_ATTEMPTS):
             stored_versions, name = self._merge_overlay(version, partition)
             layer_names = overlay if name is None else f"{overlay} {name}"
-            new_entries = encode(
+            new_entries = encode_entries(
                 with_head(stored_versions.entries, version, partition, layer_names)
             )
             base_key = self._versions.piece_key(name or overlay)
@@ -128,7 +145,7 @@ class RedisHeadWriter:
                     cell_count,
                 ],
             )
-            if self._is_done(view, name or overlay, head, status):
+            if self._check_write_status(view, name or overlay, head, status):
                 return
         raise contention_error(view)
 
@@ -136,7 +153,7 @@ class RedisHeadWriter:
         self, stored_versions: StoredVersions, name: str, head: Head
     ) -> list[bytes | int]:
         """Builds the script arguments: versions, offset, minimum stored offset and position."""
-        position = seal_cell(MARK, pack_head(head))
+        position = seal_cell(MARKER_FIELD, pack_head(head))
         return [
             stored_versions.raw or b"",
             head.offset,
@@ -144,22 +161,22 @@ class RedisHeadWriter:
             position,
         ]
 
-    def _is_done(self, view: str, name: str, head: Head, status: int) -> bool:
+    def _check_write_status(self, view: str, name: str, head: Head, status: int) -> bool:
         """Checks a script's result. Returns False if the versions changed, to request a retry."""
-        if status == LOST:
-            raise damage_error(f"a head of {view}")
+        if status == STATUS_DATA_LOST:
+            raise damaged_data_error(f"a head of {view}")
         if status == 1:
             self._written_offsets[name] = head.offset
-        return bool(status != STALE)
+        return bool(status != STATUS_STALE)
 
     def _merge_overlay(self, version: Version, partition: int) -> tuple[StoredVersions, str | None]:
         """Merges any overlay into a head, and returns the view's versions and the head's name."""
         for _ in range(MAX_ATTEMPTS):
             stored_versions = self._versions.now(version.view)
-            name = entry_of(stored_versions.entries, version).heads[partition]
-            if name is None or len(layers(name)) == 1:
+            name = get_entry(stored_versions.entries, version).heads[partition]
+            if name is None or len(split_layers(name)) == 1:
                 return stored_versions, name
-            if self._copied(version.view, stored_versions, *layers(name)):
+            if self._copied(version.view, stored_versions, *split_layers(name)):
                 self._remove_overlay(version, partition, name)
         raise contention_error(version.view)
 
@@ -171,7 +188,7 @@ class RedisHeadWriter:
             reply = self._merge_script(
                 keys=keys, args=[stored_versions.raw or b"", cursor, batch_size]
             )
-            if reply == STALE:
+            if reply == STATUS_STALE:
                 return False
             cursor, size = reply
             if cursor == b"0":
@@ -181,23 +198,25 @@ class RedisHeadWriter:
 
     def _remove_overlay(self, version: Version, partition: int, name: str) -> None:
         def without_overlay(entries: Entries) -> Entries:
-            is_unchanged = entry_of(entries, version).heads[partition] == name
-            base_name = layers(name)[-1]
+            is_unchanged = get_entry(entries, version).heads[partition] == name
+            base_name = split_layers(name)[-1]
             return with_head(entries, version, partition, base_name) if is_unchanged else entries
 
         self._versions.change(version.view, without_overlay)
 
-    def _create(self, version: Version, partition: int) -> None:
+    def _create_head(self, version: Version, partition: int) -> None:
         """Creates an empty head if the partition does not have one."""
-        name = _new_name()
-        initial_position = seal_cell(MARK, pack_head(Head(0, None, version.cut)))
+        name = _new_head_name()
+        initial_position = seal_cell(MARKER_FIELD, pack_head(Head(0, None, version.cut)))
 
         def with_new_head(entries: Entries) -> Entries:
-            has_head = entry_of(entries, version).heads[partition] is not None
+            has_head = get_entry(entries, version).heads[partition] is not None
             return entries if has_head else with_head(entries, version, partition, name)
 
-        self._versions.change(version.view, with_new_head, Piece(HEAD, name, initial_position))
+        self._versions.change(
+            version.view, with_new_head, PendingPiece(HEAD, name, initial_position)
+        )
 
 
-def _new_name() -> str:
+def _new_head_name() -> str:
     return f"{HEAD}:{secrets.token_hex(8)}"

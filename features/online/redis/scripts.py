@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-MARK = b"p"
+MARKER_FIELD = b"p"
 """The metadata field in every piece. It stores a tail's cell count or a head's position."""
 
-CELL = b"c"
+CELL_FIELD_PREFIX = b"c"
 """The prefix of the hash fields that hold cells; the entity key follows it."""
 
-STALE = -1
+STATUS_STALE = -1
 """Status code: the view's versions changed concurrently, so the caller must reload and retry."""
 
-LOST = -2
+STATUS_DATA_LOST = -2
 """Status code: Redis lost data because it restarted empty or reverted to an older state."""
 
-CHANGE = """
+UPDATE_VERSIONS_SCRIPT = """
 -- KEYS: the view's versions, the new piece, then the pieces to remove.
 -- ARGV: the expected and the new versions, the kind of the new piece, its mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
@@ -30,7 +30,7 @@ return 1
 """
 """Compare-and-sets a view's versions, committing the new piece and deleting obsolete ones."""
 
-COUNT = """
+COUNT_CELLS_SCRIPT = """
 -- KEYS: a piece that is being written. ARGV: its minimum number of cells.
 local cells = redis.call('HLEN', KEYS[1]) - 1
 if redis.call('HGET', KEYS[1], 'p') ~= '' or cells < tonumber(ARGV[1]) then return -2 end
@@ -39,7 +39,7 @@ return cells
 """
 """Counts the cells of a piece and marks it as complete."""
 
-WRITE_HEAD = """
+WRITE_HEAD_SCRIPT = """
 -- KEYS: the view's versions, the head. ARGV: the expected versions, the offset, the minimum
 -- offset that the head must have, the position, then fields and cells in turn.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
@@ -54,7 +54,7 @@ return 1
 """
 """Writes a head's cells and position, unless the stored offset is higher."""
 
-ATTACH_OVERLAY = """
+ATTACH_OVERLAY_SCRIPT = """
 -- KEYS: the view's versions, the head, the piece to lay over it; if there is no head yet, twice
 -- that piece. ARGV: as for a write to a head, then the new versions and the piece's mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
@@ -71,7 +71,7 @@ return 1
 """
 """Attaches a completed piece as a head's overlay, unless the stored offset is higher."""
 
-MERGE = """
+MERGE_OVERLAY_SCRIPT = """
 -- KEYS: the view's versions, the piece over a head, the head. ARGV: the expected versions, where
 -- to go on, how many cells to copy.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
@@ -85,7 +85,7 @@ return {found[1], size}
 """
 """Copies a batch of an overlay into its head. Returns the next cursor and the bytes copied."""
 
-ERASE = """
+ERASE_SCRIPT = """
 -- KEYS: the view's versions, the mark of an erasure, the view's tails, its heads. ARGV: the
 -- expected and the new versions, the number of tails, the mark of each, then the fields to remove.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end
@@ -100,7 +100,7 @@ return 1
 """
 """Removes cells from all pieces of a view and updates their counts."""
 
-DISCARD = """
+DISCARD_SCRIPT = """
 -- KEYS: a piece, the mark of an erasure. Only unfinished pieces have a time to live.
 if redis.call('TTL', KEYS[1]) < 0 then return 0 end
 redis.call('SET', KEYS[2], '1')

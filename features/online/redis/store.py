@@ -25,14 +25,19 @@ from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.redis import versions
 from tondo.features.online.redis.connection import translate_errors
-from tondo.features.online.redis.erasure import Erasure, keys_with_prefix
+from tondo.features.online.redis.erasure import CellEraser, keys_with_prefix
 from tondo.features.online.redis.heads import RedisHeadWriter
-from tondo.features.online.redis.scripts import CELL, MARK
-from tondo.features.online.redis.versions import BatchLimits, Piece, StoredVersions, Versions
-from tondo.features.online.sealing import damage_error, unpack_head, unseal_cell
+from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD
+from tondo.features.online.redis.versions import (
+    BatchLimits,
+    PendingPiece,
+    StoredVersions,
+    VersionCatalog,
+)
+from tondo.features.online.sealing import damaged_data_error, unpack_head, unseal_cell
 from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
 
-_UNPUBLISHED = EntityCells()
+_UNPUBLISHED_CELLS = EntityCells()
 
 
 class RedisStore(OnlineStore):
@@ -51,20 +56,20 @@ class RedisStore(OnlineStore):
     ) -> None:
         self._client = client
         self._portion = portion
-        self._versions = Versions(client, prefix.encode())
+        self._versions = VersionCatalog(client, prefix.encode())
         self._heads = RedisHeadWriter(client, self._versions, portion)
-        self._erasure = Erasure(client, self._versions)
+        self._erasure = CellEraser(client, self._versions)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         name = f"{versions.TAIL}:{secrets.token_hex(8)}"
         with translate_errors(f"the tail of {version.view}"):
             try:
-                count = self._versions.fill(name, self._portion.of(cells))
+                count = self._versions.fill(name, self._portion.encode_batches(cells))
                 tail = TailFile(name, count, 0)
                 self._versions.change(
                     version.view,
                     lambda entries: catalog.with_tail(entries, version, tail),
-                    Piece(versions.TAIL, name, b"%d" % count),
+                    PendingPiece(versions.TAIL, name, b"%d" % count),
                 )
             except BaseException:
                 self._discard(name, version)
@@ -89,11 +94,11 @@ class RedisStore(OnlineStore):
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with translate_errors(f"version {version.number} of view {version.view}"):
-            tail = catalog.entry_of(self._versions.now(version.view).entries, version).tail
+            tail = catalog.get_entry(self._versions.now(version.view).entries, version).tail
             if tail is not None:
                 key = self._versions.piece_key(tail.name)
                 if self._client.hlen(key) != tail.size + 1:
-                    raise damage_error(f"the tail of view {version.view}")
+                    raise damaged_data_error(f"the tail of view {version.view}")
             self._versions.change(
                 version.view, lambda entries: catalog.with_current_version(entries, version)
             )
@@ -108,8 +113,8 @@ class RedisStore(OnlineStore):
         with translate_errors("the online store"):
             for _ in range(versions.MAX_ATTEMPTS):
                 queries = build_queries(entities, self._versions.seen, at)
-                replies = self._ask(list(queries.values()))
-                if self._is_current(queries, replies):
+                replies = self._execute_queries(list(queries.values()))
+                if self._used_current_versions(queries, replies):
                     return self._parse_replies(queries, entities, replies)
         raise versions.contention_error(entities[0][0])
 
@@ -148,21 +153,21 @@ class RedisStore(OnlineStore):
                 version.view, lambda entries: catalog.without_version(entries, version)
             )
 
-    def _ask(self, queries: list[ViewQuery]) -> list[Any]:
+    def _execute_queries(self, queries: list[ViewQuery]) -> list[Any]:
         with self._client.pipeline(transaction=True) as pipe:
             pipe.mget([self._versions.key(query.view) for query in queries])
             for query in queries:
-                fields = [MARK, *(CELL + key for key in query.keys)]
-                for name in query.pieces:
+                fields = [MARKER_FIELD, *(CELL_FIELD_PREFIX + key for key in query.keys)]
+                for name in query.hash_names:
                     pipe.hmget(self._versions.piece_key(name), fields)
             return pipe.execute()
 
-    def _is_current(self, queries: dict[str, ViewQuery], replies: list[Any]) -> bool:
+    def _used_current_versions(self, queries: dict[str, ViewQuery], replies: list[Any]) -> bool:
         """Checks that the queries used current versions, and updates the cache if they did not."""
         is_current = True
         for view, raw in zip(queries, replies[0], strict=True):
             if raw != queries[view].known.raw:
-                self._versions.see(view, raw)
+                self._versions.update_cache(view, raw)
                 is_current = False
         return is_current
 
@@ -176,7 +181,7 @@ class RedisStore(OnlineStore):
     def _discard(self, name: str, version: Version) -> None:
         """Deletes an unreferenced tail. If that fails, its TTL eventually removes it."""
         with contextlib.suppress(redis.RedisError, DamagedData):
-            if name not in versions.pieces(self._versions.now(version.view).entries):
+            if name not in versions.referenced_pieces(self._versions.now(version.view).entries):
                 self._client.unlink(self._versions.piece_key(name))
 
 
@@ -190,15 +195,15 @@ class ViewQuery:
     keys: dict[bytes, None] = field(default_factory=dict)
 
     @property
-    def pieces(self) -> list[str]:
+    def hash_names(self) -> list[str]:
         """The names of the Redis hashes to read: the tail, then each head's pieces."""
-        names = [] if self.entry is None else catalog.piece_names(self.entry)
-        return [piece for name in names for piece in versions.layers(name)]
+        names = [] if self.entry is None else catalog.part_names(self.entry)
+        return [piece for name in names for piece in versions.split_layers(name)]
 
     def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, EntityCells]:
         """Parses Redis replies (one per piece) into cells by key. May raise DamagedData."""
         if self.entry is None:
-            return dict.fromkeys(self.keys, _UNPUBLISHED)
+            return dict.fromkeys(self.keys, _UNPUBLISHED_CELLS)
         entry, version = self.entry, self.entry.version
         tail_cells = self._verify_cells(next(replies))[1:]
         heads: list[Sequence[bytes | None]] = []
@@ -210,9 +215,9 @@ class ViewQuery:
                 continue
             marker, *cells = self._verify_cells(next(replies))
             positions.append(
-                unpack_head(unseal_cell(MARK, marker or b"", f"a head of view {self.view}"))
+                unpack_head(unseal_cell(MARKER_FIELD, marker or b"", f"a head of view {self.view}"))
             )
-            for _ in versions.layers(name)[1:]:
+            for _ in versions.split_layers(name)[1:]:
                 base_cells = self._verify_cells(next(replies))[1:]
                 cells = [
                     base_cell if cell is None else cell
@@ -230,7 +235,7 @@ class ViewQuery:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
         marker, *raw_cells = reply
         if not marker:
-            raise damage_error(f"a version of view {self.view}")
+            raise damaged_data_error(f"a version of view {self.view}")
         description = f"a cell of view {self.view}"
         cells = [
             None if cell is None else unseal_cell(key, cell, description)
@@ -250,7 +255,7 @@ def build_queries(
             version = catalog.version_at(
                 catalog.published_versions(stored_versions.entries), query_time
             )
-            entry = None if version is None else catalog.entry_of(stored_versions.entries, version)
+            entry = None if version is None else catalog.get_entry(stored_versions.entries, version)
             queries[view] = ViewQuery(view, stored_versions, entry)
         queries[view].keys[key] = None
     return queries

@@ -14,9 +14,22 @@ from typing import Any
 import redis
 
 from tondo.features.errors import Unavailable
-from tondo.features.online.catalog import Entries, VersionEntry, decode, encode, files
-from tondo.features.online.redis.scripts import CELL, CHANGE, COUNT, LOST, MARK, STALE
-from tondo.features.online.sealing import damage_error, seal_cell
+from tondo.features.online.catalog import (
+    Entries,
+    VersionEntry,
+    decode_entries,
+    encode_entries,
+    referenced_files,
+)
+from tondo.features.online.redis.scripts import (
+    CELL_FIELD_PREFIX,
+    COUNT_CELLS_SCRIPT,
+    MARKER_FIELD,
+    STATUS_DATA_LOST,
+    STATUS_STALE,
+    UPDATE_VERSIONS_SCRIPT,
+)
+from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import Cell, batch_cells
 
 MAX_ATTEMPTS = 50
@@ -37,7 +50,7 @@ class StoredVersions:
 
 
 @dataclass(frozen=True, slots=True)
-class Piece:
+class PendingPiece:
     """A new tail or head to commit atomically with a version update."""
 
     kind: str
@@ -52,9 +65,9 @@ class BatchLimits:
     cells: int = 2_000
     size: int = 1 << 20
 
-    def of(self, cells: Iterable[Cell]) -> Iterator[dict[bytes, bytes]]:
+    def encode_batches(self, cells: Iterable[Cell]) -> Iterator[dict[bytes, bytes]]:
         """Encodes cells for storage and yields them in batches."""
-        rows = ((CELL + key, seal_cell(key, cell)) for key, cell in cells)
+        rows = ((CELL_FIELD_PREFIX + key, seal_cell(key, cell)) for key, cell in cells)
         return batch_cells(rows, self.size, self.cells)
 
 
@@ -62,14 +75,14 @@ BATCH_LIMITS = BatchLimits()
 """The default limits, small enough for Redis on a shared core to write in milliseconds."""
 
 
-class Versions:
+class VersionCatalog:
     """Reads and updates view versions under a key prefix. Redis errors are not translated."""
 
     def __init__(self, client: redis.Redis, prefix: bytes) -> None:
         self._client = client
         self._prefix = prefix
-        self._change_script = client.register_script(CHANGE)
-        self._count_script = client.register_script(COUNT)
+        self._update_script = client.register_script(UPDATE_VERSIONS_SCRIPT)
+        self._count_script = client.register_script(COUNT_CELLS_SCRIPT)
         self.seen: dict[str, StoredVersions] = {}
 
     def key(self, view: str) -> bytes:
@@ -87,18 +100,18 @@ class Versions:
         return (
             stored_versions
             if stored_versions is not None and stored_versions.raw == raw
-            else self.see(view, raw)
+            else self.update_cache(view, raw)
         )
 
-    def see(self, view: str, raw: bytes | None) -> StoredVersions:
+    def update_cache(self, view: str, raw: bytes | None) -> StoredVersions:
         """Decodes, caches and returns a view's versions."""
         stored_versions = self.seen[view] = (
-            StoredVersions(raw, decode(raw)) if raw else StoredVersions()
+            StoredVersions(raw, decode_entries(raw)) if raw else StoredVersions()
         )
         return stored_versions
 
     def change(
-        self, view: str, change: Callable[[Entries], Entries], new: Piece | None = None
+        self, view: str, change: Callable[[Entries], Entries], new: PendingPiece | None = None
     ) -> None:
         """Replaces a view's versions and pieces; retries if another process changed them."""
         for _ in range(MAX_ATTEMPTS):
@@ -106,13 +119,15 @@ class Versions:
             new_entries = change(stored_versions.entries)
             if new_entries == stored_versions.entries:
                 return
-            obsolete_pieces = sorted(pieces(stored_versions.entries) - pieces(new_entries))
-            status = self._compare_and_set(
-                view, stored_versions, encode(new_entries), new, obsolete_pieces
+            obsolete_pieces = sorted(
+                referenced_pieces(stored_versions.entries) - referenced_pieces(new_entries)
             )
-            if status == LOST:
-                raise damage_error(f"the tail of view {view}")
-            if status != STALE:
+            status = self._compare_and_set(
+                view, stored_versions, encode_entries(new_entries), new, obsolete_pieces
+            )
+            if status == STATUS_DATA_LOST:
+                raise damaged_data_error(f"the tail of view {view}")
+            if status != STATUS_STALE:
                 return
         raise contention_error(view)
 
@@ -121,13 +136,13 @@ class Versions:
         view: str,
         stored_versions: StoredVersions,
         new_entries: bytes,
-        new_piece: Piece | None,
+        new_piece: PendingPiece | None,
         obsolete_pieces: list[str],
     ) -> int:
         key = self.key(view)
         kind, marker = (new_piece.kind, new_piece.mark) if new_piece else ("", b"")
         new_piece_key = self.piece_key(new_piece.name) if new_piece else key
-        status = self._change_script(
+        status = self._update_script(
             keys=[key, new_piece_key, *map(self.piece_key, obsolete_pieces)],
             args=[stored_versions.raw or b"", new_entries, kind, marker],
         )
@@ -140,13 +155,13 @@ class Versions:
         """
         key = self.piece_key(name)
         with self._client.pipeline(transaction=True) as pipe:
-            pipe.hset(key, MARK, b"")
+            pipe.hset(key, MARKER_FIELD, b"")
             pipe.expire(key, UNFINISHED_TTL_S)
             pipe.execute()
         # A retried HSET may report no new fields, so this is a lower bound.
         added_count = sum(self._write_batch(key, batch) for batch in batches)
         count = int(self._count_script(keys=[key], args=[added_count]))
-        if count == LOST:
+        if count == STATUS_DATA_LOST:
             raise Unavailable(
                 "Redis lost part of a version while it was being written",
                 "Set maxmemory-policy to noeviction in Redis, then try again.",
@@ -161,14 +176,14 @@ class Versions:
         return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
 
 
-def layers(name: str) -> list[str]:
+def split_layers(name: str) -> list[str]:
     """Returns the pieces of a tail or head. An overlay comes first and takes precedence."""
     return name.split(" ")
 
 
-def pieces(entries: Iterable[VersionEntry]) -> set[str]:
+def referenced_pieces(entries: Iterable[VersionEntry]) -> set[str]:
     """Returns the names of all pieces that the entries reference, including overlays."""
-    return {piece for name in files(entries) for piece in layers(name)}
+    return {piece for name in referenced_files(entries) for piece in split_layers(name)}
 
 
 def contention_error(view: str) -> Unavailable:

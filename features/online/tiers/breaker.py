@@ -13,8 +13,8 @@ from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 
 Result = TypeVar("Result")
-_THREADS = 16
-_MAX_WAIT = 800 * MILLISECOND
+_MAX_THREADS = 16
+_MAX_WAIT_US = 800 * MILLISECOND
 """The maximum wait for a store regardless of the deadline, to limit head-of-line blocking."""
 _BATCH_SIZE = 500
 """The maximum number of entities per read; a healthy store returns them well within the timeout."""
@@ -40,7 +40,7 @@ class GuardedReads(OnlineReads):
         )
 
 
-class TimelyReads(OnlineReads):
+class DeadlineReads(OnlineReads):
     """Enforces the request's deadline on store reads, regardless of the client's timeout.
 
     Each batch gets at most 0.8 s, and a fifth of the remaining time is reserved for later steps.
@@ -54,7 +54,7 @@ class TimelyReads(OnlineReads):
     ) -> None:
         self._store = store
         self._limited = clients_by_timeout
-        self._threads = ThreadPoolExecutor(_THREADS, thread_name_prefix="tondo:read")
+        self._threads = ThreadPoolExecutor(_MAX_THREADS, thread_name_prefix="tondo:read")
 
     def versions(self, view: str) -> tuple[Version, ...]:
         return self._call_with_deadline(lambda store: store.versions(view))
@@ -68,7 +68,7 @@ class TimelyReads(OnlineReads):
         deadline = current_deadline()
         if deadline is NO_DEADLINE:
             return run_query(self._store)
-        remaining_us = min(deadline.left() * 4 // 5, _MAX_WAIT)
+        remaining_us = min(deadline.left() * 4 // 5, _MAX_WAIT_US)
         for timeout_us, store in self._limited:
             if timeout_us <= remaining_us:
                 return run_query(store)

@@ -25,7 +25,14 @@ from tondo.features.online.sealing import (
     unpack_head,
     unseal_cell,
 )
-from tondo.features.online.store import EntityCells, EntityKey, Head, OnlineReads, Origin, Version
+from tondo.features.online.store import (
+    CacheOrigin,
+    EntityCells,
+    EntityKey,
+    Head,
+    OnlineReads,
+    Version,
+)
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
@@ -68,13 +75,13 @@ class MemoryTier(CacheTier):
         now = self._clock.now()
         with self._lock:
             for name, raw, ttl_us in items:
-                self._drop(name)
+                self._evict(name)
                 self._kept[name] = (raw, now + ttl_us)
                 self.size += len(name) + len(raw)
             while self.size > self._capacity:
-                self._drop(next(iter(self._kept)))
+                self._evict(next(iter(self._kept)))
 
-    def _drop(self, name: bytes) -> None:
+    def _evict(self, name: bytes) -> None:
         item = self._kept.pop(name, None)
         if item is not None:
             self.size -= len(name) + len(item[0])
@@ -84,15 +91,15 @@ _JITTER_DIVISOR = 50  # 2 % TTL jitter: more lowers the hit rate, less causes bu
 
 Lookups = Mapping[bytes, tuple[EntityKey, Version]]
 """Maps each cache key to its (view, entity key) and version."""
-_FETCH_TIME = struct.Struct("<q")
-_LENGTH = struct.Struct("<i")
-_ABSENT_LENGTH = _LENGTH.pack(-1)
+_FETCH_TIME_STRUCT = struct.Struct("<q")
+_LENGTH_STRUCT = struct.Struct("<i")
+_ABSENT_LENGTH = _LENGTH_STRUCT.pack(-1)
 _CACHE_KEY_BYTES = 20
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
 
-def shared_life(ttl_us: int, key: bytes, *, is_known: bool = True) -> int:
+def shared_cache_ttl(ttl_us: int, key: bytes, *, is_known: bool = True) -> int:
     """Returns the jittered TTL of an entity's cells in shared caches, at most ``ttl_us``."""
     return jittered_ttl(ttl_us, key, is_known=is_known, spread=_JITTER_DIVISOR)
 
@@ -123,7 +130,7 @@ class CachedReads(OnlineReads):
         self._life = life_us
         self._breaker = breaker or Breaker(clock)
         self._versions: dict[str, tuple[int, tuple[Version, ...]]] = {}
-        self._flights: SingleFlight[bytes, EntityCells] = SingleFlight()
+        self._single_flight: SingleFlight[bytes, EntityCells] = SingleFlight()
 
     def versions(self, view: str) -> tuple[Version, ...]:
         """Returns a view's versions, refreshing them at most once per second.
@@ -151,7 +158,7 @@ class CachedReads(OnlineReads):
                 lookups[cache_key(version, key)] = (view, key), version
             else:
                 results[view, key] = EntityCells() if view in versions else None
-        cells_by_cache_key = self._flights.get(
+        cells_by_cache_key = self._single_flight.get(
             list(lookups), lambda names: self._read_through(names, lookups, at)
         )
         if self._has_version_changed(cells_by_cache_key, lookups):
@@ -185,7 +192,7 @@ class CachedReads(OnlineReads):
     ) -> dict[bytes, EntityCells | None]:
         """Reads from the cache, then fetches the misses from the backend and caches them."""
         result: dict[bytes, EntityCells | None] = dict.fromkeys(names)
-        result |= self._kept(names, lookups, query_time)
+        result |= self._read_cache(names, lookups, query_time)
         missing_names = [name for name in names if result[name] is None]
         if missing_names:
             with contextlib.suppress(Unavailable):
@@ -194,15 +201,15 @@ class CachedReads(OnlineReads):
                 )
                 for name, cells in zip(missing_names, responses, strict=True):
                     if cells is not None and cells.origin is None:  # directly from the store
-                        origin = self._origin("store", cells, lookups[name][0][1], query_time)
+                        origin = self._build_origin("store", cells, lookups[name][0][1], query_time)
                         cells = dataclasses.replace(cells, origin=origin)
                     result[name] = cells
-                self._keep(
+                self._write_cache(
                     [(result[name], lookups[name][0][1]) for name in missing_names], query_time
                 )
         return result
 
-    def _kept(
+    def _read_cache(
         self, names: list[bytes], lookups: Lookups, query_time: int
     ) -> dict[bytes, EntityCells]:
         try:
@@ -214,12 +221,14 @@ class CachedReads(OnlineReads):
             (_, key), version = lookups[name]
             entry = None if raw is None else unpack_result(name, raw, version)
             if entry is not None:
-                origin = self._origin(self._name, entry[0], key, entry[1])
+                origin = self._build_origin(self._name, entry[0], key, entry[1])
                 if origin.fetched <= query_time < origin.until:
                     results[name] = dataclasses.replace(entry[0], origin=origin)
         return results
 
-    def _keep(self, results: Iterable[tuple[EntityCells | None, bytes]], query_time: int) -> None:
+    def _write_cache(
+        self, results: Iterable[tuple[EntityCells | None, bytes]], query_time: int
+    ) -> None:
         items: list[CacheItem] = []
         for result, key in results:
             if result is None or result.version is None or result.origin is None:
@@ -232,20 +241,22 @@ class CachedReads(OnlineReads):
             with contextlib.suppress(Unavailable):
                 self._breaker.call(lambda: self._tier.put(items))
 
-    def _origin(self, tier: str, result: EntityCells, key: bytes, fetched_at: int) -> Origin:
+    def _build_origin(
+        self, tier: str, result: EntityCells, key: bytes, fetched_at: int
+    ) -> CacheOrigin:
         has_cells = result.tail is not None or any(cell is not None for cell in result.heads)
-        return Origin(
-            tier, fetched_at, fetched_at + shared_life(self._life, key, is_known=has_cells)
+        return CacheOrigin(
+            tier, fetched_at, fetched_at + shared_cache_ttl(self._life, key, is_known=has_cells)
         )
 
 
 def cache_key(version: Version, key: bytes) -> bytes:
     """Returns the cache key for an entity in a version: a hash that hides the entity key."""
-    return blake2b(key, digest_size=_CACHE_KEY_BYTES, key=_digest(version)).digest()
+    return blake2b(key, digest_size=_CACHE_KEY_BYTES, key=_version_digest(version)).digest()
 
 
 @functools.lru_cache(maxsize=4_096)
-def _digest(version: Version) -> bytes:
+def _version_digest(version: Version) -> bytes:
     return blake2b(repr(astuple(version)).encode(), digest_size=32).digest()
 
 
@@ -253,10 +264,12 @@ def pack_result(name: bytes, result: EntityCells, fetched_at: int) -> bytes:
     """Encodes an entity's cells and their fetch time (µs) for the cache."""
     cells = (b"" if cell is None else cell for cell in (result.tail, *result.heads))
     lengths = (
-        _ABSENT_LENGTH if cell is None else _LENGTH.pack(len(cell))
+        _ABSENT_LENGTH if cell is None else _LENGTH_STRUCT.pack(len(cell))
         for cell in (result.tail, *result.heads)
     )
-    parts = chain([_FETCH_TIME.pack(fetched_at)], lengths, map(pack_head, result.positions), cells)
+    parts = chain(
+        [_FETCH_TIME_STRUCT.pack(fetched_at)], lengths, map(pack_head, result.positions), cells
+    )
     return seal_cell(name, b"".join(parts))
 
 
@@ -266,10 +279,12 @@ def unpack_result(name: bytes, raw: bytes, version: Version) -> tuple[EntityCell
         raw = unseal_cell(name, raw, "a cached cell")
     except DamagedData:
         return None
-    (fetched_at,) = _FETCH_TIME.unpack_from(raw)
-    count, offset = version.partitions + 1, _FETCH_TIME.size
-    lengths = [_LENGTH.unpack_from(raw, offset + i * _LENGTH.size)[0] for i in range(count)]
-    offset += count * _LENGTH.size
+    (fetched_at,) = _FETCH_TIME_STRUCT.unpack_from(raw)
+    count, offset = version.partitions + 1, _FETCH_TIME_STRUCT.size
+    lengths = [
+        _LENGTH_STRUCT.unpack_from(raw, offset + i * _LENGTH_STRUCT.size)[0] for i in range(count)
+    ]
+    offset += count * _LENGTH_STRUCT.size
     positions: list[Head] = []
     for _ in range(version.partitions):
         positions.append(unpack_head(raw[offset : offset + HEAD_BYTES]))

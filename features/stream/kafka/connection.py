@@ -21,7 +21,7 @@ _DURATION_PATTERN = re.compile(r"after \d+ms ")
 _DEFAULT_HINT = (
     "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
 )
-_HINTS = {
+_HINTS_BY_PHRASE = {
     "authorization failed": "Allow stream.kafka_user to create, describe, configure, read "
     "and write topics, and to use transactions, for names that start with stream.log_prefix.",
     "authentication fail": "Check stream.kafka_user, stream.kafka_password_file and "
@@ -85,7 +85,7 @@ def _read_credentials_file(path: str, hint: str) -> str:
         raise BadInput(f"cannot read a Kafka credentials file: {error}", hint) from None
 
 
-def unavailable(target: str, reason: object) -> Unavailable:
+def broker_unavailable_error(target: str, reason: object) -> Unavailable:
     """Builds the error for a failed broker request."""
     return Unavailable(
         f"{target} is not responding: {reason}", _find_hint(str(reason)) or _DEFAULT_HINT
@@ -98,11 +98,11 @@ def translate_kafka_errors(target: str) -> Iterator[None]:
     try:
         yield
     except KafkaException as error:
-        raise unavailable(target, error.args[0].str()) from error
+        raise broker_unavailable_error(target, error.args[0].str()) from error
 
 
 def _find_hint(text: str) -> str | None:
-    return next((hint for phrase, hint in _HINTS.items() if phrase in text.lower()), None)
+    return next((hint for phrase, hint in _HINTS_BY_PHRASE.items() if phrase in text.lower()), None)
 
 
 class KafkaConnection:
@@ -114,7 +114,7 @@ class KafkaConnection:
     """
 
     def __init__(self, servers: str, timeout_s: float, credentials: Access) -> None:
-        self._servers, self._timeout_s, self._access = servers, timeout_s, credentials
+        self._servers, self._timeout_s, self._credentials = servers, timeout_s, credentials
         self._rejection_reason: str | None = None
         self._last_logged_at: dict[str, float] = {}
 
@@ -128,16 +128,16 @@ class KafkaConnection:
             # Otherwise a producer would recreate a deleted topic as an empty one.
             "allow.auto.create.topics": False,
             "logger": self,
-            **self._access.settings(),
+            **self._credentials.settings(),
             **{name.replace("_", "."): value for name, value in overrides.items()},
         }
 
-    def deadline(self) -> Deadline:
+    def new_deadline(self) -> CallDeadline:
         """Returns the deadline for a call that starts now."""
-        return Deadline(self._timeout_s)
+        return CallDeadline(self._timeout_s)
 
     @property
-    def is_refused(self) -> bool:
+    def was_rejected(self) -> bool:
         """Whether a broker has rejected a connection since the latest call started."""
         return self._rejection_reason is not None
 
@@ -156,7 +156,7 @@ class KafkaConnection:
             _log.log(level, form, *args)
 
     @contextmanager
-    def explained(self) -> Iterator[None]:
+    def explain_timeouts(self) -> Iterator[None]:
         """Replaces a timeout error with the broker's reason for rejecting the client, if known."""
         self._rejection_reason = None
         try:
@@ -164,10 +164,12 @@ class KafkaConnection:
         except Unavailable as error:
             if self._rejection_reason is None:
                 raise
-            raise unavailable(f"Kafka at {self._servers}", self._rejection_reason) from error
+            raise broker_unavailable_error(
+                f"Kafka at {self._servers}", self._rejection_reason
+            ) from error
 
 
-class Deadline:
+class CallDeadline:
     """The time by which a call must complete."""
 
     def __init__(self, seconds: float) -> None:
@@ -179,6 +181,6 @@ class Deadline:
         return max(self._end - time.monotonic(), 0.001)
 
     @property
-    def is_over(self) -> bool:
+    def is_expired(self) -> bool:
         """Whether the deadline has passed."""
         return time.monotonic() >= self._end

@@ -8,21 +8,21 @@ from contextlib import closing
 from confluent_kafka.admin import AdminClient
 
 from tondo.features.errors import Conflict
-from tondo.features.stream.frames import erased_frame, new_append_id, reencode_frames
+from tondo.features.stream.frames import new_append_id, reencode_frames, tombstone_frame
 from tondo.features.stream.kafka.connection import KafkaConnection, translate_kafka_errors
 from tondo.features.stream.kafka.partition import KafkaPartition
 from tondo.features.stream.kafka.reader import KafkaRecord, SharedConsumer
 from tondo.features.stream.kafka.topic import (
-    complete_topic,
     create_next_topic,
+    mark_topic_current,
     retire_topics,
 )
 from tondo.features.stream.kafka.writer import PartitionWriter
-from tondo.features.stream.log import NEVER
+from tondo.features.stream.log import MIN_TIMESTAMP
 
 _BATCH_SIZE = 256  # events per transaction, all held in memory
 
-Offsets = Mapping[int, Collection[int]]
+OffsetsByPartition = Mapping[int, Collection[int]]
 
 
 class TopicErasure:
@@ -32,12 +32,12 @@ class TopicErasure:
         self, connection: KafkaConnection, log_name: str, topic: str, max_row_bytes: int
     ) -> None:
         self._connection = connection
-        self._log, self._topic = log_name, topic
+        self._log_name, self._topic = log_name, topic
         self._row_bytes = max_row_bytes
         self._admin = AdminClient(connection.settings())
 
     def unerased_offsets(
-        self, readers: Sequence[KafkaPartition], offsets: Offsets
+        self, readers: Sequence[KafkaPartition], offsets: OffsetsByPartition
     ) -> dict[int, set[int]]:
         """Returns the offsets that exist and are not yet erased, by partition."""
         return {
@@ -49,7 +49,7 @@ class TopicErasure:
         self,
         readers: Sequence[KafkaPartition],
         writers: Sequence[PartitionWriter],
-        offsets_to_erase: Offsets,
+        offsets_to_erase: OffsetsByPartition,
     ) -> str:
         """Copies the log to a new topic, erasing the given events, and returns the topic name.
 
@@ -60,7 +60,7 @@ class TopicErasure:
         end_offsets = [reader.end().offset for reader in readers]
         with translate_kafka_errors(f"topic {self._topic}"):
             topic = create_next_topic(
-                self._admin, self._log, self._topic, self._connection.deadline()
+                self._admin, self._log_name, self._topic, self._connection.new_deadline()
             )
         for partition, reader in enumerate(readers):
             self._copy(reader, topic, partition, offsets_to_erase.get(partition, ()))
@@ -70,13 +70,13 @@ class TopicErasure:
                 "Stop all writers and try again.",
             )
         with translate_kafka_errors(f"topic {topic}"):
-            complete_topic(self._admin, topic, self._connection.deadline())
+            mark_topic_current(self._admin, topic, self._connection.new_deadline())
         return topic
 
     def finish(self, topic: str) -> None:
         """Removes all topics of the log except the current one."""
-        with translate_kafka_errors(f"a previous topic of log {self._log}"):
-            retire_topics(self._admin, self._log, topic, self._connection.deadline())
+        with translate_kafka_errors(f"a previous topic of log {self._log_name}"):
+            retire_topics(self._admin, self._log_name, topic, self._connection.new_deadline())
 
     def _copy(
         self, source: KafkaPartition, topic: str, partition: int, offsets_to_erase: Collection[int]
@@ -85,9 +85,11 @@ class TopicErasure:
         destination = KafkaPartition(self._connection, client, topic, partition)
         writer = PartitionWriter(self._connection, topic, partition, destination, self._row_bytes)
         with closing(client), closing(writer):
-            for records in _read_batches(source, source.offset_at(NEVER), source.end().offset):
+            for records in _read_batches(
+                source, source.offset_at(MIN_TIMESTAMP), source.end().offset
+            ):
                 events = [
-                    erased_frame(record.frame)
+                    tombstone_frame(record.frame)
                     if record.frame.offset in offsets_to_erase
                     else (record.frame, record.payload)
                     for record in records
@@ -96,7 +98,7 @@ class TopicErasure:
 
 
 def _unerased_offsets(reader: KafkaPartition, offsets: Collection[int]) -> set[int]:
-    retained_offsets = range(reader.offset_at(NEVER), reader.end().offset)
+    retained_offsets = range(reader.offset_at(MIN_TIMESTAMP), reader.end().offset)
     candidates = {offset for offset in offsets if offset in retained_offsets}
     if not candidates:
         return candidates

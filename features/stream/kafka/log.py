@@ -51,9 +51,9 @@ class KafkaLog(EventLog):
         self._row_bytes = row_bytes
         self._clock = clock
         self._name = topic
-        with self._connection.explained():
+        with self._connection.explain_timeouts():
             current_topic = open_topic(self._connection, topic, partitions, replication, row_bytes)
-        self._use(current_topic, partitions)
+        self._bind_topic(current_topic, partitions)
 
     @property
     def partitions(self) -> int:
@@ -67,24 +67,24 @@ class KafkaLog(EventLog):
         """
         packed_rows = pack_rows(rows)
         check_partition(partition, self.partitions)
-        self._check_size(packed_rows)
+        self._check_row_sizes(packed_rows)
         writer = self._writers[partition]
-        with self._connection.explained():
+        with self._connection.explain_timeouts():
             return writer.append(packed_rows, self._clock) if packed_rows else writer.settle()
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         check_partition(partition, self.partitions)
-        with self._connection.explained():
+        with self._connection.explain_timeouts():
             return self._readers[partition].read(offset, limit)
 
     def end(self, partition: int) -> int:
         check_partition(partition, self.partitions)
-        with self._connection.explained():
+        with self._connection.explain_timeouts():
             return self._readers[partition].end().offset
 
     def offset_at(self, partition: int, appended_at: int) -> int:
         check_partition(partition, self.partitions)
-        with self._connection.explained():
+        with self._connection.explain_timeouts():
             return self._readers[partition].offset_at(appended_at)
 
     def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
@@ -100,7 +100,7 @@ class KafkaLog(EventLog):
         if any(offsets_to_erase.values()):
             topic = erasure.move_to_new_topic(self._readers, self._writers, offsets_to_erase)
             self.close()
-            self._use(topic, self.partitions)
+            self._bind_topic(topic, self.partitions)
         erasure.finish(self._topic)
         return sum(map(len, offsets_to_erase.values()))
 
@@ -124,7 +124,7 @@ class KafkaLog(EventLog):
         self.close()
         remove_topic(self._connection, self._topic)
 
-    def _use(self, topic: str, partition_count: int) -> None:
+    def _bind_topic(self, topic: str, partition_count: int) -> None:
         """Creates the readers and writers for a topic."""
         connection, row_bytes = self._connection, self._row_bytes
         self._topic = topic
@@ -141,7 +141,7 @@ class KafkaLog(EventLog):
             for partition, reader in enumerate(self._readers)
         ]
 
-    def _check_size(self, rows: Sequence[PackedRow]) -> None:
+    def _check_row_sizes(self, rows: Sequence[PackedRow]) -> None:
         for index, (payload, _) in enumerate(rows):
             if len(payload) > self._row_bytes:
                 raise BadInput(

@@ -8,12 +8,16 @@ from typing import NamedTuple
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from tondo.features.errors import NotFound
-from tondo.features.stream.frames import Frame, read_frame
-from tondo.features.stream.kafka.connection import Deadline, KafkaConnection, unavailable
+from tondo.features.stream.frames import EventFrame, read_frame
+from tondo.features.stream.kafka.connection import (
+    CallDeadline,
+    KafkaConnection,
+    broker_unavailable_error,
+)
 
 _POLL_BATCH_SIZE = 10_000
 _POLL_TIMEOUT_S = 1.0
-_GROUP = "tondo"  # Kafka requires a consumer group, but no offsets are committed
+_CONSUMER_GROUP = "tondo"  # Kafka requires a consumer group, but no offsets are committed
 _EXPIRED_OFFSET_CODES = (KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE)
 
 
@@ -22,7 +26,7 @@ class KafkaRecord(NamedTuple):
 
     position: int
     key: bytes
-    frame: Frame
+    frame: EventFrame
     payload: bytes
 
     @property
@@ -71,7 +75,7 @@ class SharedConsumer:
         max_row_bytes = self._row_bytes
         return Consumer(
             self._connection.settings(
-                group_id=_GROUP,
+                group_id=_CONSUMER_GROUP,
                 isolation_level="read_committed",
                 enable_auto_commit=False,
                 enable_partition_eof=True,
@@ -101,7 +105,7 @@ class PartitionReader:
         self._position: int | None = None
         self._last_error: object = "the request timed out"
 
-    def extent(self, deadline: Deadline) -> PositionRange:
+    def readable_range(self, deadline: CallDeadline) -> PositionRange:
         """Returns the range of positions that are currently readable."""
         while True:
             try:
@@ -112,18 +116,18 @@ class PartitionReader:
                     return PositionRange(*watermarks)
             except KafkaException as error:
                 self._last_error = error.args[0].str()
-            if deadline.is_over:
-                raise unavailable(self.name, self._last_error)
-            self._stop()  # so that the wait does not consume events
+            if deadline.is_expired:
+                raise broker_unavailable_error(self.name, self._last_error)
+            self._stop_fetching()  # so that the wait does not consume events
             self._consumer.poll(min(deadline.left, 0.05))
 
-    def first(self, position: int, high: int, deadline: Deadline) -> KafkaRecord | None:
+    def first(self, position: int, high: int, deadline: CallDeadline) -> KafkaRecord | None:
         """Returns the first record in [position, high), or None."""
         records = self.records(position, high, 1, deadline)
         return records[0] if records else None
 
     def records(
-        self, position: int, high: int, limit: int, deadline: Deadline
+        self, position: int, high: int, limit: int, deadline: CallDeadline
     ) -> list[KafkaRecord]:
         """Returns up to ``limit`` records in [position, high).
 
@@ -140,10 +144,10 @@ class PartitionReader:
                     if record is not None:
                         records.append(record)
         except BaseException:
-            self._stop()
+            self._stop_fetching()
             raise
         if self._current_position() >= high or limit == 1:
-            self._stop()
+            self._stop_fetching()
         # An append committed during this read may have been fetched only partially.
         return [record for record in records if record.position < high]
 
@@ -159,20 +163,20 @@ class PartitionReader:
             self._consumer.assign([self._topic_partition(position)])
             self._position, self._client.reader = position, self
 
-    def _stop(self) -> None:
+    def _stop_fetching(self) -> None:
         """Stops fetching until the next read."""
         self._position = self._client.reader = None
         self._consumer.unassign()
 
-    def _poll(self, limit: int, deadline: Deadline) -> list[Message]:
+    def _poll(self, limit: int, deadline: CallDeadline) -> list[Message]:
         """Waits for at least one message. Raises Unavailable on timeout."""
         while True:
             message = self._consumer.poll(min(_POLL_TIMEOUT_S, deadline.left))
             if message is not None:
                 extra_messages = self._consumer.consume(limit - 1, 0) if limit > 1 else []
                 return [message, *extra_messages]
-            if deadline.is_over:
-                raise unavailable(self.name, self._last_error)
+            if deadline.is_expired:
+                raise broker_unavailable_error(self.name, self._last_error)
             self._consumer.assign([self._topic_partition(self._current_position())])
 
     def _decode_message(self, message: Message) -> KafkaRecord | None:

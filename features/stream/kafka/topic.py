@@ -25,33 +25,33 @@ from confluent_kafka.admin import (
 
 from tondo.features.errors import Conflict
 from tondo.features.stream.kafka.connection import (
-    Deadline,
+    CallDeadline,
     KafkaConnection,
+    broker_unavailable_error,
     translate_kafka_errors,
-    unavailable,
 )
 from tondo.features.stream.log import partition_count_error
 
-_FOREVER, _WEEK, _ONE_SECOND = "-1", str(7 * 86_400_000), "1000"
-_RETENTION = "retention.ms"
-_REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION: _FOREVER}
+_RETAIN_FOREVER, _ONE_WEEK_MS, _ONE_SECOND_MS = "-1", str(7 * 86_400_000), "1000"
+_RETENTION_KEY = "retention.ms"
+_REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION_KEY: _RETAIN_FOREVER}
 _BATCH_OVERHEAD_BYTES = 1 << 20
 """An upper bound on a batch's overhead, in addition to its rows."""
 _CONNECT_TIMEOUT_S = 0.5
-_NO_TOPIC = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
+_MISSING_TOPIC_CODES = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
 _CREATE_TIMEOUT_REASON = "topic creation timed out"
 
 
-def current_topic(admin: AdminClient, log_name: str, deadline: Deadline) -> str:
+def current_topic(admin: AdminClient, log_name: str, deadline: CallDeadline) -> str:
     """Returns a log's current topic, defaulting to the name of its first topic."""
     for number in reversed(_list_topic_numbers(admin, log_name, deadline)):
         topic = _topic_name(log_name, number)
-        if _fetch_config(admin, topic, deadline)[_RETENTION].value == _FOREVER:
+        if _fetch_config(admin, topic, deadline)[_RETENTION_KEY].value == _RETAIN_FOREVER:
             return topic
     return log_name
 
 
-def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: Deadline) -> str:
+def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: CallDeadline) -> str:
     """Creates an empty topic with the settings of ``topic``, and returns its name."""
     new_name = _topic_name(log_name, max([0, *_list_topic_numbers(admin, log_name, deadline)]) + 1)
     partitions = admin.list_topics(topic, timeout=deadline.left).topics[topic].partitions
@@ -60,7 +60,7 @@ def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: D
         for name, entry in _fetch_config(admin, topic, deadline).items()
         if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value
     }
-    config[_RETENTION] = _WEEK
+    config[_RETENTION_KEY] = _ONE_WEEK_MS
     spec = NewTopic(new_name, len(partitions), len(partitions[0].replicas), config=config)
     _wait_for_results(
         admin.create_topics([spec], operation_timeout=deadline.left), new_name, deadline
@@ -69,12 +69,12 @@ def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: D
     return new_name
 
 
-def complete_topic(admin: AdminClient, topic: str, deadline: Deadline) -> None:
+def mark_topic_current(admin: AdminClient, topic: str, deadline: CallDeadline) -> None:
     """Marks a fully copied topic as the log's current topic."""
-    _set_retention(admin, topic, _FOREVER, deadline)
+    _set_retention(admin, topic, _RETAIN_FOREVER, deadline)
 
 
-def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: Deadline) -> None:
+def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: CallDeadline) -> None:
     """Cleans up superseded topics by emptying the original topic and deleting the rest."""
     names = [
         _topic_name(log_name, number) for number in _list_topic_numbers(admin, log_name, deadline)
@@ -86,7 +86,7 @@ def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: Deadl
             futures, ", ".join(old_topics), deadline, ignore_code=KafkaError.UNKNOWN_TOPIC_OR_PART
         )
     if topic != log_name:
-        _set_retention(admin, log_name, _ONE_SECOND, deadline)
+        _set_retention(admin, log_name, _ONE_SECOND_MS, deadline)
         partition_ids = range(_count_partitions(admin, log_name, deadline))
         partition_ends = [TopicPartition(log_name, number, -1) for number in partition_ids]
         _wait_for_results(admin.delete_records(partition_ends), log_name, deadline)
@@ -97,7 +97,7 @@ def _topic_name(log_name: str, number: int) -> str:
     return f"{log_name}.g{number}"
 
 
-def _list_topic_numbers(admin: AdminClient, log_name: str, deadline: Deadline) -> list[int]:
+def _list_topic_numbers(admin: AdminClient, log_name: str, deadline: CallDeadline) -> list[int]:
     """Returns the sorted numeric suffixes of the topics that erasures have created."""
     names = (
         name.partition(f"{log_name}.g") for name in admin.list_topics(timeout=deadline.left).topics
@@ -108,7 +108,7 @@ def _list_topic_numbers(admin: AdminClient, log_name: str, deadline: Deadline) -
 def _fetch_config(
     admin: AdminClient,
     topic: str,
-    deadline: Deadline,
+    deadline: CallDeadline,
     timeout_reason: str = "the request timed out",
 ) -> dict[str, Any]:
     resource = ConfigResource(ResourceType.TOPIC, topic)
@@ -117,8 +117,10 @@ def _fetch_config(
     return dict(entries)
 
 
-def _set_retention(admin: AdminClient, topic: str, retention_ms: str, deadline: Deadline) -> None:
-    entry = ConfigEntry(_RETENTION, retention_ms, incremental_operation=AlterConfigOpType.SET)
+def _set_retention(
+    admin: AdminClient, topic: str, retention_ms: str, deadline: CallDeadline
+) -> None:
+    entry = ConfigEntry(_RETENTION_KEY, retention_ms, incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
     futures = admin.incremental_alter_configs([resource], request_timeout=deadline.left)
     _wait_for_results(futures, topic, deadline)
@@ -127,7 +129,7 @@ def _set_retention(admin: AdminClient, topic: str, retention_ms: str, deadline: 
 def _wait_for_results(
     futures: Mapping[Any, Future[Any]],
     topic: str,
-    deadline: Deadline,
+    deadline: CallDeadline,
     *,
     ignore_code: int | None = None,
     timeout_reason: str = "the request timed out",
@@ -141,7 +143,7 @@ def _wait_for_results(
         try:
             results.append(future.result(deadline.left))
         except TimeoutError:
-            raise unavailable(f"topic {topic}", timeout_reason) from None
+            raise broker_unavailable_error(f"topic {topic}", timeout_reason) from None
         except KafkaException as error:
             if error.args[0].code() != ignore_code:
                 raise
@@ -159,12 +161,12 @@ def open_topic(
 
     Raises Conflict if its partition count differs or its settings could delete every event.
     """
-    deadline = connection.deadline()
+    deadline = connection.new_deadline()
     with translate_kafka_errors(f"topic {log_name}"):
         admin = _connect_admin(connection, deadline)
         topic = current_topic(admin, log_name, deadline)
         if not _count_partitions(admin, topic, deadline):
-            config = _new_configuration(replication, max_row_bytes)
+            config = _new_topic_config(replication, max_row_bytes)
             spec = NewTopic(topic, partitions, replication, config=config)
             futures = admin.create_topics([spec], operation_timeout=deadline.left)
             exists_code = KafkaError.TOPIC_ALREADY_EXISTS
@@ -182,7 +184,7 @@ def open_topic(
         return topic
 
 
-def _connect_admin(connection: KafkaConnection, deadline: Deadline) -> AdminClient:
+def _connect_admin(connection: KafkaConnection, deadline: CallDeadline) -> AdminClient:
     """Connects an admin client, failing early if a broker rejects the connection."""
     admin = AdminClient(connection.settings())
     while True:
@@ -190,7 +192,7 @@ def _connect_admin(connection: KafkaConnection, deadline: Deadline) -> AdminClie
             admin.list_topics(timeout=min(deadline.left, _CONNECT_TIMEOUT_S))
         except KafkaException:
             admin.poll(0)  # delivers the log message with the reason to the connection
-            if connection.is_refused or deadline.is_over:
+            if connection.was_rejected or deadline.is_expired:
                 raise
         else:
             return admin
@@ -198,31 +200,33 @@ def _connect_admin(connection: KafkaConnection, deadline: Deadline) -> AdminClie
 
 def remove_topic(connection: KafkaConnection, topic: str) -> None:
     """Deletes a topic and all its events."""
-    deadline = connection.deadline()
+    deadline = connection.new_deadline()
     with translate_kafka_errors(f"topic {topic}"):
         admin = AdminClient(connection.settings())
         futures = admin.delete_topics([topic], operation_timeout=deadline.left)
         _wait_for_results(futures, topic, deadline, timeout_reason="topic deletion timed out")
 
 
-def _count_partitions(admin: AdminClient, topic: str, deadline: Deadline) -> int:
+def _count_partitions(admin: AdminClient, topic: str, deadline: CallDeadline) -> int:
     """Returns a topic's partition count, or 0 if the topic does not exist."""
     metadata = admin.list_topics(topic, timeout=deadline.left).topics[topic]
-    if metadata.error is not None and metadata.error.code() not in _NO_TOPIC:
+    if metadata.error is not None and metadata.error.code() not in _MISSING_TOPIC_CODES:
         raise KafkaException(metadata.error)
     return len(metadata.partitions)
 
 
-def _wait_for_partitions(admin: AdminClient, topic: str, min_count: int, deadline: Deadline) -> int:
+def _wait_for_partitions(
+    admin: AdminClient, topic: str, min_count: int, deadline: CallDeadline
+) -> int:
     """Waits for a new topic's partitions to become visible, and returns their count."""
     while (count := _count_partitions(admin, topic, deadline)) < min_count:
-        if deadline.is_over:
-            raise unavailable(f"topic {topic}", _CREATE_TIMEOUT_REASON)
+        if deadline.is_expired:
+            raise broker_unavailable_error(f"topic {topic}", _CREATE_TIMEOUT_REASON)
         admin.poll(0.02)
     return count
 
 
-def _new_configuration(replication: int, max_row_bytes: int) -> dict[str, str]:
+def _new_topic_config(replication: int, max_row_bytes: int) -> dict[str, str]:
     """Returns the configuration for a new topic with the given replication factor."""
     config = {
         **_REQUIRED_CONFIG,
@@ -235,7 +239,7 @@ def _new_configuration(replication: int, max_row_bytes: int) -> dict[str, str]:
     return config
 
 
-def _check_retention(admin: AdminClient, topic: str, deadline: Deadline) -> None:
+def _check_retention(admin: AdminClient, topic: str, deadline: CallDeadline) -> None:
     config = _fetch_config(
         admin, topic, deadline, timeout_reason="could not read the topic configuration"
     )

@@ -15,10 +15,10 @@ from confluent_kafka import KafkaError, KafkaException, Producer
 from tondo.features.errors import Conflict, Unavailable
 from tondo.features.stream.frames import encode_frames, new_append_id
 from tondo.features.stream.kafka.connection import (
-    Deadline,
+    CallDeadline,
     KafkaConnection,
+    broker_unavailable_error,
     translate_kafka_errors,
-    unavailable,
 )
 from tondo.features.stream.kafka.partition import KafkaPartition, PartitionEnd
 from tondo.features.stream.rows import PackedRow
@@ -43,9 +43,9 @@ class PartitionWriter:
         max_row_bytes: int,
     ) -> None:
         self._connection = connection
-        self._topic, self._number = topic, partition_id
+        self._topic, self._partition_id = topic, partition_id
         self._partition = partition
-        self._message_bytes = max_row_bytes + (1 << 16)
+        self._max_message_bytes = max_row_bytes + (1 << 16)
         self._producer: Producer | None = None
         self._end = PartitionEnd(0, 0, 0)
         # A request that timed out may still reach the broker and fence a later producer of this
@@ -59,13 +59,13 @@ class PartitionWriter:
         Raises Conflict, without appending, if another process has taken over the partition. The
         next append reclaims the partition.
         """
-        deadline = self._connection.deadline()
+        deadline = self._connection.new_deadline()
         with self._lock:
             return self._append_with_retry(rows, clock, deadline, max_attempts=2)
 
     def settle(self) -> int:
         """Takes ownership of the partition if needed, and returns its end offset."""
-        deadline = self._connection.deadline()
+        deadline = self._connection.new_deadline()
         with self._lock:
             self._acquire_producer(deadline)
             return self._end.offset
@@ -75,7 +75,7 @@ class PartitionWriter:
 
         Raises Unavailable if the outcome is unknown; the topic must then be discarded.
         """
-        deadline = self._connection.deadline()
+        deadline = self._connection.new_deadline()
         with self._lock, translate_kafka_errors(self._partition.name):
             try:
                 self._send(self._acquire_producer(deadline), entries, deadline)
@@ -88,13 +88,13 @@ class PartitionWriter:
         with self._lock:
             self._discard_producer()
 
-    def _acquire_producer(self, deadline: Deadline) -> Producer:
+    def _acquire_producer(self, deadline: CallDeadline) -> Producer:
         """Returns the producer, first taking over the partition if needed."""
         if self._producer is None:
             producer = Producer(
                 self._connection.settings(
-                    transactional_id=f"{self._topic}-{self._number}",
-                    message_max_bytes=self._message_bytes,
+                    transactional_id=f"{self._topic}-{self._partition_id}",
+                    message_max_bytes=self._max_message_bytes,
                     queue_buffering_max_kbytes=1 << 20,
                     queue_buffering_max_messages=1_000_000,
                     compression_type="lz4",
@@ -111,7 +111,7 @@ class PartitionWriter:
         return self._producer
 
     def _append_with_retry(
-        self, rows: Sequence[PackedRow], clock: Clock, deadline: Deadline, max_attempts: int
+        self, rows: Sequence[PackedRow], clock: Clock, deadline: CallDeadline, max_attempts: int
     ) -> int:
         producer = self._acquire_producer(deadline)
         end, now = self._end, max(clock.now(), self._end.before)
@@ -137,7 +137,7 @@ class PartitionWriter:
         return end.offset + len(rows)
 
     def _send(
-        self, producer: Producer, entries: Sequence[tuple[bytes, bytes]], deadline: Deadline
+        self, producer: Producer, entries: Sequence[tuple[bytes, bytes]], deadline: CallDeadline
     ) -> None:
         producer.begin_transaction()
         for frame, row in entries:
@@ -145,7 +145,7 @@ class PartitionWriter:
         producer.commit_transaction(deadline.left)
 
     def _was_committed(
-        self, offset: int, frame: bytes, error: KafkaException, deadline: Deadline
+        self, offset: int, frame: bytes, error: KafkaException, deadline: CallDeadline
     ) -> bool:
         """Returns whether an append that reported an error was in fact committed.
 
@@ -153,22 +153,26 @@ class PartitionWriter:
         """
         has_other_writer = _is_fenced(error) and not self._is_in_doubt
         if not has_other_writer:
-            if deadline.is_over:
-                raise unavailable(self._partition.name, error.args[0].str()) from error
+            if deadline.is_expired:
+                raise broker_unavailable_error(self._partition.name, error.args[0].str()) from error
             self._acquire_producer(deadline)
-        if self._partition.has(offset, frame, deadline):
+        if self._partition.has_frame(offset, frame, deadline):
             return True
         if has_other_writer:
             raise self._append_error(error) from error
         return False
 
-    def _produce(self, producer: Producer, frame: bytes, row: bytes, deadline: Deadline) -> None:
+    def _produce(
+        self, producer: Producer, frame: bytes, row: bytes, deadline: CallDeadline
+    ) -> None:
         while True:
             try:
-                producer.produce(self._topic, row, frame, self._number)
+                producer.produce(self._topic, row, frame, self._partition_id)
             except BufferError:  # the queue is full: wait until some rows have been sent
-                if deadline.is_over:
-                    raise unavailable(self._partition.name, "the producer queue is full") from None
+                if deadline.is_expired:
+                    raise broker_unavailable_error(
+                        self._partition.name, "the producer queue is full"
+                    ) from None
                 producer.poll(min(deadline.left, 0.05))
             else:
                 return
@@ -176,7 +180,7 @@ class PartitionWriter:
     def _append_error(self, error: KafkaException) -> Conflict | Unavailable:
         """Translates a Kafka append error into Conflict or Unavailable."""
         if not _is_fenced(error) or self._is_in_doubt:
-            return unavailable(self._partition.name, error.args[0].str())
+            return broker_unavailable_error(self._partition.name, error.args[0].str())
         return Conflict(
             f"another process has started appending to {self._partition.name}",
             "Stop the other process or try again. A partition allows only one writer.",

@@ -12,14 +12,14 @@ from typing import Any
 
 from tondo.features.errors import Conflict
 from tondo.features.stream.frames import (
-    Frame,
-    erased_frame,
+    EventFrame,
     new_append_id,
     read_frame,
     reencode_frames,
+    tombstone_frame,
 )
 from tondo.features.stream.redis.servers import RedisServers
-from tondo.features.system.redis_server import rewrite_files
+from tondo.features.system.redis_server import rewrite_persistence_files
 
 _BATCH_SIZE = 1_000
 _SWAP_SCRIPT = """
@@ -36,7 +36,7 @@ class StreamErasure:
 
     def __init__(self, servers: RedisServers) -> None:
         self._servers = servers
-        self._swap = servers.any.register_script(_SWAP_SCRIPT)
+        self._swap_script = servers.any.register_script(_SWAP_SCRIPT)
 
     def erase(self, stream: str, state_key: str, offsets: Collection[int]) -> int:
         """Erases events from a stream and returns the number newly erased.
@@ -52,7 +52,7 @@ class StreamErasure:
         marker_keys = [key for key in map(_marker_key, streams) if self._run_command(key, "exists")]
         if marker_keys:
             for server in self._servers.all():
-                rewrite_files(server)
+                rewrite_persistence_files(server)
         for key in marker_keys:
             self._run_command(key, "delete")
 
@@ -69,7 +69,7 @@ class StreamErasure:
         if offsets_to_erase:
             self._copied(redis, stream, copy_key, offsets_to_erase)
             keys = [stream, state_key, copy_key, _marker_key(stream)]
-            if not self._swap(keys=keys, args=expected_state, client=redis):
+            if not self._swap_script(keys=keys, args=expected_state, client=redis):
                 redis.delete(copy_key)
                 raise Conflict(
                     f"another process appended to stream {stream} during the erasure",
@@ -87,7 +87,7 @@ class StreamErasure:
                     fields: dict[Any, Any] = entry[1]
                     if frame.offset in offsets_to_erase:
                         ((tombstone, row),) = reencode_frames(
-                            [erased_frame(frame)], new_append_id()
+                            [tombstone_frame(frame)], new_append_id()
                         )
                         fields = {b"frame": tombstone, b"row": row}
                     pipe.xadd(copy_key, fields, id=entry[0])
@@ -122,7 +122,7 @@ def _marker_key(stream: str) -> str:
     return f"{stream}.erasing"
 
 
-def _decode_entry(stream: str, entry: Any) -> tuple[Frame, bytes]:
+def _decode_entry(stream: str, entry: Any) -> tuple[EventFrame, bytes]:
     entry_id, fields = entry
     row = fields.get(b"row", b"")
     location = f"entry {entry_id.decode()} of {stream}"

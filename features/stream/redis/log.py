@@ -21,7 +21,7 @@ from redis import exceptions
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.frames import decode_event, encode_frames, new_append_id, read_frame
 from tondo.features.stream.log import (
-    NEVER,
+    MIN_TIMESTAMP,
     Event,
     EventLog,
     check_partition,
@@ -36,7 +36,7 @@ from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 from tondo.features.system.redis_server import tls_hint
 
-APPEND_BYTES = 256 << 20
+MAX_APPEND_BYTES = 256 << 20
 """The maximum total size of the rows in one append, in bytes."""
 
 _READ_BATCH_SIZE = 1_000
@@ -59,12 +59,12 @@ end
 redis.call('HSET', KEYS[2], 'end', string.format('%.0f', start + count), 'at', ARGV[2])
 return {1}
 """
-_SETTLE_SCRIPT = """
+_FENCE_SCRIPT = """
 if redis.call('EXISTS', KEYS[1]) == 0 then return nil end
 redis.call('HINCRBY', KEYS[1], 'settled', 1)
 return redis.call('HGET', KEYS[1], 'end')
 """
-_HINT = (
+_CONNECTION_HINT = (
     "Check that the server at stream.redis_url is up, is not a replica, and has enough memory and "
     "disk space."
 )
@@ -111,15 +111,15 @@ class RedisLog(EventLog):
         with _translate_errors(name):
             self._servers = RedisServers(url, timeout_s, password)
             self._script = self._servers.any.register_script(_APPEND_SCRIPT)
-            self._settle_script = self._servers.any.register_script(_SETTLE_SCRIPT)
+            self._fence_script = self._servers.any.register_script(_FENCE_SCRIPT)
             self._erasure = StreamErasure(self._servers)
             if must_fsync:
                 for server in self._servers.all():
                     check_durable(server, url)
-            self._create(partitions)
+            self._create_if_missing(partitions)
         self._clock = clock
         self._ends: list[_PartitionState | None] = [None] * partitions
-        self._appending = [threading.Lock() for _ in range(partitions)]
+        self._append_locks = [threading.Lock() for _ in range(partitions)]
 
     @property
     def partitions(self) -> int:
@@ -133,8 +133,12 @@ class RedisLog(EventLog):
         packed_rows = pack_rows(rows)
         check_partition(partition, self.partitions)
         _check_size(packed_rows)
-        with self._appending[partition], _translate_errors(self._name):
-            return self._append(partition, packed_rows) if packed_rows else self._settle(partition)
+        with self._append_locks[partition], _translate_errors(self._name):
+            return (
+                self._append(partition, packed_rows)
+                if packed_rows
+                else self._fence_pending_appends(partition)
+            )
 
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         check_partition(partition, self.partitions)
@@ -144,7 +148,7 @@ class RedisLog(EventLog):
         with _translate_errors(self._name):
             while len(events) < limit:
                 count = min(_READ_BATCH_SIZE, limit - len(events))
-                chunk = self._chunk(partition, offset + len(events), count)
+                chunk = self._read_chunk(partition, offset + len(events), count)
                 events += chunk
                 if len(chunk) < count:
                     break
@@ -159,10 +163,12 @@ class RedisLog(EventLog):
             check_partition(partition, self.partitions)
         with _translate_errors(self._name):
             erased_count = sum(
-                self._erasure.erase(self._stream(partition), self._state(partition), event_offsets)
+                self._erasure.erase(
+                    self._stream_key(partition), self._state(partition), event_offsets
+                )
                 for partition, event_offsets in offsets.items()
             )
-            self._erasure.finish([self._stream(p) for p in range(self.partitions)])
+            self._erasure.finish([self._stream_key(p) for p in range(self.partitions)])
             return erased_count
 
     def remains(self) -> tuple[str, ...]:
@@ -178,14 +184,14 @@ class RedisLog(EventLog):
         check_partition(partition, self.partitions)
         with _translate_errors(self._name):
             end = self._fetch_end(partition)
-            first_entries = self._first(partition)
+            first_entries = self._fetch_first_entry(partition)
             if not first_entries or appended_at > end.before:
                 return end.offset
             retained_offsets = range(_entry_offset(first_entries[0]), end.offset)
             return retained_offsets.start + bisect_left(
                 retained_offsets,
                 appended_at,
-                key=lambda offset: self._chunk(partition, offset, 1)[0].appended_at,
+                key=lambda offset: self._read_chunk(partition, offset, 1)[0].appended_at,
             )
 
     def close(self) -> None:
@@ -198,35 +204,43 @@ class RedisLog(EventLog):
         while True:
             self._ends[partition] = None  # unknown until the reply arrives
             now = max(self._clock.now(), end.before)
-            status, *state = self._added(
+            status, *state = self._run_append_script(
                 partition, end, now, encode_frames(rows, end.offset, now, append_id)
             )
             if status == _LOG_MISSING:
-                raise self._gone()
+                raise self._missing_log_error()
             if status != _END_MISMATCH:
                 self._ends[partition] = _PartitionState(end.offset + len(rows), now, end.settled)
                 return end.offset + len(rows)
             end = _PartitionState(*map(int, state))
 
-    def _settle(self, partition: int) -> int:
+    def _fence_pending_appends(self, partition: int) -> int:
         """Fences off any in-flight appends and returns the end offset."""
         self._ends[partition] = None
         keys = [self._state(partition)]
-        end = self._at(partition, lambda redis: self._settle_script(keys=keys, client=redis))
+        end = self._run_on_partition(
+            partition, lambda redis: self._fence_script(keys=keys, client=redis)
+        )
         if end is None:
-            raise self._gone()
+            raise self._missing_log_error()
         return int(end)
 
-    def _added(
+    def _run_append_script(
         self, partition: int, end: _PartitionState, now: int, entries: Sequence[tuple[bytes, bytes]]
     ) -> list[Any]:
         """Runs the append script on the partition's server and returns its reply."""
-        keys = [self._stream(partition), self._state(partition)]
+        keys = [self._stream_key(partition), self._state(partition)]
         arguments: list[bytes | int] = [end.offset, now, end.settled]
         arguments += [part for entry in entries for part in entry]
-        return list(self._at(partition, lambda redis: self._sent(redis, keys, arguments)))
+        return list(
+            self._run_on_partition(
+                partition, lambda redis: self._execute_and_replicate(redis, keys, arguments)
+            )
+        )
 
-    def _sent(self, redis: Any, keys: list[str], arguments: list[bytes | int]) -> Any:
+    def _execute_and_replicate(
+        self, redis: Any, keys: list[str], arguments: list[bytes | int]
+    ) -> Any:
         """Runs the append script and waits for enough replicas to acknowledge it."""
         if not self._replicas:
             return self._script(keys=keys, args=arguments, client=redis)
@@ -241,16 +255,16 @@ class RedisLog(EventLog):
             )
         return reply
 
-    def _chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
+    def _read_chunk(self, partition: int, offset: int, limit: int) -> list[Event]:
         def fetch(redis: Any) -> Any:
             with redis.pipeline(transaction=True) as pipeline:
-                pipeline.xrange(self._stream(partition), f"{offset}-1", "+", count=limit)
+                pipeline.xrange(self._stream_key(partition), f"{offset}-1", "+", count=limit)
                 pipeline.hget(self._state(partition), "end")
                 return pipeline.execute()
 
-        entries, end = self._at(partition, fetch)
+        entries, end = self._run_on_partition(partition, fetch)
         if end is None:
-            raise self._gone()
+            raise self._missing_log_error()
         if offset < (_entry_offset(entries[0]) if entries else int(end)):
             raise self._missing_offset_error(partition, offset, int(end))
         return [self._event(partition, offset + n, entry) for n, entry in enumerate(entries)]
@@ -258,57 +272,59 @@ class RedisLog(EventLog):
     def _missing_offset_error(
         self, partition: int, offset: int, end: int
     ) -> NotFound | DamagedData:
-        first_entries = self._first(partition)
+        first_entries = self._fetch_first_entry(partition)
         first_offset = _entry_offset(first_entries[0]) if first_entries else end
         if offset < first_offset:
             return expired_offset_error(offset, first_offset)
-        return missing_event_error(offset, "stream", self._stream(partition))
+        return missing_event_error(offset, "stream", self._stream_key(partition))
 
     def _event(self, partition: int, offset: int, entry: Any) -> Event:
-        location = f"event {offset} of {self._stream(partition)}"
+        location = f"event {offset} of {self._stream_key(partition)}"
         fields = entry[1] or {}
         row = fields.get(b"row", b"")
         frame = read_frame(fields.get(b"frame", b""), row, location)
         if frame.offset != offset:
-            raise missing_event_error(offset, "stream", self._stream(partition))
+            raise missing_event_error(offset, "stream", self._stream_key(partition))
         return decode_event(frame, row)
 
     def _fetch_end(self, partition: int) -> _PartitionState:
         state_key = self._state(partition)
-        fields = self._at(partition, lambda redis: redis.hmget(state_key, ["end", "at", "settled"]))
+        fields = self._run_on_partition(
+            partition, lambda redis: redis.hmget(state_key, ["end", "at", "settled"])
+        )
         if None in fields:
-            raise self._gone()
+            raise self._missing_log_error()
         return _PartitionState(*(int(number) for number in fields if number is not None))
 
-    def _create(self, partitions: int) -> None:
+    def _create_if_missing(self, partitions: int) -> None:
         """Creates the log if it does not exist, writing the partition count last."""
         stored_count = self._servers.at(self._name, lambda redis: redis.get(self._name))
         if stored_count is None:
             for partition in range(partitions):
-                self._at(partition, partial(_init_partition, self._state(partition)))
+                self._run_on_partition(partition, partial(_init_partition, self._state(partition)))
             count_string = str(partitions)
             self._servers.at(self._name, lambda redis: redis.set(self._name, count_string, nx=True))
             stored_count = self._servers.at(self._name, lambda redis: redis.get(self._name))
         if stored_count != str(partitions).encode():
             raise partition_count_error(self._name, (stored_count or b"no").decode(), partitions)
 
-    def _at(self, partition: int, operation: Callable[[Any], Any]) -> Any:
+    def _run_on_partition(self, partition: int, operation: Callable[[Any], Any]) -> Any:
         """Calls ``operation`` with a client for the Redis server that owns the partition."""
-        return self._servers.at(self._stream(partition), operation)
+        return self._servers.at(self._stream_key(partition), operation)
 
-    def _first(self, partition: int) -> Any:
+    def _fetch_first_entry(self, partition: int) -> Any:
         """Fetches a partition's oldest stream entry, as a list with zero or one element."""
-        stream = self._stream(partition)
-        return self._at(partition, lambda redis: redis.xrange(stream, count=1))
+        stream = self._stream_key(partition)
+        return self._run_on_partition(partition, lambda redis: redis.xrange(stream, count=1))
 
-    def _stream(self, partition: int) -> str:
+    def _stream_key(self, partition: int) -> str:
         # The braces are a hash tag, so Redis Cluster puts a partition's keys on one node.
         return f"{{{self._name}.{partition}}}"
 
     def _state(self, partition: int) -> str:
         return f"{{{self._name}.{partition}}}.end"
 
-    def _gone(self) -> Unavailable:
+    def _missing_log_error(self) -> Unavailable:
         return Unavailable(
             f"the log {self._name} is no longer in Redis",
             "Restore the log from a backup. Redis was flushed or lost its data files.",
@@ -329,9 +345,11 @@ def _translate_errors(name: str) -> Iterator[None]:
         if str(error).startswith("WRONGTYPE"):
             hint = "Choose another stream.log_prefix."
             raise Conflict(f"a key of the log {name} is used for something else", hint) from None
-        raise Unavailable(f"Redis cannot serve the log {name}: {error}", _HINT) from error
+        raise Unavailable(
+            f"Redis cannot serve the log {name}: {error}", _CONNECTION_HINT
+        ) from error
     except (exceptions.RedisError, exceptions.RedisClusterException) as error:
-        hint = tls_hint(error) or _HINT
+        hint = tls_hint(error) or _CONNECTION_HINT
         raise Unavailable(f"the log {name} is not responding: {error}", hint) from error
 
 
@@ -347,15 +365,15 @@ def _read_password(path: Path) -> str:
 
 def _init_partition(state_key: str, redis: Any) -> None:
     """Initializes a partition's state hash without overwriting existing fields."""
-    for field, value in (("at", NEVER), ("settled", 0), ("end", 0)):
+    for field, value in (("at", MIN_TIMESTAMP), ("settled", 0), ("end", 0)):
         redis.hsetnx(state_key, field, str(value))
 
 
 def _check_size(rows: Sequence[PackedRow]) -> None:
     size = sum(len(payload) for payload, _ in rows)
-    if size > APPEND_BYTES:
+    if size > MAX_APPEND_BYTES:
         raise BadInput(
-            f"the rows total {size} bytes; the limit is {APPEND_BYTES} bytes per append",
+            f"the rows total {size} bytes; the limit is {MAX_APPEND_BYTES} bytes per append",
             "Split the rows across several calls.",
         )
 

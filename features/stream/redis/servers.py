@@ -58,16 +58,16 @@ class RedisServers:
         self.any: Any = Redis.from_url(url, retry=Retry(NoBackoff(), 1), **options)
         is_cluster = is_in_cluster(self.any)
         self._cluster: Any = RedisCluster.from_url(url, **options) if is_cluster else None
-        self._is_map_stale = False
+        self._is_slot_map_stale = False
 
     def at(self, key: str, work: Callable[[Any], T]) -> T:
         """Calls ``work`` with the server that owns the key, and returns the result."""
         if self._cluster is None:
             return work(self.any)
-        if self._is_map_stale:
+        if self._is_slot_map_stale:
             # If some slots have no server, the old map may still be right for this key.
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
-                self._refresh_map()
+                self._refresh_slot_map()
         deadline = time.monotonic() + self._retry_timeout_s
         while True:
             try:
@@ -78,7 +78,7 @@ class RedisServers:
                 raise
             except _RETRYABLE_ERRORS:
                 if time.monotonic() > deadline:
-                    self._is_map_stale = True  # this call has no time left to refresh it
+                    self._is_slot_map_stale = True  # this call has no time left to refresh it
                     raise
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
                 self._cluster.exists(key)  # a single command makes the client look for the key
@@ -88,7 +88,7 @@ class RedisServers:
         """Returns a client for every primary server."""
         if self._cluster is None:
             return [self.any]
-        self._refresh_map()  # a former primary would answer without an error
+        self._refresh_slot_map()  # a former primary would answer without an error
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
     def close(self) -> None:
@@ -97,8 +97,8 @@ class RedisServers:
         if self._cluster is not None:
             self._cluster.disconnect_connection_pools()
 
-    def _refresh_map(self) -> None:
-        self._is_map_stale = False
+    def _refresh_slot_map(self) -> None:
+        self._is_slot_map_stale = False
         self._cluster.nodes_manager.initialize()
 
 

@@ -6,18 +6,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tondo.features.definitions.sources import APPENDED
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN
+from tondo.features.stream.classifier import ACCEPTED, LATE, OUTCOME_FIELD, PROBLEM_FIELD
 from tondo.features.stream.log import Event
-from tondo.features.stream.message_letters import MESSAGE
-from tondo.features.stream.screen import ACCEPTED, LATE, OUTCOME, PROBLEM
-from tondo.features.stream.topics.changes import SNAPSHOT
-from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.message_letters import MESSAGE_FIELD
+from tondo.features.stream.topics.changes import SNAPSHOT_FIELD
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
 from tondo.features.stream.topics.history import TopicHistory
-from tondo.features.stream.topics.missing_fields import count_missing
-from tondo.features.stream.topics.offsets import Stopped, signature
-from tondo.features.stream.topics.progress import Cursor, FeedProgress
+from tondo.features.stream.topics.missing_fields import track_missing_fields
+from tondo.features.stream.topics.offsets import Stopped, message_fingerprint
+from tondo.features.stream.topics.progress import FeedProgress, PartitionCursor
 
-MOST_MISFITS = 100
+MAX_CONSECUTIVE_INVALID = 100
 Row = dict[str, Any]
 
 
@@ -36,10 +36,10 @@ class MessageAccounting:
     def __init__(self, converter: MessageConverter, history: TopicHistory) -> None:
         self._conversion, self._history, self._source = converter, history, history.source
 
-    def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
+    def convert(self, messages: Sequence[KafkaMessage], *, is_history: bool) -> list[list[Row]]:
         """Converts each message to rows. An invalid message yields one row with an error field."""
         rows_by_message, source = self._conversion(messages), self._source
-        has_limits = source.lateness is not None or source.available_at != APPENDED
+        has_limits = source.lateness is not None or source.available_at != APPENDED_AT_COLUMN
         # The two images of an update are judged separately later, and cannot be replayed alone.
         if source.before_image is None and (has_limits or source.expect is not None):
             now = self._history.clock.now()
@@ -47,18 +47,18 @@ class MessageAccounting:
                 (row, self._history.known_at(row, message.time) if is_history else now)
                 for message, message_rows in zip(messages, rows_by_message, strict=True)
                 for row in message_rows
-                if PROBLEM not in row
+                if PROBLEM_FIELD not in row
             ]
-            self._reject(rows)
+            self._flag_rejected_rows(rows)
         return rows_by_message
 
-    def take(self, messages: Sequence[Message], progress: FeedProgress) -> FeedBatch:
+    def take(self, messages: Sequence[KafkaMessage], progress: FeedProgress) -> FeedBatch:
         """Converts messages to a batch and advances ``progress``.
 
         Stops early if a partition was rewound, dead letters must be replayed first, or too many
         consecutive messages are malformed.
         """
-        batch, counts, last_messages = FeedBatch(), progress.counts, dict[int, Message]()
+        batch, counts, last_messages = FeedBatch(), progress.counts, dict[int, KafkaMessage]()
         rows_by_message = self.convert(messages, is_history=not progress.has_history)
         events: list[Row] = []
         stored_dead_letters = {
@@ -70,64 +70,81 @@ class MessageAccounting:
             partition, offset = message.partition, message.offset
             cursor = progress.cursors[partition]
             if offset < cursor.next:
-                if signature(message) == cursor.last:
+                if message_fingerprint(message) == cursor.last:
                     continue  # it was read again to verify it
                 cursor.rewound = f"now has a different message at offset {offset}"
                 break
             if not (stored_dead_letters and (partition, offset) in stored_dead_letters):
-                if cursor.misfits >= MOST_MISFITS and rows and not _is_malformed(rows[0]):
+                if (
+                    cursor.misfits >= MAX_CONSECUTIVE_INVALID
+                    and rows
+                    and not _is_malformed(rows[0])
+                ):
                     # Replay the preceding dead letters first, to preserve message order.
                     progress.replay_from, cursor.misfits = cursor.first_misfit, 0
                     break
                 try:
-                    self._count(message, rows, cursor, progress)
+                    self._update_counts(message, rows, cursor, progress)
                 except Stopped as stop:
                     batch.stop = stop
                     break
                 counts.messages += 1
-                if rows and PROBLEM not in rows[0]:
+                if rows and PROBLEM_FIELD not in rows[0]:
                     events.append(rows[-1])
                 batch.rows += rows
                 batch.times += [message.time] * len(rows)
             cursor.next, last_messages[partition] = offset + 1, message
         for partition, message in last_messages.items():
             cursor = progress.cursors[partition]
-            cursor.last = signature(message)
+            cursor.last = message_fingerprint(message)
             cursor.set_aside = [offset for offset in cursor.set_aside if offset >= cursor.next]
-        count_missing(self._source, events, progress)
+        track_missing_fields(self._source, events, progress)
         return batch
 
-    def _count(
-        self, message: Message, rows: list[Row], cursor: Cursor, progress: FeedProgress
+    def _update_counts(
+        self,
+        message: KafkaMessage,
+        rows: list[Row],
+        cursor: PartitionCursor,
+        progress: FeedProgress,
     ) -> None:
         counts = progress.counts
         if not rows:
             counts.tombstones += 1
             return
         row = rows[0]
-        if SNAPSHOT in row:
-            self._track_snapshot(message, row.pop(SNAPSHOT), cursor, progress)
-        elif PROBLEM not in row:
+        if SNAPSHOT_FIELD in row:
+            self._track_snapshot(message, row.pop(SNAPSHOT_FIELD), cursor, progress)
+        elif PROBLEM_FIELD not in row:
             cursor.is_in_snapshot = False
         if _is_malformed(row):
-            self._count_malformed(message, row[PROBLEM], cursor, counts.next_letter)
+            self._count_malformed(
+                message, row[PROBLEM_FIELD], cursor, counts.next_dead_letter_number
+            )
         else:
             cursor.misfits = 0
-        cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
-        if cursor.late == MOST_MISFITS:
+        cursor.late = cursor.late + 1 if row.get(OUTCOME_FIELD) == LATE else 0
+        if cursor.late == MAX_CONSECUTIVE_INVALID:
             progress.notices["late"] = (
-                f"{MOST_MISFITS} consecutive messages were late and became dead letters. "
+                f"{MAX_CONSECUTIVE_INVALID} consecutive messages were late and became "
+                "dead letters. "
                 "To include them, increase lateness= and "
                 f"run `tondo features replay {self._source.name}`."
             )
-        if PROBLEM in row:
-            row[MESSAGE] = self._history.letters.describe(message, counts.next_letter)
+        if PROBLEM_FIELD in row:
+            row[MESSAGE_FIELD] = self._history.letters.describe(
+                message, counts.next_dead_letter_number
+            )
             counts.dead_letters += 1
         else:
             counts.events += 1
 
     def _track_snapshot(
-        self, message: Message, snapshot_marker: str, cursor: Cursor, progress: FeedProgress
+        self,
+        message: KafkaMessage,
+        snapshot_marker: str,
+        cursor: PartitionCursor,
+        progress: FeedProgress,
     ) -> None:
         """Tracks Debezium snapshots, and adds a warning if one may duplicate earlier rows."""
         was_in_snapshot, id_columns = cursor.is_in_snapshot, self._source.id_columns
@@ -148,14 +165,15 @@ class MessageAccounting:
         cursor.is_in_snapshot = stage != "last"
 
     def _count_malformed(
-        self, message: Message, reason: str, cursor: Cursor, dead_letter_number: int
+        self, message: KafkaMessage, reason: str, cursor: PartitionCursor, dead_letter_number: int
     ) -> None:
         if message.offset < cursor.tolerated_until:
             return
-        if cursor.misfits >= MOST_MISFITS:
+        if cursor.misfits >= MAX_CONSECUTIVE_INVALID:
             name = self._source.name
             raise Stopped(
-                f"{MOST_MISFITS} messages in a row do not match {name}, and neither does offset "
+                f"{MAX_CONSECUTIVE_INVALID} messages in a row do not match {name}, and "
+                "neither does offset "
                 f"{message.offset} of partition {message.partition}: {reason}",
                 "Fix and apply the source to retry these messages. To store them as dead letters "
                 f"instead, run `tondo features resume {name}`.",
@@ -164,7 +182,7 @@ class MessageAccounting:
             cursor.first_misfit = dead_letter_number
         cursor.misfits += 1
 
-    def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
+    def _flag_rejected_rows(self, rows: Sequence[tuple[Row, int]]) -> None:
         """Flags rows that the stream processor would reject.
 
         This runs in the feed because the original Kafka messages are still available there.
@@ -176,9 +194,9 @@ class MessageAccounting:
         )
         for index, reason in block.reasons.items():
             if (outcome := int(block.outcomes[index])) != ACCEPTED:
-                rows[index][0].update({PROBLEM: reason, OUTCOME: outcome})
+                rows[index][0].update({PROBLEM_FIELD: reason, OUTCOME_FIELD: outcome})
 
 
 def _is_malformed(row: Row) -> bool:
     """Returns whether a row is unparsable, rather than late or in violation of a rule."""
-    return PROBLEM in row and OUTCOME not in row
+    return PROBLEM_FIELD in row and OUTCOME_FIELD not in row

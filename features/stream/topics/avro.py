@@ -12,9 +12,14 @@ from fastavro import parse_schema, read, schemaless_reader
 
 from tondo.features.errors import BadInput
 from tondo.features.stream.topics import connect, logical
-from tondo.features.stream.topics.logical import Decoded, Encoding, Parse, scaled_decimal
+from tondo.features.stream.topics.logical import (
+    DecodedMessage,
+    Encoding,
+    MessageParser,
+    decode_scaled_decimal,
+)
 
-_LABELS: Mapping[str, type] = {
+_LOGICAL_TYPE_WRAPPERS: Mapping[str, type] = {
     "date": logical.Days,
     "uuid": logical.UuidText,
     "timestamp-millis": logical.Millis,
@@ -23,7 +28,7 @@ _LABELS: Mapping[str, type] = {
     "local-timestamp-millis": logical.LocalMillis,
     "local-timestamp-micros": logical.LocalMicros,
     "local-timestamp-nanos": logical.LocalNanos,
-    **connect.LABELS,
+    **connect.CONNECT_LOGICAL_TYPES,
 }
 _BINARY_TYPES = ("big-decimal", "decimal", "uuid")
 _CUSTOM_TYPE = "tondo"
@@ -31,32 +36,34 @@ _CUSTOM_TYPE = "tondo"
 
 
 def _wrap_logical_type(value: Any, schema: Any, _: Any) -> Any:
-    return _LABELS[schema[_CUSTOM_TYPE]](value)
+    return _LOGICAL_TYPE_WRAPPERS[schema[_CUSTOM_TYPE]](value)
 
 
-def _from_bytes(data: bytes, schema: Any, _: Any) -> Any:
+def _decode_binary_type(data: bytes, schema: Any, _: Any) -> Any:
     """Decodes binary UUIDs and decimals, which fastavro does not support or would round."""
     if schema[_CUSTOM_TYPE] == "uuid":
         return UUID(bytes=data) if len(data) == 16 else data
     if schema[_CUSTOM_TYPE] == "decimal":
-        return scaled_decimal(data, int(schema.get("scale", 0)))
+        return decode_scaled_decimal(data, int(schema.get("scale", 0)))
     stream = BytesIO(data)
     parts: list[Any] = [schemaless_reader(stream, kind, None) for kind in ("bytes", "int")]
-    return scaled_decimal(*parts)
+    return decode_scaled_decimal(*parts)
 
 
 read.LOGICAL_READERS.update(
     {f"{kind}-{_CUSTOM_TYPE}": _wrap_logical_type for kind in ("int", "long", "string")}
 )
-read.LOGICAL_READERS.update({f"{kind}-{_CUSTOM_TYPE}": _from_bytes for kind in ("bytes", "fixed")})
+read.LOGICAL_READERS.update(
+    {f"{kind}-{_CUSTOM_TYPE}": _decode_binary_type for kind in ("bytes", "fixed")}
+)
 
 
-def avro_parser(text: str, references: Iterable[str]) -> Parse:
+def avro_parser(text: str, references: Iterable[str]) -> MessageParser:
     """Builds a parser for an Avro schema. ``references`` must be in dependency order."""
     named_schemas: dict[str, Any] = {}
     for reference in references:
-        parse_schema(_with_labels(orjson.loads(reference)), named_schemas)
-    schema = _with_labels(orjson.loads(text))
+        parse_schema(_annotate_logical_types(orjson.loads(reference)), named_schemas)
+    schema = _annotate_logical_types(orjson.loads(text))
     is_record = isinstance(schema, dict) and schema["type"] == "record"
     if not is_record:
         # fastavro only resolves references inside a record. Wrapping does not change the bytes.
@@ -66,7 +73,7 @@ def avro_parser(text: str, references: Iterable[str]) -> Parse:
         Encoding(defaults=_column_defaults(schema)),
     )
 
-    def parse(payload: bytes) -> Decoded:
+    def parse(payload: bytes) -> DecodedMessage:
         stream = BytesIO(payload)
         try:
             value: Any = schemaless_reader(stream, parsed_schema, None)
@@ -81,19 +88,21 @@ def avro_parser(text: str, references: Iterable[str]) -> Parse:
     return parse
 
 
-def _with_labels(schema: Any) -> Any:
+def _annotate_logical_types(schema: Any) -> Any:
     if isinstance(schema, list):
-        return [_with_labels(part) for part in schema]
+        return [_annotate_logical_types(part) for part in schema]
     if not isinstance(schema, dict):
         return schema
     if schema.get("logicalType") in _BINARY_TYPES and schema["type"] in ("bytes", "fixed"):
         return schema | {"logicalType": _CUSTOM_TYPE, _CUSTOM_TYPE: schema["logicalType"]}
     if schema.get("logicalType") != "time-millis":  # which is read as text
         for name in (schema.get("connect.name", ""), schema.get("logicalType", "")):
-            if name in _LABELS and issubclass(_LABELS[name], str) == (schema["type"] == "string"):
+            if name in _LOGICAL_TYPE_WRAPPERS and issubclass(_LOGICAL_TYPE_WRAPPERS[name], str) == (
+                schema["type"] == "string"
+            ):
                 return schema | {"logicalType": _CUSTOM_TYPE, _CUSTOM_TYPE: name}
     nested_keys = schema.keys() & {"type", "fields", "items", "values"}
-    return schema | {key: _with_labels(schema[key]) for key in nested_keys}
+    return schema | {key: _annotate_logical_types(schema[key]) for key in nested_keys}
 
 
 def _column_defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
@@ -107,7 +116,7 @@ def _column_defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
         if isinstance(default, str) and field_type.get("type") == "bytes":
             default = default.encode("latin-1", "replace")
             if field_type.get(_CUSTOM_TYPE) == "decimal":
-                default = scaled_decimal(default, field_type.get("scale", 0))
+                default = decode_scaled_decimal(default, field_type.get("scale", 0))
         defaults[field["name"]] = default
     return defaults
 

@@ -15,8 +15,8 @@ import pyarrow as pa
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column
-from tondo.features.reading.numbers import HINTS
+from tondo.features.reading.column import ColumnContext
+from tondo.features.reading.numbers import HINTS_BY_DTYPE
 from tondo.features.stream.topics.logical import InvalidValue
 from tondo.features.values.dtypes import DType, as_list
 
@@ -41,7 +41,7 @@ def convert_by_group(
 
 
 def cast_values(
-    column: Column, values: list[Any], dtype: DType, arrow_type: pa.DataType | None = None
+    column: ColumnContext, values: list[Any], dtype: DType, arrow_type: pa.DataType | None = None
 ) -> list[Any]:
     """Casts JSON values, or values of ``arrow_type``, using the file ingestion rules.
 
@@ -60,10 +60,10 @@ def cast_values(
     return [result for half in halves for result in cast_values(column, half, dtype, arrow_type)]
 
 
-def _to_invalid_value(column: Column, error: Exception) -> InvalidValue:
+def _to_invalid_value(column: ColumnContext, error: Exception) -> InvalidValue:
     if not isinstance(error, BadInput):
         return InvalidValue(str(error))
     message = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
-    if error.hint in HINTS.values():
+    if error.hint in HINTS_BY_DTYPE.values():
         return InvalidValue(message, f"{error.hint} Or declare another type in the source.")
     return InvalidValue(message, _OPTION_PATTERN.sub(r'\1="\2"', error.hint).replace('=""', "="))

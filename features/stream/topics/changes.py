@@ -7,20 +7,20 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from tondo.features.definitions.sources import Source
-from tondo.features.reading.json_rows import value_of
+from tondo.features.reading.json_rows import get_nested_value
 from tondo.features.reading.json_text import parse_json
 from tondo.features.stream.topics.logical import Composite, InvalidValue, Micros, Millis, Nanos
 from tondo.features.stream.topics.mongodb_updates import apply_update
 
 Row = dict[str, Any]
 REPLICA_IDENTITY_HINT = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
-SNAPSHOT = "__snapshot"
+SNAPSHOT_FIELD = "__snapshot"
 """The key that tags a snapshot row with its stage (such as "first") and its table."""
 _ORIGIN_FIELDS = ("snapshot", "name", "db", "schema", "table", "collection")
-_ENVELOPE = frozenset({"before", "after", "op"})
+_ENVELOPE_FIELDS = frozenset({"before", "after", "op"})
 _TIMESTAMP_TYPES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
-_METADATA = ("source", "op", "transaction", *_TIMESTAMP_TYPES)
-_BEFORE_HINTS = {
+_METADATA_FIELDS = ("source", "op", "transaction", *_TIMESTAMP_TYPES)
+_BEFORE_IMAGE_HINTS = {
     "mongodb": "Set capture.mode=change_streams_update_full_with_pre_image, and enable "
     "changeStreamPreAndPostImages for the collection.",
     "mysql": "Set binlog_row_image=FULL.",
@@ -30,7 +30,7 @@ _ZERO_VALUE_PATTERN = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
 """Matches the zero value of a time, number, UUID or JSON document as a string."""
 
 
-def connector_of(change: Row) -> str:
+def connector_type(change: Row) -> str:
     """Returns the database type, such as "postgresql", or an empty string if unknown."""
     source = change.get("source")
     return str(source.get("connector") or "") if isinstance(source, dict) else ""
@@ -46,23 +46,25 @@ class ChangeUnpacker:
     def __init__(self, source: Source) -> None:
         self._before_image_column, self._event_time = source.before_image, source.event_time
         self._columns = {name.partition(".")[0] for name in source.given_columns}
-        self._metadata = [name for name in _METADATA if name in self._columns]
+        self._metadata_fields = [name for name in _METADATA_FIELDS if name in self._columns]
         self._nested_metadata = [
             name for name in source.given_columns if name.startswith(("source.", "transaction."))
         ]
 
-    def is_change(self, value: Row) -> bool:
+    def is_change_event(self, value: Row) -> bool:
         """Returns whether a message is a change event, allowing for omitted null images."""
         images = [value[name] for name in ("before", "after") if name in value]
         rows = [image for image in images if isinstance(image, dict)]
-        if not connector_of(value):
+        if not connector_type(value):
             # An audit log has the same keys, but the source's fields are beside them.
-            fields = self._columns.difference(_METADATA)
+            fields = self._columns.difference(_METADATA_FIELDS)
             nested_matches = max((len(fields & row.keys()) for row in rows), default=0)
             if len(fields & value.keys()) >= max(nested_matches, 1):
                 return False
-        has_row = bool(rows or (images and connector_of(value)))
-        return value.keys() >= _ENVELOPE or (has_row and value["op"] in ("c", "r", "u", "d", "t"))
+        has_row = bool(rows or (images and connector_type(value)))
+        return value.keys() >= _ENVELOPE_FIELDS or (
+            has_row and value["op"] in ("c", "r", "u", "d", "t")
+        )
 
     def rows(
         self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
@@ -75,20 +77,22 @@ class ChangeUnpacker:
         description = change.get("updateDescription")
         if before and description and any(description.values()):
             after = apply_update(before, description)
-        metadata = _with_units({name: change[name] for name in self._metadata if name in change})
+        metadata = _with_timestamp_units(
+            {name: change[name] for name in self._metadata_fields if name in change}
+        )
         for name in self._nested_metadata:
             # A column called "source" must not hide source.ts_ms.
             if not isinstance((after or before or {}).get(name.partition(".")[0], {}), dict):
-                metadata[name] = value_of(metadata, name)
+                metadata[name] = get_nested_value(metadata, name)
         if change["op"] == "r":
-            metadata[SNAPSHOT] = " ".join(
-                str(value_of(change, f"source.{n}")) for n in _ORIGIN_FIELDS
+            metadata[SNAPSHOT_FIELD] = " ".join(
+                str(get_nested_value(change, f"source.{n}")) for n in _ORIGIN_FIELDS
             )
         problem = self._detect_missing_row(change, before, after)
         if (
             self._before_image_column
             and before
-            and self._is_only_key(change, before, defaults, keys)
+            and self._has_only_key_columns(change, before, defaults, keys)
         ):
             problem = InvalidValue(
                 "the old row appears to contain only key columns", REPLICA_IDENTITY_HINT
@@ -104,11 +108,11 @@ class ChangeUnpacker:
             if row is not None
         ], None
 
-    def flat_rows(self, row: Row) -> tuple[list[Row], InvalidValue | None]:
+    def extract_flattened_rows(self, row: Row) -> tuple[list[Row], InvalidValue | None]:
         """Returns the rows and any error for an event flattened by ExtractNewRecordState."""
         is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
         if row.get("__op") == "r":
-            row[SNAPSHOT] = row.get("__source_snapshot")
+            row[SNAPSHOT_FIELD] = row.get("__source_snapshot")
         if self._before_image_column is None:
             return ([] if is_delete else [row]), None
         if self._before_image_column not in row and (is_delete or row.get("__op") == "u"):
@@ -124,14 +128,14 @@ class ChangeUnpacker:
             hint = "Features still include the removed rows. Use DELETE, or reload the source."
             return InvalidValue("the table was truncated", hint)
         if self._before_image_column and before is None and operation in ("u", "d"):
-            hint = _BEFORE_HINTS.get(connector_of(change), REPLICA_IDENTITY_HINT)
+            hint = _BEFORE_IMAGE_HINTS.get(connector_type(change), REPLICA_IDENTITY_HINT)
             return InvalidValue("the change event is missing the old row", hint)
         if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
-            hint = _BEFORE_HINTS["mongodb"] if connector_of(change) == "mongodb" else ""
+            hint = _BEFORE_IMAGE_HINTS["mongodb"] if connector_type(change) == "mongodb" else ""
             return InvalidValue("the change event is missing the new row", hint)
         return None
 
-    def _is_only_key(
+    def _has_only_key_columns(
         self,
         change: Row,
         before: Row,
@@ -143,7 +147,7 @@ class ChangeUnpacker:
         Debezium pads such rows with nulls and defaults. The check is a heuristic, because a real
         row of nulls and defaults looks identical.
         """
-        if change["op"] != "d" or connector_of(change) not in ("postgresql", ""):
+        if change["op"] != "d" or connector_type(change) not in ("postgresql", ""):
             return False
         blank_columns = {name for name, value in before.items() if _is_zero(value)}
         if self._event_time in blank_columns:
@@ -165,12 +169,12 @@ def _parse_image(row: Any) -> Row | None:
     raise ValueError(f"the changed row must be an object, got {type(row).__name__}")
 
 
-def _with_units(metadata: Row) -> Row:
+def _with_timestamp_units(metadata: Row) -> Row:
     for name, unit_type in _TIMESTAMP_TYPES.items():
         if isinstance(metadata.get(name), int):
             metadata[name] = unit_type(metadata[name])
     if isinstance(metadata.get("source"), dict):
-        _with_units(metadata["source"])
+        _with_timestamp_units(metadata["source"])
     return metadata
 
 

@@ -15,17 +15,17 @@ import orjson
 from tondo.features.reading.json_text import parse_json
 from tondo.features.stream.topics import logical
 from tondo.features.stream.topics.logical import (
-    Decoded,
+    DecodedMessage,
     Encoding,
     InvalidValue,
-    Parse,
-    scaled_decimal,
+    MessageParser,
+    decode_scaled_decimal,
 )
 
-_Label = Callable[[Any], Any]
+_TypeWrapper = Callable[[Any], Any]
 _Schema = Mapping[str, Any]
-_SPANS = ("Time", "MicroTime", "NanoTime", "MicroDuration", "NanoDuration")
-LABELS: Mapping[str, type] = {
+_DURATION_TYPE_NAMES = ("Time", "MicroTime", "NanoTime", "MicroDuration", "NanoDuration")
+CONNECT_LOGICAL_TYPES: Mapping[str, type] = {
     "org.apache.kafka.connect.data.Date": logical.Days,
     "org.apache.kafka.connect.data.Time": logical.Span,
     "org.apache.kafka.connect.data.Timestamp": logical.ConnectTimestamp,
@@ -35,31 +35,34 @@ LABELS: Mapping[str, type] = {
     "io.debezium.time.NanoTimestamp": logical.LocalNanos,
     "io.debezium.time.IsoDate": logical.LocalText,
     "io.debezium.time.IsoTimestamp": logical.LocalText,
-    **{f"io.debezium.time.{name}": logical.Span for name in _SPANS},
+    **{f"io.debezium.time.{name}": logical.Span for name in _DURATION_TYPE_NAMES},
 }
 """Maps Kafka Connect and Debezium logical type names to wrapper classes."""
-_DECIMAL = "org.apache.kafka.connect.data.Decimal"
-_SCHEMALESS = Encoding("Set value.converter.schemas.enable=true.", hides_decimals=True)
+_DECIMAL_TYPE_NAME = "org.apache.kafka.connect.data.Decimal"
+_SCHEMALESS_ENCODING = Encoding("Set value.converter.schemas.enable=true.", hides_decimals=True)
 
 
-def parse_message(text: bytes) -> Decoded:
+def parse_message(text: bytes) -> DecodedMessage:
     """Parses plain JSON, or an envelope with ``schema`` and ``payload``."""
     value = parse_json(text.removeprefix(BOM_UTF8))
     if type(value) is not dict or "payload" not in value or value.keys() != {"schema", "payload"}:
-        return value, _SCHEMALESS
+        return value, _SCHEMALESS_ENCODING
     if not isinstance(value["schema"], dict) or value["schema"].get("type") != "struct":
-        return value["payload"], _SCHEMALESS
+        return value["payload"], _SCHEMALESS_ENCODING
     wrap, encoding = _compile_cached(orjson.dumps(value["schema"]))
-    return _apply_label(wrap, value["payload"]), encoding
+    return _apply_wrapper(wrap, value["payload"]), encoding
 
 
-def json_schema_parser(schema: str) -> Parse:
+def json_schema_parser(schema: str) -> MessageParser:
     """Builds a parser for a JSON Schema, applying any Kafka Connect logical types."""
-    if not any(f'"{name}"' in schema for name in ("connect.index", _DECIMAL, *LABELS)):
+    if not any(
+        f'"{name}"' in schema
+        for name in ("connect.index", _DECIMAL_TYPE_NAME, *CONNECT_LOGICAL_TYPES)
+    ):
         return parse_message
     root = orjson.loads(schema)
     wrap, encoding = _compile_cached(orjson.dumps(_from_json_schema(root, root)))
-    return lambda text: (_apply_label(wrap, parse_json(text)), encoding)
+    return lambda text: (_apply_wrapper(wrap, parse_json(text)), encoding)
 
 
 def _from_json_schema(root: Any, schema: Any, visited_refs: tuple[str, ...] = ()) -> _Schema:
@@ -87,40 +90,40 @@ def _from_json_schema(root: Any, schema: Any, visited_refs: tuple[str, ...] = ()
 
 
 @lru_cache(maxsize=256)
-def _compile_cached(text: bytes) -> tuple[_Label | None, Encoding]:
+def _compile_cached(text: bytes) -> tuple[_TypeWrapper | None, Encoding]:
     schema = orjson.loads(text)
-    columns = _fields(_fields(schema).get("before", {}))
+    columns = _fields_by_name(_fields_by_name(schema).get("before", {}))
     defaults = {
-        name: _apply_label(_compile(field_schema), field_schema.get("default"))
+        name: _apply_wrapper(_compile_wrapper(field_schema), field_schema.get("default"))
         for name, field_schema in columns.items()
     }
-    return _compile(schema), Encoding(defaults=defaults)
+    return _compile_wrapper(schema), Encoding(defaults=defaults)
 
 
-def _fields(schema: _Schema) -> dict[str, _Schema]:
+def _fields_by_name(schema: _Schema) -> dict[str, _Schema]:
     return {field.get("field"): field for field in schema.get("fields", ())}
 
 
-def _compile(schema: _Schema) -> _Label | None:
+def _compile_wrapper(schema: _Schema) -> _TypeWrapper | None:
     """Builds a function that applies a schema's logical types, or returns None if it has none."""
-    if logical_type := LABELS.get(schema.get("name", "")):
+    if logical_type := CONNECT_LOGICAL_TYPES.get(schema.get("name", "")):
         return partial(_wrap_logical_type, logical_type)
-    if schema.get("name") == _DECIMAL:
+    if schema.get("name") == _DECIMAL_TYPE_NAME:
         return partial(_decode_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
         return partial(b64decode, validate=True)
-    if schema.get("items") and (wrap_item := _compile(schema["items"])):
-        return lambda values: [_apply_label(wrap_item, value) for value in values]
-    if schema.get("values") and (wrap_value := _compile(schema["values"])):
+    if schema.get("items") and (wrap_item := _compile_wrapper(schema["items"])):
+        return lambda values: [_apply_wrapper(wrap_item, value) for value in values]
+    if schema.get("values") and (wrap_value := _compile_wrapper(schema["values"])):
         return lambda values: {
-            key: _apply_label(wrap_value, value) for key, value in dict(values).items()
+            key: _apply_wrapper(wrap_value, value) for key, value in dict(values).items()
         }
     wrappers = {
         name: wrap_field
-        for name, field_schema in _fields(schema).items()
-        if (wrap_field := _compile(field_schema))
+        for name, field_schema in _fields_by_name(schema).items()
+        if (wrap_field := _compile_wrapper(field_schema))
     }
-    return partial(_label_record, wrappers) if wrappers else None
+    return partial(_wrap_record_fields, wrappers) if wrappers else None
 
 
 def _wrap_logical_type(logical_type: type, value: Any) -> Any:
@@ -129,21 +132,23 @@ def _wrap_logical_type(logical_type: type, value: Any) -> Any:
     return logical_type(value) if is_number or issubclass(logical_type, type(value)) else value
 
 
-def _apply_label(wrap: _Label | None, value: Any) -> Any:
+def _apply_wrapper(wrap: _TypeWrapper | None, value: Any) -> Any:
     try:
         return value if wrap is None or value is None else wrap(value)
     except (ArithmeticError, TypeError, ValueError):
         return InvalidValue(f"{value!r} does not match its schema")
 
 
-def _label_record(wrappers: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
+def _wrap_record_fields(
+    wrappers: Mapping[str, _TypeWrapper], record: dict[str, Any]
+) -> dict[str, Any]:
     for name, wrap in wrappers.items():
         if name in record:
-            record[name] = _apply_label(wrap, record[name])
+            record[name] = _apply_wrapper(wrap, record[name])
     return record
 
 
 def _decode_decimal(scale: Any, value: Any) -> Decimal | float:
     if isinstance(value, str) and value:
-        return scaled_decimal(b64decode(value, validate=True), int(scale))
+        return decode_scaled_decimal(b64decode(value, validate=True), int(scale))
     return value if isinstance(value, float) else Decimal(value)  # decimal.format=NUMERIC

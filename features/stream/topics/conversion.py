@@ -8,21 +8,21 @@ from itertools import repeat
 from types import NoneType
 from typing import NamedTuple
 
-from tondo.features.definitions.sources import APPENDED, Source
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.stream.screen import PROBLEM, truncate_reason
+from tondo.features.stream.classifier import PROBLEM_FIELD, truncate_reason
 from tondo.features.stream.topics.casting import convert_by_group
-from tondo.features.stream.topics.changes import SNAPSHOT, ChangeUnpacker, Row, connector_of
-from tondo.features.stream.topics.columns import ColumnReader
+from tondo.features.stream.topics.changes import SNAPSHOT_FIELD, ChangeUnpacker, Row, connector_type
+from tondo.features.stream.topics.columns import ColumnExtractor
 from tondo.features.stream.topics.decoding import Decode, Headers
-from tondo.features.stream.topics.keys import key_text
+from tondo.features.stream.topics.keys import decode_key
 from tondo.features.stream.topics.logical import Encoding, InvalidValue, Micros
 
-_METADATA = "kafka"
+_METADATA_FIELD = "kafka"
 _NO_TIME_HINT = "Set event_time= to a field that is present in every message."
 
 
-class Message(NamedTuple):
+class KafkaMessage(NamedTuple):
     """A Kafka message with its position and its timestamp in µs.
 
     ``is_appended`` is true if the broker set the timestamp, and false if the producer did.
@@ -42,28 +42,28 @@ class MessageConverter:
 
     def __init__(self, source: Source, decoder: Decode) -> None:
         self._source = source
-        self._decode = decoder
-        self._changes = ChangeUnpacker(source)
+        self._decoder = decoder
+        self._change_unpacker = ChangeUnpacker(source)
         self._fields = source.given_columns
-        self._reads_metadata = any(name.startswith(f"{_METADATA}.") for name in self._fields)
-        self._readers: dict[Encoding | None, list[ColumnReader]] = {}
+        self._reads_metadata = any(name.startswith(f"{_METADATA_FIELD}.") for name in self._fields)
+        self._readers: dict[Encoding | None, list[ColumnExtractor]] = {}
 
-    def has_available_time(self, message: Message) -> bool:
+    def has_available_time(self, message: KafkaMessage) -> bool:
         """Returns whether a historical message has a reliable availability time.
 
         This is either the broker's append time or the source's ``available_at`` column.
         """
-        return message.is_appended or self._source.available_at != APPENDED
+        return message.is_appended or self._source.available_at != APPENDED_AT_COLUMN
 
-    def __call__(self, messages: Sequence[Message]) -> list[list[Row]]:
+    def __call__(self, messages: Sequence[KafkaMessage]) -> list[list[Row]]:
         """Returns a list of typed rows for each message. The list is empty for a tombstone.
 
         Fields missing from a message are omitted from its rows. An invalid message produces a
-        single row that contains the readable values, with the error under ``PROBLEM``.
+        single row that contains the readable values, with the error under ``PROBLEM_FIELD``.
 
         Raises Unavailable if the schema registry is unavailable.
         """
-        self._decode.clear_cached_failures()
+        self._decoder.clear_cached_failures()
         rows, encodings, end_indices = list[Row](), list[Encoding | None](), list[int]()
         problems: dict[int, InvalidValue] = {}
         for message in messages:
@@ -76,34 +76,36 @@ class MessageConverter:
             end_indices.append(len(rows))
         rows = convert_by_group(encodings, rows, self._convert_records)
         for index, problem in problems.items():
-            rows[index][PROBLEM] = _format_reason(problem.what, problem.hint)
+            rows[index][PROBLEM_FIELD] = _format_reason(problem.what, problem.hint)
         results = [
             rows[start:end] for start, end in zip([0, *end_indices], end_indices, strict=False)
         ]
         return (
             list(map(_merge_invalid_rows, results))
-            if any(PROBLEM in row for row in rows)
+            if any(PROBLEM_FIELD in row for row in rows)
             else results
         )
 
-    def _unpack(self, message: Message) -> tuple[list[Row], Encoding | None, InvalidValue | None]:
+    def _unpack(
+        self, message: KafkaMessage
+    ) -> tuple[list[Row], Encoding | None, InvalidValue | None]:
         """Decodes a message into (untyped rows, table encoding or None, error or None)."""
         if message.value is None:
             return [], None, None
         try:
-            value, encoding = self._decode.parse(message.value, message.headers)
+            value, encoding = self._decoder.parse(message.value, message.headers)
             if value is None:
                 return [], None, None
             if not isinstance(value, dict):
                 raise BadInput(f"the message value must be an object, got {type(value).__name__}")
             if "__deleted" in value or "__op" in value:
-                rows, problem = self._changes.flat_rows(value)
+                rows, problem = self._change_unpacker.extract_flattened_rows(value)
                 return rows, None, problem
-            if "op" not in value or not self._changes.is_change(value):
+            if "op" not in value or not self._change_unpacker.is_change_event(value):
                 return [value], None, None
             keys = partial(self._key_columns, message)
-            rows, problem = self._changes.rows(value, encoding.defaults, keys)
-            return rows, (None if connector_of(value) == "mongodb" else encoding), problem
+            rows, problem = self._change_unpacker.rows(value, encoding.defaults, keys)
+            return rows, (None if connector_type(value) == "mongodb" else encoding), problem
         except Unavailable:
             raise
         except Exception as error:  # a producer can write arbitrary bytes
@@ -114,19 +116,19 @@ class MessageConverter:
                 InvalidValue(reason, getattr(error, "hint", "") or "Check the topic's producer."),
             )
 
-    def _with_metadata(self, row: Row, message: Message) -> Row:
+    def _with_metadata(self, row: Row, message: KafkaMessage) -> Row:
         metadata: Row = {
             "offset": message.offset,
             "partition": message.partition,
             "time": Micros(message.time) if message.time > 0 else None,
         }
-        if f"{_METADATA}.key" in self._fields:
-            metadata["key"] = key_text(self._decode, message.key, message.headers)
-        return {_METADATA: metadata, **row}
+        if f"{_METADATA_FIELD}.key" in self._fields:
+            metadata["key"] = decode_key(self._decoder, message.key, message.headers)
+        return {_METADATA_FIELD: metadata, **row}
 
-    def _key_columns(self, message: Message) -> Collection[str]:
+    def _key_columns(self, message: KafkaMessage) -> Collection[str]:
         try:
-            key, _ = self._decode.parse(message.key, message.headers, "key")
+            key, _ = self._decoder.parse(message.key, message.headers, "key")
         except Unavailable:
             raise
         except Exception:  # keys may have any format
@@ -136,7 +138,7 @@ class MessageConverter:
     def _convert_records(self, encoding: Encoding | None, records: list[Row]) -> list[Row]:
         if encoding not in self._readers:
             self._readers[encoding] = [
-                ColumnReader(name, dtype, self._source.format, encoding)
+                ColumnExtractor(name, dtype, self._source.format, encoding)
                 for name, dtype in self._fields.items()
             ]
         columns = [read(records) for read in self._readers[encoding]]
@@ -151,10 +153,10 @@ class MessageConverter:
                         del row[name]
         event_time = self._source.event_time
         for row, record in zip(rows, records, strict=True):
-            if SNAPSHOT in record:
-                row[SNAPSHOT] = str(record[SNAPSHOT])
+            if SNAPSHOT_FIELD in record:
+                row[SNAPSHOT_FIELD] = str(record[SNAPSHOT_FIELD])
             if row.get(event_time) is None:
-                row.setdefault(PROBLEM, _format_reason(f"no {event_time}", _NO_TIME_HINT))
+                row.setdefault(PROBLEM_FIELD, _format_reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
 
 
@@ -175,15 +177,17 @@ def _mark_invalid(rows: list[Row], name: str) -> None:
     for row in rows:
         if type(value := row[name]) is InvalidValue:
             row[name] = None
-            row.setdefault(PROBLEM, _format_reason(f"column {name!r}: {value.what}", value.hint))
+            row.setdefault(
+                PROBLEM_FIELD, _format_reason(f"column {name!r}: {value.what}", value.hint)
+            )
 
 
 def _merge_invalid_rows(rows: list[Row]) -> list[Row]:
     """Collapses a message's rows into one if any is invalid, so no update is half applied."""
     for row in rows:
-        if PROBLEM in row:
+        if PROBLEM_FIELD in row:
             values = {name: v for image in rows for name, v in image.items() if v is not None}
-            return [values | {PROBLEM: row[PROBLEM]}]
+            return [values | {PROBLEM_FIELD: row[PROBLEM_FIELD]}]
     return rows
 
 

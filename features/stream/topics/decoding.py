@@ -7,8 +7,8 @@ from uuid import UUID
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.stream.topics.connect import json_schema_parser, parse_message
-from tondo.features.stream.topics.logical import Decoded, Parse
-from tondo.features.stream.topics.registry import Registry, Schema
+from tondo.features.stream.topics.logical import DecodedMessage, MessageParser
+from tondo.features.stream.topics.registry import RegisteredSchema, Registry
 from tondo.features.system.extras import module_install_hint
 
 __all__ = ["Decode", "Headers", "Registry", "decoder"]
@@ -23,10 +23,10 @@ class Decode:
 
     def __init__(self, registry: Registry | None) -> None:
         self._registry = registry
-        self._parsers: dict[bytes, Parse] = {}
+        self._parsers: dict[bytes, MessageParser] = {}
         self._failures: dict[bytes, BadInput] = {}
 
-    def parse(self, data: bytes, headers: Headers, part: str = "value") -> Decoded:
+    def parse(self, data: bytes, headers: Headers, part: str = "value") -> DecodedMessage:
         """Decodes the "value" or the "key" of a message.
 
         Raises Unavailable for a retryable failure. Any other error means the message is invalid.
@@ -44,7 +44,7 @@ class Decode:
         """Clears cached schema failures, so that the lookups are retried."""
         self._failures.clear()
 
-    def _load(self, prefix: bytes) -> Parse:
+    def _load(self, prefix: bytes) -> MessageParser:
         if self._registry is None:
             raise BadInput(
                 "the payload appears to use a schema registry, but none is configured",
@@ -53,7 +53,7 @@ class Decode:
         if failure := self._failures.get(prefix):
             raise BadInput(failure.what, failure.hint)
         try:
-            self._parsers[prefix] = _compile(self._registry.schema(_schema_id(prefix)))
+            self._parsers[prefix] = _compile_parser(self._registry.schema(_schema_id(prefix)))
         except BadInput as error:
             self._failures[prefix] = error
             raise
@@ -75,7 +75,7 @@ def _schema_id(prefix: bytes) -> int | UUID:
     return schema_id
 
 
-def _compile(schema: Schema) -> Parse:
+def _compile_parser(schema: RegisteredSchema) -> MessageParser:
     try:
         if schema.kind == "JSON":
             return json_schema_parser(schema.text)

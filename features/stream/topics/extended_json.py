@@ -21,7 +21,7 @@ def unwrap(value: Mapping[str, Any]) -> Any:
     if "$binary" in value:
         return _parse_binary(value)
     ((name, payload),) = value.items()
-    return _READERS[name](payload)
+    return _PARSERS_BY_WRAPPER[name](payload)
 
 
 def _parse_date(value: Any) -> Any:
@@ -38,7 +38,7 @@ def _parse_binary(value: Mapping[str, Any]) -> bytes | UUID:
     return UUID(bytes=data) if int(subtype, 16) == _UUID_SUBTYPE else data
 
 
-_READERS: Mapping[str, Callable[[Any], Any]] = {
+_PARSERS_BY_WRAPPER: Mapping[str, Callable[[Any], Any]] = {
     "$date": _parse_date,
     "$numberDecimal": Decimal,
     "$numberDouble": float,

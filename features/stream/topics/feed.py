@@ -16,14 +16,18 @@ from dataclasses import asdict, replace
 from typing import Any, Protocol
 
 from tondo.features.errors import Conflict, Unavailable
+from tondo.features.stream.classifier import POSITIONS_FIELD, PROBLEM_FIELD
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.screen import POSITIONS, PROBLEM
 from tondo.features.stream.topics import offsets
-from tondo.features.stream.topics.accounting import MOST_MISFITS, FeedBatch, MessageAccounting
-from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.topics.accounting import (
+    MAX_CONSECUTIVE_INVALID,
+    FeedBatch,
+    MessageAccounting,
+)
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
 from tondo.features.stream.topics.dead_letters import mark_replayed
 from tondo.features.stream.topics.history import TopicHistory
-from tondo.features.stream.topics.missing_fields import missing_alert, missing_counts
+from tondo.features.stream.topics.missing_fields import missing_field_alert, missing_field_counts
 from tondo.features.stream.topics.progress import FeedProgress
 
 _BATCH_SIZE, _HISTORY_BATCH_SIZE = 2_000, 100_000
@@ -38,7 +42,7 @@ class FeedReader(Protocol):
     def describe(self) -> tuple[str, int]: ...
     def ends(self, partition: int) -> tuple[int, int]: ...
     def go_to(self, positions: Mapping[int, int]) -> None: ...
-    def read(self, limit: int, seconds: float) -> Sequence[Message]: ...
+    def read(self, limit: int, seconds: float) -> Sequence[KafkaMessage]: ...
     def is_at_end(self) -> bool: ...
     def show(self, positions: Mapping[int, int]) -> None: ...
     def close(self) -> None: ...
@@ -65,12 +69,12 @@ class TopicFeed:
     ) -> None:
         self._log: Any = log
         self._partition, self._source = partition, history.source
-        self._reader, self._conversion, self._history = reader, converter, history
+        self._reader, self._converter, self._history = reader, converter, history
         self._accounting = MessageAccounting(converter, history)
         self._progress, self._log_end = FeedProgress(), 0
-        self._waiting: list[Message] = []
+        self._buffered_messages: list[KafkaMessage] = []
         self._topic_info, self._checked_at = ("", 0), 0.0
-        self._started_at: Mapping[int, int] = {}
+        self._start_positions: Mapping[int, int] = {}
         self._is_connected = False
 
     @property
@@ -78,7 +82,7 @@ class TopicFeed:
         """Whether the feed has advanced or reached the end of the topic since it connected."""
         if self._progress.replay_from is not None:
             return True
-        has_moved = self._progress.positions != self._started_at
+        has_moved = self._progress.positions != self._start_positions
         return self._is_connected and (has_moved or self._reader.is_at_end())
 
     def step(self) -> int:
@@ -98,14 +102,14 @@ class TopicFeed:
                     self._replay_from(start_number)
                 return 0
             messages = self._reader.read(_BATCH_SIZE, _POLL_TIMEOUT_S)
-            if self._has_changed(is_idle=not messages):  # they may be from another topic
+            if self._has_topic_changed(is_idle=not messages):  # they may be from another topic
                 self._connect()
                 return 0
             if not self._progress.has_history:
-                if all(map(self._conversion.has_available_time, messages)):
+                if all(map(self._converter.has_available_time, messages)):
                     self._add_to_history(messages)
                     return 0
-                self._copy(self._waiting, {}, ends_history=True)
+                self._copy(self._buffered_messages, {}, ends_history=True)
                 if not self._is_connected:
                     return 0
             return self._copy(messages, self._reader.reached())
@@ -139,13 +143,13 @@ class TopicFeed:
         Raises BadInput if the stored offsets are invalid and ``start`` does not replace them.
         """
         self._is_connected = False
-        progress, offset_ranges = self._inspect()
+        progress, offset_ranges = self._reconcile_with_topic()
         topic_id = self._topic_info[0]
         if not start:
             offsets.require_continuity(self._source, progress, topic_id)
         actions = offsets.reset_offsets(self._source, progress, topic_id, offset_ranges, start)
         for partition, cursor in progress.cursors.items():
-            if cursor.misfits >= MOST_MISFITS and not start:
+            if cursor.misfits >= MAX_CONSECUTIVE_INVALID and not start:
                 cursor.misfits, cursor.tolerated_until = 0, offset_ranges[partition][1]
                 actions.append(
                     f"partition {partition} will store invalid messages as dead letters "
@@ -158,7 +162,7 @@ class TopicFeed:
                     cursor.is_in_snapshot = False
             progress.notices = {}
         if not dry_run:
-            self._save(progress)
+            self._save_progress(progress)
         return actions
 
     def report(self) -> dict[str, Any]:
@@ -173,8 +177,8 @@ class TopicFeed:
             notices.append(f"To clear the alert, run `tondo features resume {self._source.name}`.")
         report = {
             **asdict(progress.counts),
-            "missing": missing_counts(self._source, progress),
-            "alert": " ".join([*notices, missing_alert(self._source, progress)]).strip(),
+            "missing": missing_field_counts(self._source, progress),
+            "alert": " ".join([*notices, missing_field_alert(self._source, progress)]).strip(),
             "replay_from": replay_from,
         }
         return report if progress.topic else {}
@@ -199,20 +203,20 @@ class TopicFeed:
             self._is_connected = False
             raise
 
-    def _add_to_history(self, messages: Sequence[Message]) -> None:
-        self._waiting += messages
+    def _add_to_history(self, messages: Sequence[KafkaMessage]) -> None:
+        self._buffered_messages += messages
         is_at_end = self._reader.is_at_end()
-        if is_at_end or len(self._waiting) >= _HISTORY_BATCH_SIZE:
-            self._copy(self._waiting, self._reader.reached(), ends_history=is_at_end)
+        if is_at_end or len(self._buffered_messages) >= _HISTORY_BATCH_SIZE:
+            self._copy(self._buffered_messages, self._reader.reached(), ends_history=is_at_end)
 
     def _copy(
         self,
-        messages: Sequence[Message],
+        messages: Sequence[KafkaMessage],
         end_offsets: Mapping[int, int],
         *,
         ends_history: bool = False,
     ) -> int:
-        progress, self._waiting = deepcopy(self._progress), []
+        progress, self._buffered_messages = deepcopy(self._progress), []
         batch = self._accounting.take(messages, progress)
         if progress.replay_from is not None:
             self._is_connected = False  # the rest of the messages is read again after the replay
@@ -220,7 +224,7 @@ class TopicFeed:
             progress.has_history |= ends_history
             for partition, cursor in progress.cursors.items():
                 cursor.next = max(cursor.next, end_offsets.get(partition, 0))
-        self._save(progress, batch)
+        self._save_progress(progress, batch)
         if messages:
             self._reader.show(progress.positions)
         offsets.require_continuity(self._source, progress, progress.topic)
@@ -231,21 +235,21 @@ class TopicFeed:
     def _replay_from(self, start_number: int) -> Counter[str]:
         """Replays dead letters starting at ``start_number``, and counts the failures by reason."""
         reasons = Counter[str]()
-        for page in self._history.letters.pages(start_number, self._progress.replayed):
-            reasons.update(self._replay(page))
+        for page in self._history.letters.iter_pages(start_number, self._progress.replayed):
+            reasons.update(self._replay_page(page))
         if self._progress.replay_from is not None and start_number <= self._progress.replay_from:
-            self._save(replace(self._progress, replay_from=None))
+            self._save_progress(replace(self._progress, replay_from=None))
         return reasons
 
-    def _replay(self, page: Mapping[int, Message]) -> list[str]:
+    def _replay_page(self, page: Mapping[int, KafkaMessage]) -> list[str]:
         """Copies the messages that are now valid, and returns the remaining failure reasons."""
         progress, batch, numbers, reasons = deepcopy(self._progress), FeedBatch(), [], []
         rows_by_message = self._accounting.convert(
             [*page.values()], is_history=not progress.has_history
         )
         for number, rows in zip(page, rows_by_message, strict=True):
-            if rows and PROBLEM in rows[0]:
-                reasons.append(rows[0][PROBLEM])
+            if rows and PROBLEM_FIELD in rows[0]:
+                reasons.append(rows[0][PROBLEM_FIELD])
                 continue
             numbers.append(number)
             batch.rows += rows
@@ -256,23 +260,23 @@ class TopicFeed:
             progress.counts.dead_letters -= len(numbers)
             progress.counts.replayed += len(numbers)
             progress.replayed = mark_replayed(progress.replayed, numbers)
-            self._save(progress, batch)
+            self._save_progress(progress, batch)
         return reasons
 
-    def _save(self, progress: FeedProgress, batch: FeedBatch | None = None) -> None:
+    def _save_progress(self, progress: FeedProgress, batch: FeedBatch | None = None) -> None:
         if progress == self._progress:
             return
         batch = batch or FeedBatch()
         if not self._progress.has_history:
             self._history.add(batch.rows, batch.times, progress)
         elif self._log.end(self._partition) == self._log_end:
-            rows = [*batch.rows, {POSITIONS: progress.to_data()}]
+            rows = [*batch.rows, {POSITIONS_FIELD: progress.to_data()}]
             self._log_end = self._log.append(self._partition, rows)
         else:
             raise Conflict("another process has copied messages into this partition", "Try again.")
         self._progress = progress
 
-    def _has_changed(self, *, is_idle: bool) -> bool:
+    def _has_topic_changed(self, *, is_idle: bool) -> bool:
         """Returns whether the topic was recreated or its partition count changed."""
         now = time.monotonic()
         if is_idle and now < self._checked_at + _CHECK_INTERVAL_S:
@@ -281,10 +285,10 @@ class TopicFeed:
         return self._reader.describe() != self._topic_info
 
     def _connect(self) -> None:
-        progress, offset_ranges = self._inspect()
-        self._save(progress)
+        progress, offset_ranges = self._reconcile_with_topic()
+        self._save_progress(progress)
         if progress.has_history:
-            lake_progress = self._history.progress()
+            lake_progress = self._history.load_progress()
             if not lake_progress.has_history or lake_progress.topic != progress.topic:
                 self._history.add([], [], progress)  # the source has another table or topic
         offsets.require_continuity(self._source, progress, self._topic_info[0])
@@ -293,9 +297,13 @@ class TopicFeed:
             if cursor.last and cursor.last[0] >= offset_ranges[partition][0]:
                 start_positions[partition] = cursor.last[0]
         self._reader.go_to(start_positions)
-        self._waiting, self._started_at, self._is_connected = [], progress.positions, True
+        self._buffered_messages, self._start_positions, self._is_connected = (
+            [],
+            progress.positions,
+            True,
+        )
 
-    def _inspect(self) -> tuple[FeedProgress, offsets.OffsetRanges]:
+    def _reconcile_with_topic(self) -> tuple[FeedProgress, offsets.OffsetRanges]:
         """Returns the stored progress, reconciled with the topic, and the topic's offset ranges."""
         self._load()
         self._topic_info, self._checked_at = self._reader.describe(), time.monotonic()
@@ -305,7 +313,9 @@ class TopicFeed:
             partition: self._reader.ends(partition) for partition in assigned_partitions
         }
         progress = deepcopy(self._progress)
-        offsets.detect_other_copies(self._source, progress, self._history.other_copies(topic_id))
+        offsets.detect_duplicate_streams(
+            self._source, progress, self._history.find_other_streams(topic_id)
+        )
         if not progress.copied_by:
             progress.topic = progress.topic or topic_id
         if progress.topic == topic_id and not progress.copied_by:
@@ -317,11 +327,13 @@ class TopicFeed:
         self._log.append(self._partition, [])  # settles earlier appends
         end_offset = self._log.end(self._partition)
         progress_data = (
-            self._log.read(self._partition, end_offset - 1, 1)[0].row.get(POSITIONS)
+            self._log.read(self._partition, end_offset - 1, 1)[0].row.get(POSITIONS_FIELD)
             if end_offset
             else None
         )
         self._progress = (
-            FeedProgress.from_data(progress_data) if progress_data else self._history.progress()
+            FeedProgress.from_data(progress_data)
+            if progress_data
+            else self._history.load_progress()
         )
         self._log_end = end_offset

@@ -10,19 +10,19 @@ import orjson
 
 from tondo.features.errors import Unavailable
 from tondo.features.reading.format import Format
-from tondo.features.stream.topics.columns import ColumnReader
+from tondo.features.stream.topics.columns import ColumnExtractor
 from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.logical import InvalidValue, Long
 
-_HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
-_STRING_READER = ColumnReader("key", "str", Format(), None)
+_SCHEMA_PREFIX_PATTERN = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
+_STRING_READER = ColumnExtractor("key", "str", Format(), None)
 _UNDECODABLE_KEY = InvalidValue(
     "the message key must be UTF-8 text or encoded with a known schema",
     "Check stream.registry_url, or use a field from the message value instead.",
 )
 
 
-def key_text(decoder: Decode, key: bytes, headers: Headers) -> str | InvalidValue | None:
+def decode_key(decoder: Decode, key: bytes, headers: Headers) -> str | InvalidValue | None:
     """Returns a message key as a string.
 
     A plain key is decoded as UTF-8. A key with a schema becomes its only field's value, or JSON if
@@ -30,7 +30,7 @@ def key_text(decoder: Decode, key: bytes, headers: Headers) -> str | InvalidValu
     """
     if not key:
         return None
-    if not (_HAS_SCHEMA.match(key) or "__key_schema_id" in dict(headers)):
+    if not (_SCHEMA_PREFIX_PATTERN.match(key) or "__key_schema_id" in dict(headers)):
         with suppress(UnicodeDecodeError):
             return key.decode()
         return _UNDECODABLE_KEY

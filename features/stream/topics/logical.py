@@ -25,8 +25,8 @@ class Encoding:
     defaults: Mapping[str, Any] = field(default_factory=dict, compare=False)
 
 
-Decoded = tuple[Any, Encoding]
-Parse = Callable[[bytes], Decoded]
+DecodedMessage = tuple[Any, Encoding]
+MessageParser = Callable[[bytes], DecodedMessage]
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +125,7 @@ class Composite(dict[str, Any]):
         self.value = value
 
 
-def scaled_decimal(unscaled: bytes, scale: int) -> Decimal:
+def decode_scaled_decimal(unscaled: bytes, scale: int) -> Decimal:
     """Decodes an exact Decimal from a big-endian two's complement integer and a scale."""
     sign, digits, _ = Decimal(int.from_bytes(unscaled, "big", signed=True)).as_tuple()
     return Decimal((sign, digits, -scale))

@@ -14,7 +14,7 @@ from tondo.features.stream.topics.progress import FeedProgress
 _ALERT_THRESHOLD = 100
 
 
-def count_missing(
+def track_missing_fields(
     source: Source, events: Sequence[Mapping[str, Any]], progress: FeedProgress
 ) -> None:
     """Updates the missing field counts in ``progress``. Events must be in arrival order."""
@@ -27,7 +27,7 @@ def count_missing(
             progress.missing_runs[name] = streak
 
 
-def missing_counts(source: Source, progress: FeedProgress) -> dict[str, int]:
+def missing_field_counts(source: Source, progress: FeedProgress) -> dict[str, int]:
     """Returns the number of events that lacked each required field."""
     return {
         name: progress.missing[name]
@@ -36,7 +36,7 @@ def missing_counts(source: Source, progress: FeedProgress) -> dict[str, int]:
     }
 
 
-def missing_alert(source: Source, progress: FeedProgress) -> str:
+def missing_field_alert(source: Source, progress: FeedProgress) -> str:
     """Returns an alert about fields missing from all recent events, or an empty string."""
     names = [
         n for n in _required_fields(source) if progress.missing_runs.get(n, 0) >= _ALERT_THRESHOLD

@@ -17,26 +17,26 @@ def apply_update(old_document: dict[str, Any], description: Mapping[str, Any]) -
     """Applies an update to a copy of a document. A mismatch raises an error such as TypeError."""
     document = deepcopy(old_document)
     for array in description.get("truncatedArrays") or ():
-        parent, key = _locate(document, array["field"])
+        parent, key = _resolve_path(document, array["field"])
         del parent[key][array["size"] :]
     for path in description.get("removedFields") or ():
-        parent, key = _locate(document, path)
+        parent, key = _resolve_path(document, path)
         parent.pop(key, None)
     for path, value in parse_json((description.get("updatedFields") or "{}").encode()).items():
-        parent, key = _locate(document, path)
+        parent, key = _resolve_path(document, path)
         parent[key] = value
     return document
 
 
-def _locate(parent: Any, path: str) -> tuple[Any, Any]:
+def _resolve_path(parent: Any, path: str) -> tuple[Any, Any]:
     """Resolves a dotted path such as ``items.0.price`` to its parent container and key."""
     name, _, subpath = path.partition(".")
     if isinstance(parent, list):
         index = int(name)
         parent.extend([None] * (index + 1 - len(parent)))
-        return _locate(parent[index], subpath) if subpath else (parent, index)
+        return _resolve_path(parent[index], subpath) if subpath else (parent, index)
     if path in parent or not subpath:
         return parent, path
     name = max((key for key in parent if path.startswith(f"{key}.")), key=len, default="")
     # MongoDB reports a new object as a whole, so without a parent the dot is part of the name.
-    return _locate(parent[name], path[len(name) + 1 :]) if name else (parent, path)
+    return _resolve_path(parent[name], path[len(name) + 1 :]) if name else (parent, path)

@@ -8,8 +8,8 @@ from zlib import crc32
 
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
-from tondo.features.stream.topics.conversion import Message
-from tondo.features.stream.topics.progress import Cursor, FeedProgress
+from tondo.features.stream.topics.conversion import KafkaMessage
+from tondo.features.stream.topics.progress import FeedProgress, PartitionCursor
 
 EARLIEST, LATEST = "earliest", "latest"
 OffsetRanges = Mapping[int, tuple[int, int]]
@@ -20,7 +20,7 @@ class Stopped(BadInput):
     """Raised when a stream is blocked until its source is updated or an operator resumes it."""
 
 
-def signature(message: Message) -> list[int]:
+def message_fingerprint(message: KafkaMessage) -> list[int]:
     """Returns a message's offset and checksum, used to detect that it was overwritten."""
     return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
 
@@ -30,7 +30,7 @@ def reconcile_offsets(progress: FeedProgress, offset_ranges: OffsetRanges) -> No
     for partition, (first_offset, end) in offset_ranges.items():
         is_new_partition = 0 < progress.partitions <= partition
         cursor = progress.cursors.setdefault(
-            partition, Cursor(0 if is_new_partition else first_offset)
+            partition, PartitionCursor(0 if is_new_partition else first_offset)
         )
         # In the history each change is a commit to the lake, so only a doubled backlog counts.
         if progress.has_history or end - cursor.next > 2 * (cursor.end - cursor.next):
@@ -45,7 +45,7 @@ def reconcile_offsets(progress: FeedProgress, offset_ranges: OffsetRanges) -> No
             _skip_to(first_offset, cursor, progress)
 
 
-def detect_other_copies(
+def detect_duplicate_streams(
     source: Source, progress: FeedProgress, counts_by_stream: dict[str, int]
 ) -> None:
     """Records in ``progress`` whether another stream has copied this topic to the same table."""
@@ -137,7 +137,7 @@ def reset_offsets(
             )
         if not (is_takeover and explicit_offsets):  # the other source has read what comes before
             _skip_to(offset, progress.cursors[partition], progress)
-        progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
+        progress.cursors[partition] = PartitionCursor(offset, is_in_snapshot=False)
         actions.append(f"partition {partition} continues at offset {offset}")
     return actions or (["switched to the new topic"] if is_new_topic else [])
 
@@ -154,7 +154,7 @@ def _switch_topic(
         )
     progress.topic, progress.copied_by = topic_id, ""
     progress.cursors = {
-        p: Cursor(0 if is_all_new else first_offset)
+        p: PartitionCursor(0 if is_all_new else first_offset)
         for p, (first_offset, _) in offset_ranges.items()
     }
     reconcile_offsets(progress, offset_ranges)
@@ -174,7 +174,7 @@ def parse_offsets(start: str) -> dict[int, int]:
     return offsets
 
 
-def _skip_to(offset: int, cursor: Cursor, progress: FeedProgress) -> None:
+def _skip_to(offset: int, cursor: PartitionCursor, progress: FeedProgress) -> None:
     dead_letter_count = sum(cursor.next <= position < offset for position in cursor.set_aside)
     progress.counts.unread += max(0, offset - cursor.next) - dead_letter_count
     cursor.next = offset

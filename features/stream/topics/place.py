@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from tondo.features.errors import DefinitionError
 
-SCHEME = "kafka://"
+KAFKA_SCHEME = "kafka://"
 _URL_PATTERN = re.compile(r"kafka://(?P<servers>[\w.:,\[\]-]+)/(?P<topic>[\w.-]{1,249})")
 
 
@@ -21,7 +21,7 @@ class TopicAddress(NamedTuple):
 def broker_urls(url: str) -> set[str]:
     """Returns one URL for each of the topic's brokers."""
     servers, topic = parse_topic_url("", url)
-    return {f"{SCHEME}{server}/{topic}" for server in servers.split(",")}
+    return {f"{KAFKA_SCHEME}{server}/{topic}" for server in servers.split(",")}
 
 
 def parse_topic_url(source: str, url: str) -> TopicAddress:

@@ -11,7 +11,7 @@ from typing import Any
 
 from tondo.features.errors import DamagedData
 
-_FORMAT = 2
+_FORMAT_VERSION = 2
 
 
 @dataclass(slots=True)
@@ -30,13 +30,13 @@ class MessageCounts:
     unread: int = 0
 
     @property
-    def next_letter(self) -> int:
+    def next_dead_letter_number(self) -> int:
         """The sequence number for the next dead letter."""
         return self.dead_letters + self.replayed
 
 
 @dataclass(slots=True)
-class Cursor:
+class PartitionCursor:
     """A feed's read state for one topic partition."""
 
     next: int = 0
@@ -67,7 +67,7 @@ class FeedProgress:
     """A feed's persistent state. ``topic`` is the topic id, or empty before it first connects."""
 
     topic: str = ""
-    cursors: dict[int, Cursor] = field(default_factory=dict)
+    cursors: dict[int, PartitionCursor] = field(default_factory=dict)
     has_history: bool = False
     """Whether the backfill of historical messages into the lake is complete."""
     counts: MessageCounts = field(default_factory=MessageCounts)
@@ -97,7 +97,7 @@ class FeedProgress:
         """Returns the progress as a JSON-serializable dict."""
         data = asdict(self)
         cursors = {str(partition): cursor for partition, cursor in data["cursors"].items()}
-        return {**data, "cursors": cursors, "format": _FORMAT}
+        return {**data, "cursors": cursors, "format": _FORMAT_VERSION}
 
     @classmethod
     def from_data(cls, data: Mapping[str, Any]) -> FeedProgress:
@@ -105,12 +105,18 @@ class FeedProgress:
         fields = dict(data)
         version = fields.pop("format", 1)
         if version == 1:  # it had 0 for a partition without messages, wherever that began
-            cursors = {int(name): Cursor(offset) for name, offset in data["next"].items() if offset}
+            cursors = {
+                int(name): PartitionCursor(offset)
+                for name, offset in data["next"].items()
+                if offset
+            }
             return cls(data["topic"], cursors, data.get("whole", True))
-        if version != _FORMAT:
+        if version != _FORMAT_VERSION:
             raise DamagedData(
                 f"the stored topic position has unknown format version {version}", "Upgrade Tondo."
             )
-        fields["cursors"] = {int(name): Cursor(**state) for name, state in data["cursors"].items()}
+        fields["cursors"] = {
+            int(name): PartitionCursor(**state) for name, state in data["cursors"].items()
+        }
         fields["counts"] = MessageCounts(**data["counts"])
         return cls(**fields)

@@ -14,7 +14,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
 from tondo.features.errors import BadInput
-from tondo.features.stream.topics.logical import Decoded, Encoding, Parse
+from tondo.features.stream.topics.logical import DecodedMessage, Encoding, MessageParser
 from tondo.features.stream.topics.protobuf_values import ValueReader, message_reader
 
 _ROOT_FILE_NAME = "<message>"
@@ -22,7 +22,7 @@ _ENCODING = Encoding("Set time.precision.mode=connect.")
 """Confluent's converter drops the names of Debezium's time types, but keeps Kafka Connect's."""
 
 
-def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
+def protobuf_parser(text: str, references: Mapping[str, str]) -> MessageParser:
     """Builds a message parser from a base64-encoded Protobuf descriptor.
 
     ``references`` maps import paths to their base64-encoded descriptors.
@@ -38,7 +38,7 @@ def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
             descriptor = descriptor.nested_types[index]
         return message_factory.GetMessageClass(descriptor), message_reader(descriptor)
 
-    def parse(payload: bytes) -> Decoded:
+    def parse(payload: bytes) -> DecodedMessage:
         try:
             indexes, start = _read_message_indexes(payload)
             message_class, read = resolve_type(indexes)

@@ -22,7 +22,7 @@ from tondo.features.stream.topics.logical import (
     Nanos,
     ProtobufTimestamp,
     SecondsText,
-    scaled_decimal,
+    decode_scaled_decimal,
 )
 
 ValueReader = Callable[[Any], Any]
@@ -68,7 +68,7 @@ def _compile_message_reader(descriptor: Any, readers: dict[str, ValueReader]) ->
     if name.startswith("google.protobuf."):
         return partial(_try_convert, _as_json)
     plan: list[tuple[str, bool, ValueReader]] = []
-    combine = _COMPOSITES.get(name)
+    combine = _COMPOSITE_READERS.get(name)
 
     def read(message: Any) -> Any:
         fields = {
@@ -154,8 +154,8 @@ def _to_timestamp(message: Any) -> Nanos:
     return logical_type((local_time - _EPOCH - offset) // timedelta(microseconds=1) * 1_000)
 
 
-_COMPOSITES: Mapping[str, ValueReader] = {
-    "confluent.type.Decimal": lambda message: scaled_decimal(message.value, message.scale),
+_COMPOSITE_READERS: Mapping[str, ValueReader] = {
+    "confluent.type.Decimal": lambda message: decode_scaled_decimal(message.value, message.scale),
     "google.type.Date": lambda message: Days((_to_date(message) - _EPOCH.date()).days),
     "google.type.DateTime": _to_timestamp,
     "google.type.Decimal": lambda message: Decimal(message.value or 0),

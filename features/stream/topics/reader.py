@@ -20,10 +20,10 @@ from tondo.features.durations import MILLISECOND
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.stream.kafka.connection import (
     KafkaConnection,
+    broker_unavailable_error,
     translate_kafka_errors,
-    unavailable,
 )
-from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.conversion import KafkaMessage
 
 
 class TopicInfo(NamedTuple):
@@ -44,7 +44,7 @@ class TopicReader:
 
     def __init__(self, connection: KafkaConnection, topic: str, group: str) -> None:
         self._connection, self._topic = connection, topic
-        self._assigned, self._reached = set[int](), dict[int, int]()
+        self._assigned_partitions, self._reached_offsets = set[int](), dict[int, int]()
         self._has_read, self._was_disconnected, self._may_commit = False, False, True
         self._admin: AdminClient | None = None
         self._consumer = Consumer(
@@ -62,7 +62,7 @@ class TopicReader:
 
     def describe(self) -> TopicInfo:
         """Fetches the topic's metadata. Raises NotFound if the topic does not exist."""
-        timeout_s = self._connection.deadline().left
+        timeout_s = self._connection.new_deadline().left
         if self._admin is None:
             self._admin = AdminClient(self._connection.settings())
         admin = self._admin
@@ -71,25 +71,27 @@ class TopicReader:
         try:
             description = futures[self._topic].result(timeout_s)
         except TimeoutError:
-            raise unavailable(self._topic, "the request timed out") from None
+            raise broker_unavailable_error(self._topic, "the request timed out") from None
         except KafkaException as error:
             if "UNKNOWN_TOPIC" in error.args[0].name():
                 raise NotFound(f"topic {self._topic} not found", "Check the topic name.") from None
             if error.args[0].code() == KafkaError.TOPIC_AUTHORIZATION_FAILED:
                 hint = "Allow stream.kafka_user to describe and read the topic."
                 raise Unavailable(f"access to the topic {self._topic} is denied", hint) from None
-            raise unavailable(self._topic, error.args[0].str()) from error
+            raise broker_unavailable_error(self._topic, error.args[0].str()) from error
         return TopicInfo(str(description.topic_id), len(description.partitions))
 
     def ends(self, partition: int) -> tuple[int, int]:
         """Returns a partition's [start, end) offset range."""
         with translate_kafka_errors(self._topic):
-            timeout_s = self._connection.deadline().left
+            timeout_s = self._connection.new_deadline().left
             watermarks = self._consumer.get_watermark_offsets(
                 TopicPartition(self._topic, partition), timeout_s
             )
         if not watermarks or min(watermarks) < 0:
-            raise unavailable(self._topic, f"the offsets of partition {partition} are unknown")
+            raise broker_unavailable_error(
+                self._topic, f"the offsets of partition {partition} are unknown"
+            )
         return watermarks[0], watermarks[1]
 
     def go_to(self, positions: Mapping[int, int]) -> None:
@@ -98,47 +100,47 @@ class TopicReader:
             self._consumer.assign(
                 [TopicPartition(self._topic, *item) for item in positions.items()]
             )
-        self._assigned, self._reached = set(positions), {}
+        self._assigned_partitions, self._reached_offsets = set(positions), {}
         self._has_read = self._was_disconnected = False
 
-    def read(self, limit: int, seconds: float) -> list[Message]:
+    def read(self, limit: int, seconds: float) -> list[KafkaMessage]:
         """Returns up to ``limit`` messages, waiting at most ``seconds``."""
         with translate_kafka_errors(self._topic):
             raw_messages = self._consumer.consume(limit, seconds)
         if self._was_disconnected:  # the brokers may come back with other messages
-            raise unavailable(self._topic, "all connections were lost")
+            raise broker_unavailable_error(self._topic, "all connections were lost")
         self._has_read |= bool(raw_messages)
         messages = []
         for message in raw_messages:
             if (error := message.error()) is not None:
                 if error.code() == KafkaError._PARTITION_EOF:
-                    self._reached[message.partition() or 0] = message.offset() or 0
+                    self._reached_offsets[message.partition() or 0] = message.offset() or 0
                 elif error.code() == KafkaError.GROUP_AUTHORIZATION_FAILED:
                     self._may_commit = False
                 else:
-                    raise unavailable(self._topic, error.str())
+                    raise broker_unavailable_error(self._topic, error.str())
                 continue
             timestamp_type, time = message.timestamp()
             messages.append(
-                Message(
+                KafkaMessage(
                     message.partition() or 0,
                     message.offset() or 0,
                     time * MILLISECOND,
                     timestamp_type == TIMESTAMP_LOG_APPEND_TIME,
                     message.key() or b"",
                     message.value(),
-                    _headers(message),
+                    _read_headers(message),
                 )
             )
         return messages
 
     def is_at_end(self) -> bool:
         """Returns whether the reader has reached the end of every assigned partition."""
-        return self._assigned <= self._reached.keys()
+        return self._assigned_partitions <= self._reached_offsets.keys()
 
     def reached(self) -> Mapping[int, int]:
         """Returns the end offset reached in each partition, including transaction markers."""
-        return self._reached
+        return self._reached_offsets
 
     def show(self, positions: Mapping[int, int]) -> None:
         """Commits offsets to the consumer group, so that Kafka's tools can show the lag."""
@@ -157,7 +159,7 @@ class TopicReader:
         self._was_disconnected |= self._has_read and error.code() == KafkaError._ALL_BROKERS_DOWN
 
 
-def _headers(message: Any) -> Sequence[tuple[str, bytes | None]]:
+def _read_headers(message: Any) -> Sequence[tuple[str, bytes | None]]:
     try:
         return message.headers() or ()
     except (UnicodeDecodeError, SystemError):  # a name that is not UTF-8 must not block the topic

@@ -14,7 +14,7 @@ _NOT_FOUND_CODES = (40401, 40402, 40403)
 """The registry's error codes for an unknown subject, version and schema."""
 
 
-class Schema(NamedTuple):
+class RegisteredSchema(NamedTuple):
     """An AVRO, JSON or PROTOBUF schema. A Protobuf schema is a base64-encoded descriptor.
 
     ``references`` has the schema's transitive dependencies by name, in dependency order.
@@ -34,10 +34,10 @@ class Registry:
         if credentials:
             self._settings["basic.auth.user.info"] = ":".join(credentials)
 
-    def schema(self, schema_id: int | UUID) -> Schema:
+    def schema(self, schema_id: int | UUID) -> RegisteredSchema:
         """Fetches a schema. Raises BadInput if not found, and Unavailable for other errors."""
         try:
-            return self._fetch(schema_id)
+            return self._fetch_with_references(schema_id)
         except Exception as error:  # the client passes on whatever its HTTP library raises
             if self._is_not_found(error):
                 raise BadInput(
@@ -45,7 +45,7 @@ class Registry:
                     "Check that the producer uses the registry in stream.registry_url.",
                 ) from error
             message = f"schema {schema_id} cannot be fetched from the schema registry: {error}"
-            raise Unavailable(message, _hint(error)) from error
+            raise Unavailable(message, _error_hint(error)) from error
 
     @cached_property
     def _client(self) -> Any:
@@ -53,31 +53,33 @@ class Registry:
 
         return SchemaRegistryClient(self._settings)
 
-    def _fetch(self, schema_id: int | UUID) -> Schema:
-        schema, schema_format = self._get(schema_id, None), None
+    def _fetch_with_references(self, schema_id: int | UUID) -> RegisteredSchema:
+        schema, schema_format = self._request_schema(schema_id, None), None
         if schema.schema_type == "PROTOBUF":
             schema_format = "serialized"
-            schema = self._get(schema_id, schema_format)
+            schema = self._request_schema(schema_id, schema_format)
         if not isinstance(schema.schema_str, str):
             raise ValueError("the registry response contains no schema")
         references: dict[str, str] = {}
         if schema.schema_type != "JSON":
-            self._collect(schema, schema_format, references)
-        return Schema(schema.schema_type or "AVRO", schema.schema_str, references)
+            self._collect_references(schema, schema_format, references)
+        return RegisteredSchema(schema.schema_type or "AVRO", schema.schema_str, references)
 
-    def _get(self, schema_id: int | UUID, schema_format: str | None) -> Any:
+    def _request_schema(self, schema_id: int | UUID, schema_format: str | None) -> Any:
         self._client.clear_caches()  # they ignore the format
         if isinstance(schema_id, UUID):
             return self._client.get_schema_by_guid(str(schema_id), fmt=schema_format)
         return self._client.get_schema(schema_id, fmt=schema_format)
 
-    def _collect(self, schema: Any, schema_format: str | None, references: dict[str, str]) -> None:
+    def _collect_references(
+        self, schema: Any, schema_format: str | None, references: dict[str, str]
+    ) -> None:
         for reference in schema.references or ():
             if reference.name not in references:
                 version = self._client.get_version(
                     reference.subject, reference.version, deleted=True, fmt=schema_format
                 )
-                self._collect(version.schema, schema_format, references)
+                self._collect_references(version.schema, schema_format, references)
                 references[reference.name] = version.schema.schema_str
 
     def _is_not_found(self, error: Exception) -> bool:
@@ -91,7 +93,7 @@ class Registry:
             return False
 
 
-def _hint(error: Exception) -> str:
+def _error_hint(error: Exception) -> str:
     if isinstance(error, ImportError):
         return module_install_hint("confluent_kafka")
     if getattr(error, "http_status_code", None) in (401, 403):

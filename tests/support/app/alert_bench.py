@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.app.control_bench import FAMILY, ControlBench
+from tondo.app.alerts.service.alert_store import AlertStore, StoredAlert
 from tondo.app.alerts.service.alerting import Alerting
-from tondo.app.alerts.service.book import AlertStore, StoredAlert
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.features.durations import DAY

@@ -14,7 +14,7 @@ from tests.unit.conftest import times
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.durations import HOUR, MINUTE
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.answer import Answer
@@ -42,7 +42,7 @@ def platform(tondo_home: Path) -> Platform:
     made = Platform(load_settings(None), ManualClock(Q))
     landings = flights_library().source("landings")
     lake = made.lake()
-    lake.create(source_table(landings))
+    lake.create(source_table_spec(landings))
     lake.append("lake.landings", LANDINGS)
     return made
 

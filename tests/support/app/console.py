@@ -12,12 +12,12 @@ from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import (
     CANARY,
     INCONCLUSIVE,
-    Candidate,
     RolloutProgress,
+    VersionCandidate,
     status_from_progress,
 )
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.run_status import FAILED, run_status, save_run
+from tondo.app.catalog.run_status import FAILED, build_run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import Metric, ModelVersion
 
@@ -72,15 +72,22 @@ def platform(tondo: Any, shop: Path) -> Platform:
         spec = {"family": "shop.fraud", "rollout": {"shadow": "1h"}}
         catalog.write([Put(make("Deployment", "fraud", spec, **about), stored.version)], HOSTILE)
         catalog.write([Put(make("Deployment", "night", spec, **about), 0)], "ann", HOSTILE)
-        course = {"target": Candidate(2, "b"), "serving": Candidate(1, "a"), "stage": 1}
-        for name, phase, said in (("fraud", CANARY, HOSTILE), ("night", INCONCLUSIVE, _FEW)):
+        course = {
+            "target": VersionCandidate(2, "b"),
+            "serving": VersionCandidate(1, "a"),
+            "stage": 1,
+        }
+        for name, phase, said in (
+            ("fraud", CANARY, HOSTILE),
+            ("night", INCONCLUSIVE, _MAX_SORTED_MATCHES),
+        ):
             progress = RolloutProgress(phase=phase, began=now, message=said, **course)
             before = catalog.get("Deployment", name).status
             catalog.set_status("Deployment", name, status_from_progress(progress, now, before))
-        failed = run_status(FAILED, f"no rows {HOSTILE}", now, {"by": HOSTILE})
+        failed = build_run_status(FAILED, f"no rows {HOSTILE}", now, {"by": HOSTILE})
         save_run(catalog, "shop.fraud-1", {"model": "shop.fraud"}, failed)
     observe(installation, HOSTILE, "shop")
     return installation
 
 
-_FEW = "only 3 requests came"
+_MAX_SORTED_MATCHES = "only 3 requests came"

@@ -15,15 +15,15 @@ from tondo.app.erasure.service.proof import write_proof
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.assembly import write_default_config
-from tondo.app.monitoring.service.acting import save_result
 from tondo.app.monitoring.service.drift import DriftResult
+from tondo.app.monitoring.service.monitor_checks import save_drift_result
 from tondo.app.times import format_time
 from tondo.features import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import (
     FILE_COLUMN,
     REASON_COLUMN,
-    dead_letter_table,
+    dead_letter_spec,
     store_dead_letters,
 )
 from tondo.genai_gateway.clock import SystemClock
@@ -47,9 +47,9 @@ def observe(platform: Platform, text: str, project: str) -> None:
             "ann",
             text,
         )
-    letters = dead_letter_table(clicks).schema.empty_table().to_pydict()
+    letters = dead_letter_spec(clicks).schema.empty_table().to_pydict()
     row = {**{name: [None] for name in letters}, REASON_COLUMN: [text], FILE_COLUMN: [text]}
-    table = pa.table(row, schema=dead_letter_table(clicks).schema)
+    table = pa.table(row, schema=dead_letter_spec(clicks).schema)
     store_dead_letters(platform.lake(), clicks, [table], "0" * 64)
     _drift(platform, text)
     _answers(platform, text)
@@ -65,7 +65,9 @@ def _drift(platform: Platform, segment: str) -> None:
             for each in ("", segment)
         )
         report = DriftReport(columns, (segment,))
-        save_result(platform.home, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report))
+        save_drift_result(
+            platform.home, DriftResult("watch", "shop.fraud", 1, (0, until), 500, report)
+        )
 
 
 def _answers(platform: Platform, card: str) -> None:

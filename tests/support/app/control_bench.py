@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
+from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
@@ -38,7 +38,7 @@ class Judge:
         self.refused: dict[int, ValidationVerdict] = {}
         self.asked: list[int] = []
 
-    def __call__(self, family: str, candidate: Candidate) -> ValidationVerdict:
+    def __call__(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
         """Passes whatever is not refused."""
         self.asked.append(candidate.version)
         return self.refused.get(candidate.version, ValidationVerdict())

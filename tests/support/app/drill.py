@@ -30,7 +30,7 @@ _AGAIN = 'until "$0" "$@"; do sleep 1; done'
 _COMMAND_SECONDS = 900
 _CPUS = 3
 """Enough for a replica and a training of the example on each machine."""
-_ANSWER_SECONDS = 20
+_REQUEST_TIMEOUT_S = 20
 _MEMORY = 150_000_000
 Servers = Callable[[Path], AbstractContextManager[dict[str, str]]]
 
@@ -173,7 +173,7 @@ class Company:
         return httpx.Client(
             base_url="http://anywhere:8000",
             headers={"Authorization": f"Bearer {self._key}"},
-            timeout=httpx.Timeout(_ANSWER_SECONDS, connect=1),
+            timeout=httpx.Timeout(_REQUEST_TIMEOUT_S, connect=1),
             transport=Anywhere(addresses, safe),
         )
 

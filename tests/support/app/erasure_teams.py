@@ -23,7 +23,7 @@ from tondo.features.definitions.library import resolve
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.online.materialize import materialize
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.serving.models.model import Version
+from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 from tondo.training.caching.cache import StepCache
@@ -76,7 +76,7 @@ def ingest(of: Source, folder: Path, prefix: str = "a", *options: str) -> None:
 def use_model(platform: Platform, family: str, service: str, column: str = "card") -> Path:
     """Logs predictions, and makes a training set and a run. Returns the folder of the set."""
     for card in (KEY, "c1"):
-        entry = replace(bare("r", {column: card}), version=Version(family, 1))
+        entry = replace(bare("r", {column: card}), version=RespondingVersion(family, 1))
         SpoolSink(platform.home.spool).write(table_name(family), "c", kept(entry))
     SpoolCommitter(platform.home.spool, LakePredictions(platform.lake())).commit()
     times = pa.array([NOON] * 2, pa.timestamp("us", "UTC"))

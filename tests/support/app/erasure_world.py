@@ -14,7 +14,7 @@ from pyiceberg.io.pyarrow import PyArrowFileIO
 from pyiceberg.manifest import MANIFEST_ENTRY_SCHEMAS
 
 from tests.support.logged import bare, kept
-from tondo.app.data.service.online import get_online
+from tondo.app.data.service.online import read_online_features
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last
 from tondo.features import sum as total
@@ -125,7 +125,7 @@ def values_of(platform: Platform, *cards: str) -> list[Any]:
     """What is online for some cards."""
     plan = resolve(LIBRARY, "svc")
     rows = [{"card": c, "payee": p, "shop": s} for c in cards for p in ("c1", "c2") for s in (0, 1)]
-    return [get_online(platform, plan, row, None, False)["values"] for row in rows]
+    return [read_online_features(platform, plan, row, None, False)["values"] for row in rows]
 
 
 def joined(platform: Platform, out: Path) -> bytes:

@@ -9,9 +9,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
@@ -30,8 +30,8 @@ def served(package: Package, changed: float = 0.0) -> Platform:
         gallery.create(ModelVersion(FAMILY, package.digest, "late"))
     samples, answer = package.samples().slice(0, ROWS), package.manifest.answer
     scores = package.open_runtime().predict(package.prepare_table(samples)) + changed
-    version = Version(FAMILY, 1, answers=answer.dtype)
-    predictions, values = answer.plain(scores), to_serving_rows(package.plan, samples)
+    version = RespondingVersion(FAMILY, 1, answers=answer.dtype)
+    predictions, values = answer.to_json(scores), to_serving_rows(package.plan, samples)
     shape, count = request_shape(package.plan), len(package.plan.outputs)
     entries = []
     for first in range(0, ROWS, 2):
@@ -40,7 +40,7 @@ def served(package: Package, changed: float = 0.0) -> Platform:
             Served(list(row), ["value"] * count, ["none"] * count, {}, START)
             for row in values[both]
         ]
-        scored = ScoreResult(predictions[both], served, degradation_of(shape.outputs, served))
+        scored = ScoreResult(predictions[both], served, compute_degradation(shape.outputs, served))
         asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))] * 2
         entries.append(PredictionEntry(f"r{first // 2}", version, shape, asked, START, scored, 1))
     LakePredictions(platform.lake()).append(TABLE, logged(*entries), "batch")

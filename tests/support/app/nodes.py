@@ -32,8 +32,8 @@ from tondo.actors.control.loop import start_control
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.cluster.service.loop.on_ray import build_plane
-from tondo.app.installation.actor_names import stream_actor
-from tondo.app.installation.cluster import LOOPBACK_ONLY, NAMESPACE, write_cluster
+from tondo.app.installation.actor_names import stream_actor_name
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, NAMESPACE, write_cluster
 from tondo.app.installation.cluster import Cluster as Record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -56,7 +56,7 @@ _AGENTS = (
 
 def settings_of(folder: Path, redis: str) -> dict[str, str]:
     """The variables of an installation for several nodes, whose workers are always busy."""
-    return LOOPBACK_ONLY | {
+    return LOOPBACK_ONLY_ENV | {
         "TONDO_HOME": str(folder / "home"),
         "TONDO_ONLINE_STORE": "redis",
         "TONDO_ONLINE_REDIS_URL": redis,
@@ -132,7 +132,7 @@ class Watch:
         return [self._finished(partition) for partition in range(PARTITIONS)]
 
     def _finished(self, partition: int) -> dict[str, Any]:
-        name, end = stream_actor("pings", partition), self._log.end(partition)
+        name, end = stream_actor_name("pings", partition), self._log.end(partition)
         assert_eventually(lambda: _answer(name, "catch_up", end, 0), _PATIENCE, f"{name} reads on")
         assert_eventually(lambda: _answer(name, "land"), _PATIENCE, f"{name} lands")
         return dict(_answer(name, "stats"))
@@ -144,7 +144,7 @@ class Watch:
             self._log.append(partition, [ping(partition, start + i) for i in range(_BATCH)])
         holders = _holders(self._disk)
         self._most = max([self._most, *holders.values()])
-        told = [_answer(stream_actor("pings", p), "stats") for p in range(PARTITIONS)]
+        told = [_answer(stream_actor_name("pings", p), "stats") for p in range(PARTITIONS)]
         _say(*((one and (one["node"][:4], one.get("offset"), one["last_failure"])) for one in told))
         if set(holders.values()) != {1} or not all(one and one.get("offset") for one in told):
             return []

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.app.control_bench import FAMILY, ControlBench
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tests.support.app.installation import Installation
-from tondo.app.starter.service.templates import make_project
+from tondo.app.starter.service.templates import create_project
 
 PROJECT = "shop"
 FAMILY = f"{PROJECT}.returns"
@@ -56,7 +56,7 @@ _REPLACEMENTS = (
 
 def write_project(folder: Path) -> None:
     """Writes the project and its data into a new folder, which must be named ``shop``."""
-    make_project(folder, "classification", TODAY)
+    create_project(folder, "classification", TODAY)
     for name, text in _ADDITIONS.items():
         (folder / name).write_text((folder / name).read_text() + text)
     for name, old, new in _REPLACEMENTS:

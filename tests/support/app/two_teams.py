@@ -11,18 +11,18 @@ from typing import Any
 
 import yaml
 
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.documents import to_resource_document
-from tondo.app.catalog.run_status import RUNNING, run_status, save_run
+from tondo.app.catalog.run_status import RUNNING, build_run_status, save_run
 from tondo.app.cli import run
 from tondo.app.data.operations import features as feature_operations
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.keys import operations as key_operations
 from tondo.app.llm import operations as llm_operations
-from tondo.app.llm.service.assembly import open_prompts
+from tondo.app.llm.service.assembly import open_prompt_store
 from tondo.app.operations.declaring import local_identity
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
-from tondo.app.runs.service.run_folder import cancelled_by, hold_run_lock
+from tondo.app.runs.service.run_folder import hold_run_lock, read_canceling_user
 from tondo.training.gallery import ModelVersion, to_data
 
 TEAM = "bob"
@@ -110,13 +110,15 @@ def _add_team(folder: Path, target: Target) -> None:
             gallery.create(ModelVersion(family, "0" * 64, "return_risk"))
         gallery.move_alias(family, "champion", 2, None)
     with platform.catalog_writer("a test") as catalog:
-        save_run(catalog, target.run, {"model": family}, run_status(RUNNING, "training", 1, {}))
+        save_run(
+            catalog, target.run, {"model": family}, build_run_status(RUNNING, "training", 1, {})
+        )
     model = replace(platform, project=team).resolve_model("returns")
     for name in (target.key, target.operators_key):
         _tondo("keys", "create", name, "--only", f"models/{model}")
     _tondo("llm", "keys", "create", target.operators_key, "--project", team)
     _tondo("alerts", "silence", f"Deployment/{target.name('returns')}", "--for", "1d")
-    open_prompts(platform).add(target.prompt, PROMPT)
+    open_prompt_store(platform).add(target.prompt, PROMPT)
 
 
 def _tondo(*arguments: object) -> None:
@@ -132,7 +134,7 @@ def open_run(platform: Platform, run_id: str) -> Iterator[None]:
     def work() -> None:
         with hold_run_lock(folder):
             has_begun.set()
-            while not (is_over.wait(0.1) or cancelled_by(folder)):
+            while not (is_over.wait(0.1) or read_canceling_user(folder)):
                 pass
 
     thread = Thread(target=work)
@@ -161,7 +163,7 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
     with platform.gallery() as gallery:
         versions = [to_data(each) for each in gallery.list(target.family)]
         aliases = gallery.history(target.family)
-    lake, prompts = platform.lake(), open_prompts(platform)
+    lake, prompts = platform.lake(), open_prompt_store(platform)
     values = {"features": "buying:*", "keys": {"customer_id": "c7"}, "at": now}
     _, silences = AlertStore(platform.home.alerts).read(platform.clock.now())
     keys = [*key_operations.list_keys.call(platform, operator)]
@@ -170,7 +172,7 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
         "resources": [to_resource_document(each) for each in stored],
         "versions": versions,
         "aliases": aliases,
-        "cancelled runs": [cancelled_by(platform.home.training / target.run)],
+        "cancelled runs": [read_canceling_user(platform.home.training / target.run)],
         "tables": [lake.history(table) for table in tables],
         "online": feature_operations.read_values.call(platform, operator, request=values)["values"],
         "keys": [key for key in keys if team in str(key)],

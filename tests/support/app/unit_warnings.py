@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tondo.app.catalog.resources import Resource, resource_from_definition
-from tondo.app.control.warnings.units import UnitCheck
+from tondo.app.control.warnings.units import UnitChecker
 
 
 def resources(*definitions: Any) -> list[Resource]:
@@ -15,4 +15,4 @@ def resources(*definitions: Any) -> list[Resource]:
 
 def unit_warnings(before: list[Resource], after: list[Resource], *hidden: str) -> list[str]:
     """The warnings of a plan from one state to another."""
-    return list(UnitCheck(before, after).warnings(hidden))
+    return list(UnitChecker(before, after).warnings(hidden))

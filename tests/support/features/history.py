@@ -37,10 +37,10 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
-from tondo.features.offline.lake import OFFSET, PARTITION, source_table
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
-from tondo.features.online.consistency import AT, LoggedRows
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.served import Position
@@ -143,7 +143,7 @@ class History:
 
     def __post_init__(self) -> None:
         for view in self.views:
-            self.lake.create(source_table(view.source))
+            self.lake.create(source_table_spec(view.source))
         own = events_table(self.source, self.files)
         self.lake.append("lake.src", own)
         self.lake.append("lake.src", landed(self.source, self.streamed))
@@ -175,7 +175,7 @@ class History:
 
     def fill_head(self, view: FeatureView, version: Version, partition: int, until: int) -> None:
         """One head, as a stream's worker does it."""
-        mine = [e for e in self.streamed if e[PARTITION] == partition and e["known"] < until]
+        mine = [e for e in self.streamed if e[PARTITION_COLUMN] == partition and e["known"] < until]
         head = self.of_head(version, mine)
         algebra, states = ViewAlgebra(view), dict[bytes, EntityState]()
         for row in algebra.rows(events_table(view.source, [bare(e) for e in head])):
@@ -183,7 +183,7 @@ class History:
         for state in states.values():
             state.settle(state.newest + 1)
         newest = max((e["known"] for e in head), default=None)
-        offset = mine[-1][OFFSET] + 1 if mine else 0
+        offset = mine[-1][OFFSET_COLUMN] + 1 if mine else 0
         cells = [(key, state.pack()) for key, state in states.items()]
         self.store.write_head(version, partition, cells, Head(offset, newest, until))
 
@@ -213,7 +213,7 @@ def bare(event: Event) -> Event:
 def landed(source: Source, streamed: Sequence[Event]) -> pa.Table:
     """What the stream brings into the lake."""
     table = events_table(source, [bare(e) for e in streamed])
-    for name, kind in ((PARTITION, pa.int32()), (OFFSET, pa.int64())):
+    for name, kind in ((PARTITION_COLUMN, pa.int32()), (OFFSET_COLUMN, pa.int64())):
         table = table.append_column(name, pa.array([e[name] for e in streamed], kind))
     return table
 
@@ -236,7 +236,7 @@ def accepted(source: Source, events: Sequence[Event], skips: Iterator[int]) -> l
         if late or (name is not None and name in seen):
             continue
         seen.add(name)
-        found.append({**named(event), PARTITION: partition, OFFSET: offset})
+        found.append({**named(event), PARTITION_COLUMN: partition, OFFSET_COLUMN: offset})
     return found
 
 
@@ -289,10 +289,10 @@ def plain(column: pa.Array | pa.ChunkedArray) -> list[Any]:
 
 
 def spine_of(plan: ServicePlan, rows: Sequence[Event], times: Sequence[int]) -> pa.Table:
-    """Requests as a spine with the time column ``AT``."""
+    """Requests as a spine with the time column ``REQUEST_TIME_COLUMN``."""
     types = {**plan.key_columns, **plan.request_columns}
     columns = {n: pa.array([row[n] for row in rows], to_arrow(t)) for n, t in types.items()}
-    return pa.table({**columns, AT: pa.array(times, to_arrow("time"))})
+    return pa.table({**columns, REQUEST_TIME_COLUMN: pa.array(times, to_arrow("time"))})
 
 
 def logged(plan: ServicePlan, rows: Sequence[Event], served: Sequence[Served]) -> LoggedRows:

@@ -7,7 +7,7 @@ from tondo.features.offline.iceberg import IcebergLake
 
 def keep_snapshots(lake: IcebergLake, name: str, count: int) -> None:
     """Gives a table that has a few snapshots so many, each with a summary of usual length."""
-    table = lake._heads.load(name)
+    table = lake._metadata_store.load(name)
     old = table.metadata
     last = old.snapshots[-1]
     made = [
@@ -15,7 +15,7 @@ def keep_snapshots(lake: IcebergLake, name: str, count: int) -> None:
         for number in range(count - len(old.snapshots))
     ]
     log = [old.snapshot_log[-1].model_copy(update={"snapshot_id": one.snapshot_id}) for one in made]
-    lake._heads.commit(
+    lake._metadata_store.commit(
         table,
         old.model_copy(
             update={

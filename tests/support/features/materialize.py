@@ -6,7 +6,7 @@ from typing import Any
 
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import MaterializeOutcome, materialize, view_id
 from tondo.features.online.memory import MemoryStore
@@ -30,7 +30,7 @@ def event(
 def lake_of(*events: dict[str, Any]) -> MemoryLake:
     """A lake with these events, if any."""
     lake = MemoryLake()
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     if events:
         lake.append(SOURCE.table, events_table(SOURCE, events))
     return lake

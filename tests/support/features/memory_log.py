@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from tondo.features.stream.log import (
-    NO_ROW,
+    ERASED_ROW,
     Event,
     check_partition,
     check_partition_count,
@@ -47,7 +47,7 @@ class MemoryLog:
             raise expired_offset_error(offset, 0)
         found = self._partition(partition)[offset : offset + max(limit, 0)]
         return [
-            Event(offset + number, appended_at, unpack_row(*packed) if packed else NO_ROW)
+            Event(offset + number, appended_at, unpack_row(*packed) if packed else ERASED_ROW)
             for number, (appended_at, packed) in enumerate(found)
         ]
 

@@ -9,10 +9,10 @@ from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.classifier import PROBLEM_FIELD, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.landing import LandingProgress, PartitionLakeWriter
-from tondo.features.stream.screen import PROBLEM, EventClassifier
-from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import FeedReader, TopicFeed
 from tondo.features.stream.topics.history import TopicHistory
@@ -74,7 +74,7 @@ class Topic:
             source = {"snapshot": kind.split()[-1], "table": kind.split()[0]}
             row = json.dumps({"op": "r", "after": json.loads(row), "source": source})
         value = {"garbage": b"\xff?", "tombstone": None}.get(kind, row.encode())
-        return Message(partition, offset, AT * 1_000, self.is_appended, b"%d" % number, value)
+        return KafkaMessage(partition, offset, AT * 1_000, self.is_appended, b"%d" % number, value)
 
 
 class MemoryReader(FeedReader):
@@ -228,7 +228,7 @@ class Pipeline:
 
     def _logged(self, partition):
         events = self.log.read(partition, 0, 10_000)
-        return [event for event in events if "id" in event.row and PROBLEM not in event.row]
+        return [event for event in events if "id" in event.row and PROBLEM_FIELD not in event.row]
 
     def _rows(self, table):
         return self.lake.scan(table).to_pylist() if table in self.lake.tables() else []

@@ -6,12 +6,12 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.app.online_jobs import EVENTS, HISTORY, NOON, ROW, SOURCE, VIEW, nothing, plan
-from tondo.app.data.service.online import get_online, materialize
+from tondo.app.data.service.online import materialize, read_online_features
 from tondo.app.diagnostics.service.doctor import run_doctor_checks
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 
 
@@ -20,7 +20,7 @@ def installation(home: Path, **variables: str) -> Platform:
     environ = {f"TONDO_ONLINE_{name.upper()}": value for name, value in variables.items()}
     made = Platform(load_settings(None, {"TONDO_HOME": str(home), **environ}), ManualClock(NOON))
     lake = made.lake()
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     lake.append("lake.src", events_table(SOURCE, EVENTS))
     return made
 
@@ -28,14 +28,14 @@ def installation(home: Path, **variables: str) -> Platform:
 def bring_and_get(platform: Platform) -> None:
     """Brings a view online and reads it; nothing of it is in a file of the home."""
     assert materialize(platform, VIEW, NOON, nothing)["keys"] == 2
-    found: dict[str, Any] = get_online(platform, plan(), ROW, None, False)
+    found: dict[str, Any] = read_online_features(platform, plan(), ROW, None, False)
     assert {name: found["values"][f"spent__{name}"] for name in HISTORY} == HISTORY
     assert not platform.home.online.exists()
 
 
 def states(platform: Platform) -> set[str]:
     """The states of the values of the same row."""
-    found = get_online(platform, plan(), ROW, None, False)["states"]
+    found = read_online_features(platform, plan(), ROW, None, False)["states"]
     return {state for name, state in found.items() if name.startswith("spent__")}
 
 

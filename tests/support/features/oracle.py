@@ -15,10 +15,10 @@ from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import ValueStateError
-from tondo.features.language.aggregations import COUNTS, Aggregation
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.derivation import read_features
-from tondo.features.values.windows import hop_of, window_start
+from tondo.features.language.derivation import feature_references
+from tondo.features.values.windows import resolve_hop, window_start
 
 Row = Mapping[str, Any]
 Answer = tuple[Any, str]
@@ -51,7 +51,7 @@ def rows_of(source: Source, sources: Mapping[str, Sequence[Row]]) -> Sequence[Ro
     rows = sources[source.name]
     for one in source.joined_views:
         view, inner = one.view, sources[one.view.source.name]
-        plan = ViewPlan.of(one.role, view, one.key_columns, tuple(view.features))
+        plan = ViewPlan.from_view(one.role, view, one.key_columns, tuple(view.features))
         answers = [
             answer(plan, inner, [row[n] for n in plan.key_columns], row[source.available_at])
             for row in rows
@@ -67,7 +67,7 @@ def _requested(
     plan: RequestPlan, expr: Any, row: Row, answers: Mapping[str, Answer], q: int | None
 ) -> Answer:
     own = plan.view.name
-    read = {n: answers[n if ":" in n else f"{own}:{n}"] for n in read_features(expr)}
+    read = {n: answers[n if ":" in n else f"{own}:{n}"] for n in feature_references(expr)}
     if any(state == "error" for _, state in read.values()):
         return None, "error"
     known = {f"@{name}": value for name, (value, _) in read.items()}
@@ -158,7 +158,7 @@ def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> 
     source, view = plan.view.source, plan.view
     seen = bool(events)
     if spec.window is not None:
-        start = window_start(q, spec.window, hop_of(spec.window, view.hop))
+        start = window_start(q, spec.window, resolve_hop(spec.window, view.hop))
         events = [row for row in events if row[source.event_time] >= start]
     taken = _taken(plan, spec, events)
     if _is_expired(plan, spec, taken, q):
@@ -215,7 +215,7 @@ def _value(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]]) -> A
         for group, of_group in groups.items()
     }
     kept = {group: value for group, value in sorted(values.items()) if value is not None}
-    return kept if kept or spec.kind in COUNTS else None
+    return kept if kept or spec.kind in COUNT_AGGREGATIONS else None
 
 
 def _finish(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]]) -> Any:
@@ -396,7 +396,7 @@ _FINISH: dict[str, Callable[[Aggregation, list[Any]], Any]] = {
 
 
 def _derived(plan: ViewPlan, expr: Any, answers: Mapping[str, Answer], q: int) -> Answer:
-    read = [answers[name] for name in read_features(expr)]
+    read = [answers[name] for name in feature_references(expr)]
     if any(state == "error" for _, state in read):
         return None, "error"
     row = {f"@{name}": value for name, (value, _) in answers.items()}

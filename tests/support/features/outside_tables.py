@@ -37,7 +37,7 @@ from tondo.features import (
 )
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.outside.places import Outside
+from tondo.features.outside.places import ExternalLocation
 
 START = datetime(2026, 3, 28, 12, tzinfo=UTC)
 """The day before clocks change in Berlin, whose local time the payments have."""
@@ -51,7 +51,7 @@ SCHEMA = {
     "paid_at": datetime,
     "known_at": datetime,
 }
-Write = Callable[[Path, pa.Table], Outside]
+Write = Callable[[Path, pa.Table], ExternalLocation]
 
 
 def payments() -> pa.Table:
@@ -81,7 +81,7 @@ def payments() -> pa.Table:
 _LOCAL = pa.timestamp("us")
 
 
-def source(at: Outside | None = None, **more: Any) -> Source:
+def source(at: ExternalLocation | None = None, **more: Any) -> Source:
     """The payments, in the lake or elsewhere."""
     place = {"table": "lake.payments"} if at is None else {"at": at}
     about = {"times": "Europe/Berlin", "schema": SCHEMA, **place, **more}
@@ -128,7 +128,7 @@ def spine() -> pa.Table:
     )
 
 
-def parquet(folder: Path, rows: pa.Table) -> Outside:
+def parquet(folder: Path, rows: pa.Table) -> ExternalLocation:
     """Hive partitions as Spark writes them, one of them empty, and a file without rows."""
     root = folder / "payments"
     for number, part in enumerate((rows.slice(0, ROWS // 2), rows.slice(ROWS // 2))):
@@ -144,7 +144,7 @@ def parquet(folder: Path, rows: pa.Table) -> Outside:
     return Parquet(root)
 
 
-def delta(folder: Path, rows: pa.Table) -> Outside:
+def delta(folder: Path, rows: pa.Table) -> ExternalLocation:
     """A partitioned Delta table of two versions."""
     for part in (rows.slice(0, ROWS // 2), rows.slice(ROWS // 2)):
         write_deltalake(folder / "delta", part, mode="append", partition_by=["country"])
@@ -160,7 +160,7 @@ def warehouse(folder: Path) -> Catalog:
     return load_catalog("others", **about)
 
 
-def iceberg(folder: Path, rows: pa.Table) -> Outside:
+def iceberg(folder: Path, rows: pa.Table) -> ExternalLocation:
     """A partitioned Iceberg table in which a column was renamed between two snapshots."""
     catalog = warehouse(folder / "warehouse")
     catalog.create_namespace("shop")
@@ -175,7 +175,7 @@ def iceberg(folder: Path, rows: pa.Table) -> Outside:
     return Iceberg("shop.payments", catalog="others")
 
 
-def in_duckdb(folder: Path, rows: pa.Table) -> Outside:
+def in_duckdb(folder: Path, rows: pa.Table) -> ExternalLocation:
     """A query of a database in a file."""
     with duckdb.connect(folder / "shop.duckdb") as database:
         database.register("given", rows)
@@ -185,7 +185,7 @@ def in_duckdb(folder: Path, rows: pa.Table) -> Outside:
     )
 
 
-def in_postgres(url: str, rows: pa.Table) -> Outside:
+def in_postgres(url: str, rows: pa.Table) -> ExternalLocation:
     """A table of a database on a server."""
     columns = ", ".join(
         f'"{name}" {kind}' for name, kind in zip(rows.column_names, _POSTGRES, strict=True)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint
 
 
-def saved(path: Path, snapshots: Snapshots, *offsets: int) -> None:
+def saved(path: Path, snapshots: CheckpointSnapshots, *offsets: int) -> None:
     """Saves with each offset a cell that says it, and takes a snapshot each time."""
     with open_checkpoint(path, snapshots) as checkpoint:
         for offset in offsets:
@@ -15,7 +15,7 @@ def saved(path: Path, snapshots: Snapshots, *offsets: int) -> None:
             assert snapshots.take(checkpoint) == offset
 
 
-def found(path: Path, snapshots: Snapshots) -> tuple[int, bytes | None, bytes | None]:
+def found(path: Path, snapshots: CheckpointSnapshots) -> tuple[int, bytes | None, bytes | None]:
     """What a worker begins with: offset, cell and meta."""
     with open_checkpoint(path, snapshots) as checkpoint:
-        return checkpoint.offset(), checkpoint.get("s", [b"k"])[0], checkpoint.meta("m")
+        return checkpoint.offset(), checkpoint.get("s", [b"k"])[0], checkpoint.get_metadata("m")

@@ -16,14 +16,14 @@ from tests.support.features.memory_log import MemoryLog
 from tondo.features import Entity, FeatureView, Source, col, count, distinct, last, mean
 from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.lake import OFFSET, PARTITION, source_table
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
-from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 from tondo.training.artifacts import LocalArtifacts
@@ -72,7 +72,7 @@ class World:
         """The one that carries a partition, started if it is not."""
         if partition not in self._open:
             guard, shared = self._fuse.guard, self.folder / "shared" / str(partition)
-            snapshots = Snapshots(shared, guard(LocalArtifacts(shared)))
+            snapshots = CheckpointSnapshots(shared, guard(LocalArtifacts(shared)))
             own = self.folder / str(self._node) / str(partition)
             checkpoint = open_checkpoint(own, snapshots)
             try:
@@ -156,7 +156,7 @@ class World:
         for partition, processor in enumerate(self.everyone()):
             processor.catch_up(self.log.end(partition), 0)
             processor.land()
-        self.lake.create(source_table(self.source))
+        self.lake.create(source_table_spec(self.source))
         now, start = self.clock.now(), self._start_heads if is_told else None
         view, cut = self.views[which % 2], max(START, now - back)
         materialize(view, self.lake, self.store, cut, now=now + 1, start_heads=start)
@@ -180,7 +180,9 @@ class World:
         if table not in self.lake.tables():
             return []
         rows = _plain(self.lake.scan(table))
-        return sorted(rows, key=lambda row: (row[PARTITION] or 0, row[OFFSET] or -1, str(row)))
+        return sorted(
+            rows, key=lambda row: (row[PARTITION_COLUMN] or 0, row[OFFSET_COLUMN] or -1, str(row))
+        )
 
 
 def _declared(row: dict[str, Any], world: World) -> Any:
@@ -243,7 +245,7 @@ def world(made: Source, files: list[dict[str, Any]], fuse: Fuse | None = None) -
     with tempfile.TemporaryDirectory() as folder:
         found = World(Path(folder), made, fuse or Fuse())
         if files:
-            found.lake.create(source_table(made))
+            found.lake.create(source_table_spec(made))
             found.lake.append(made.table, events_table(made, files))
         try:
             yield found

@@ -12,7 +12,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 from tondo.features import Source
-from tondo.features.stream.topics.conversion import Message, MessageConverter
+from tondo.features.stream.topics.conversion import KafkaMessage, MessageConverter
 from tondo.features.stream.topics.decoding import Registry, decoder
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -32,13 +32,13 @@ def conversion(schema: Mapping[str, Any], url: str = "", **options: Any) -> Mess
     return MessageConverter(source, decoder(Registry(url, None, 5.0) if url else None))
 
 
-def message(value: Any, key: bytes = b"k") -> Message:
+def message(value: Any, key: bytes = b"k") -> KafkaMessage:
     """A message with these bytes, or with this value as JSON."""
     data = value if isinstance(value, bytes | None) else json.dumps(value).encode()
-    return Message(0, 0, 7_000, False, key, data)
+    return KafkaMessage(0, 0, 7_000, False, key, data)
 
 
-def serialized(serializer: Any, value: Any) -> Message:
+def serialized(serializer: Any, value: Any) -> KafkaMessage:
     """The message that a serializer writes, with its headers."""
     headers: list[Any] = []
     data = serializer(value, SerializationContext("orders", MessageField.VALUE, headers))

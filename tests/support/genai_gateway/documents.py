@@ -121,7 +121,7 @@ class Strict:
             raise Blocked("a number", "")
         return text
 
-    def seam(self, before: str, after: str, place: str) -> None:
+    def check_boundary(self, before: str, after: str, place: str) -> None:
         """Has no opinion."""
 
     def unread(self, what: str, place: str) -> None:

@@ -16,7 +16,7 @@ from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator, Limits
+from tondo.genai_gateway.keys import Caller, KeyAuthenticator, Limits, StaticKeyStore
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
 
 
@@ -26,7 +26,7 @@ def replica(name: str, server: str, redis: str) -> GatewayApp:
     prices = {"server": {"input_usd_per_million": 1, "output_usd_per_million": 1}}
     config = read_config(one_server(server, timeouts=patient) | {"prices": prices})
     clock = SystemClock()
-    keys = FixedKeys({KEY: Caller("k", "p", limits=Limits(usd_per_month=1))})
+    keys = StaticKeyStore({KEY: Caller("k", "p", limits=Limits(usd_per_month=1))})
     return open_gateway(
         config,
         GatewayParts(

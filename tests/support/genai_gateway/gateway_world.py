@@ -18,7 +18,7 @@ from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.http import GatewayApp
-from tondo.genai_gateway.keys import Caller, FixedKeys, KeyAuthenticator
+from tondo.genai_gateway.keys import Caller, KeyAuthenticator, StaticKeyStore
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -310,7 +310,7 @@ def open_test_gateway(
 ) -> GatewayApp:
     """Builds a complete gateway with a ledger in memory; ``KEY`` is a valid API key."""
     clock = clock or SystemClock()
-    keys = FixedKeys(callers or {KEY: Caller("tester", "tests")})
+    keys = StaticKeyStore(callers or {KEY: Caller("tester", "tests")})
     parts = GatewayParts(
         replica="test",
         doorkeeper=KeyAuthenticator(keys, clock),

@@ -13,7 +13,7 @@ from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
 from tondo.genai_gateway.money.ledger import Ledger, Meter
-from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
+from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
 
 BUDGET = Meter("project p", "usd", 1_000)
 TOKENS = Meter("key k", "tokens", 300)
@@ -108,7 +108,7 @@ class World:
 
     async def pause(self) -> None:
         """So much time passes that the ledger gives up everybody for dead."""
-        self.clock.advance(LEASE / 1e6 + self.chance.choice([1, 50]))
+        self.clock.advance(LEASE_DURATION / 1e6 + self.chance.choice([1, 50]))
 
     async def restart(self) -> None:
         """The ledger itself starts again from its file."""

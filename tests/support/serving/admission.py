@@ -6,7 +6,7 @@ from tondo.features.durations import MILLISECOND
 from tondo.features.testing import ManualClock
 from tondo.serving.admission import Admission, Admitted
 from tondo.serving.errors import Overloaded
-from tondo.serving.inputs.policy import ServingPolicy, by_model
+from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 
 TIMEOUT = b"x-request-timeout-seconds"
 
@@ -16,7 +16,9 @@ class Door:
 
     def __init__(self) -> None:
         self.clock = ManualClock()
-        self.policies = by_model(ServingPolicy(f"m{tier}", tier=tier) for tier in (1, 2, 3, 4))
+        self.policies = index_by_model(
+            ServingPolicy(f"m{tier}", tier=tier) for tier in (1, 2, 3, 4)
+        )
         self.admission = Admission(self, self.clock)
 
     def enter(self, model: str, length: int = 100, timeout: str = "") -> Admitted:
@@ -30,7 +32,7 @@ class Door:
         """For so many tenths of a second everybody waits so long."""
         for _ in range(intervals * 10 + 1):
             self.clock.advance(10 * MILLISECOND)
-            self.admission.shedding.heard(wait, self.clock.now())
+            self.admission.shedding.record_wait(wait, self.clock.now())
 
     def refused(self, model: str) -> bool:
         """Whether a request is refused for the load; one that is let in ends at once."""

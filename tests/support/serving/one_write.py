@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import uvicorn
 
-from tondo.serving.web.response_buffering import OneWriteProtocol
+from tondo.serving.web.response_buffering import CoalescingHttpProtocol
 from tondo.serving.web.shell import App
 
 HEAD = {"type": "http.response.start", "status": 200, "headers": [(b"content-length", b"4")]}
@@ -20,7 +20,7 @@ def asked(app: App, ask: Callable[[socket.socket], list[bytes]]) -> list[bytes]:
 
     async def serve() -> list[bytes]:
         listening = socket.create_server(("127.0.0.1", 0))
-        settings = uvicorn.Config(app, http=OneWriteProtocol, lifespan="off", log_config=None)
+        settings = uvicorn.Config(app, http=CoalescingHttpProtocol, lifespan="off", log_config=None)
         server = uvicorn.Server(settings)
         running = asyncio.create_task(server.serve([listening]))
         with socket.create_connection(listening.getsockname(), 60) as connection:

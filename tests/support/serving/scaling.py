@@ -5,7 +5,11 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from tondo.serving.capacity.autoscaling import IMPORTANT_MODEL_METRIC, METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import (
+    IMPORTANT_MODEL_METRIC,
+    UTILIZATION_METRIC,
+    ByBusyTime,
+)
 
 
 class Scaled:
@@ -22,7 +26,7 @@ class Scaled:
             target_num_replicas=self.replicas,
             current_time=self.now,
             aggregated_metrics={
-                METRIC: dict(enumerate(busy)),
+                UTILIZATION_METRIC: dict(enumerate(busy)),
                 IMPORTANT_MODEL_METRIC: {0: important},
             },
             capacity_adjusted_min_replicas=self.bounds[0],

@@ -14,7 +14,7 @@ from tests.unit.conftest import BODY
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.web.problem import status_of
+from tondo.serving.web.problem import error_status
 
 LINES = "application/x-ndjson"
 INPUTS = {"inputs": [{"name": "features", "datatype": "FP32", "shape": [1, 2], "data": [1.5, 2]}]}
@@ -70,7 +70,7 @@ def by_handle(replica: Any) -> Answered:
     try:
         answer = asyncio.run(replica.replica.predict("late", BODY))
     except Exception as error:
-        return status_of(error)[0], [], 0
+        return error_status(error)[0], [], 0
     return 200, answer["predictions"], answer["degradation"]["level"]
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from tests.support.training.learnt import Learnt
 from tondo.training import steps
-from tondo.training.evaluation_page import measured, page_numbers
+from tondo.training.evaluation_page import build_page_data, measured
 from tondo.training.promotion import Promote
 
 
@@ -14,6 +14,6 @@ def numbers_of(made: Learnt) -> dict[str, Any]:
     """The numbers of the page."""
     found = measured(made.model, made.dataset, made.package)
     evaluation = steps.evaluate(made.context, made.dataset, made.package)
-    return page_numbers(
+    return build_page_data(
         made.model, made.package, found, evaluation, {}, None, made.fitted, Promote("it is good")
     )

@@ -19,7 +19,7 @@ import optuna  # noqa: F401  so that the processes do not import it one after th
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.features.system.clock import SystemClock
 from tondo.training.dataset import TrainingFrame, make_dataset, write_split
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, search
@@ -50,7 +50,7 @@ def run(job: TrainingJob, folder: Path) -> None:
     """Searches until the end."""
     ranges = {"max_depth": "1..6", "eta": "0.01..0.5:log", "grow_policy": "depthwise,lossguide"}
     space, _ = read_space(ranges)
-    ports = Ports(LocalTrainer(), SystemClock(), silent)
+    ports = Ports(LocalTrainer(), SystemClock(), ignore_progress)
     search(SearchPlan(space, job.metric, TRIALS, halving=True), job, folder, ports)
 
 

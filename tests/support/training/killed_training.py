@@ -19,7 +19,7 @@ import orjson
 import psutil
 
 from tondo.training.on_ray import RayTrainer
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.trainers.port import TrainingJob
 
 
@@ -75,7 +75,7 @@ def main(address: str, folder: Path) -> None:
 
     ray.init(address=address, log_to_driver=False)
     job = pickle.loads((folder / "job").read_bytes())
-    (folder / "model").write_bytes(RayTrainer(folder).fit(job, silent).model)
+    (folder / "model").write_bytes(RayTrainer(folder).fit(job, ignore_progress).model)
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.package import Package
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -38,7 +38,7 @@ def learnt(folder: Path, rows: pa.Table, trainer: Trainer | None = None, **chang
     pq.write_table(rows, folder / "frame.parquet")
     frame = TrainingFrame(flights_plan(), (folder / "frame.parquet",), {})
     model = flights_model(rows.num_rows, **{"metric": "", "rounds": 10, **changes})
-    ports = trainer or LocalTrainer(), ManualClock(0), silent
+    ports = trainer or LocalTrainer(), ManualClock(0), ignore_progress
     context = RunContext(model, frame, "run", folder, *ports)
     dataset = steps.prepare(context)
     fitted = steps.train(context, dataset)

@@ -38,12 +38,12 @@ from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.package import Package
 from tondo.training.package.class_matching import ClassOptions
 from tondo.training.package.intake import inspect_model_file
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.spine import build_spine
 from tondo.training.steps import RunContext
 from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
-from tondo.training.trainers.given import ImportOptions, import_native_model
+from tondo.training.trainers.native_import import ImportOptions, import_native_model
 from tondo.training.trainers.xgboost import LocalTrainer
 
 START = datetime(2025, 1, 1, tzinfo=UTC)
@@ -97,7 +97,9 @@ def prepared(case: Case, folder: Path) -> tuple[RunContext, Dataset, ImportOptio
     )
     if not is_pickle(case.file):
         model = with_file_inputs(case.file, inspect_model_file(case.file), model, plan)
-    context = RunContext(model, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
+    context = RunContext(
+        model, frame, "run", folder, LocalTrainer(), SystemClock(), ignore_progress
+    )
     return context, make_dataset(model, frame), options
 
 

@@ -11,7 +11,7 @@ from tondo.features.system.clock import SystemClock
 from tondo.training import steps
 from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.package import Package
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -39,5 +39,7 @@ def dataset(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
 def packaged(folder: Path, dataset: Dataset, fitted: FittedModel) -> Package:
     """The package of a model."""
     frame = TrainingFrame(dataset.plan, (), {})
-    context = RunContext(MODEL, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
+    context = RunContext(
+        MODEL, frame, "run", folder, LocalTrainer(), SystemClock(), ignore_progress
+    )
     return steps.assemble(context, dataset, fitted)

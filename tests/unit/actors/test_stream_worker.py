@@ -13,9 +13,9 @@ from tondo.actors.online.stream_worker import StreamWorker, TracedEvents
 from tondo.features import Source
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import Unavailable
-from tondo.features.stream.screen import OUTCOMES
+from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.testing import ManualClock
-from tondo.serving.tracing.tracer import open_traces
+from tondo.serving.tracing.tracer import create_tracer
 
 NOW = 1_700_000_000 * SECOND
 
@@ -92,13 +92,13 @@ def test_an_outage_is_told_and_never_heard_as_silence() -> None:
 def test_the_span_of_an_event_lasts_until_it_is_online() -> None:
     """Of two events, only the first is online."""
     with otlp_collector() as collector:
-        traces = open_traces(collector.url, rate=0)
+        traces = create_tracer(collector.url, rate=0)
         events = TracedEvents("tondo:stream:taps:0", lambda: traces)
         for end in (3, 7):
             events.follow(end, f"00-{end:032x}-b7ad6b7169203331-01", NOW)
-        events.see(2)
-        events.see(6)
-        events.see(6)
+        events.end_spans_before(2)
+        events.end_spans_before(6)
+        events.end_spans_before(6)
         traces.close()
         (span,) = collector.spans
     assert (span.name, int(span.trace_id.hex(), 16)) == ("online", 3)

@@ -16,7 +16,7 @@ import yaml
 from tests.conftest import ROOT, Tondo
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.control.client import control
 from tondo.app.installation.compose import open_platform
 
@@ -323,7 +323,7 @@ def test_a_version_without_a_decision_is_promoted_only_by_force(
 
 def test_why_tells_the_owner_and_the_operator(tondo: Tondo) -> None:
     """Of a failed run, what went wrong, and where the log of its job is."""
-    status = serialize_status(run_status("Failed", "lake.paid has no rows", 1, {}))
+    status = serialize_status(build_run_status("Failed", "lake.paid has no rows", 1, {}))
     with control(open_platform(), "a test") as commands:
         spec = {"model": "f", "job": "train-1"}
         commands.ask("record_run", {"name": "r", "spec": spec, "status": status})

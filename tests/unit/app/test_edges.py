@@ -17,7 +17,7 @@ from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import post_to_service
 from tondo.app.installation.jobs.ray_jobs import _error_from_log
-from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.offline.memory import MemoryLake
 
@@ -91,9 +91,9 @@ def test_failed_job_reports_the_error_from_its_log() -> None:
 def test_settings_of_a_run_are_numbers_where_they_look_so() -> None:
     """k=v from the command line becomes numbers, booleans or text; nonsense is refused."""
     given = {"a": "3", "b": "0.5", "c": "true", "d": "gpu_hist"}
-    assert read_settings(given) == {"a": 3, "b": 0.5, "c": True, "d": "gpu_hist"}
+    assert parse_training_settings(given) == {"a": 3, "b": 0.5, "c": True, "d": "gpu_hist"}
     with pytest.raises(BadInput):
-        read_settings({"a": "[1"})
+        parse_training_settings({"a": "[1"})
 
 
 def test_run_ids_do_not_repeat() -> None:
@@ -107,9 +107,9 @@ def test_predictions_of_other_columns_go_beside() -> None:
     predictions = LakePredictions(lake)
     old, new = pa.table({"a": [1]}), pa.table({"a": [1], "b": [2.0]})
     for digest, rows in (("d1", old), ("d2", new), ("d3", old), ("d4", new)):
-        assert not predictions.has(TABLE, digest)
+        assert not predictions.has_batch(TABLE, digest)
         predictions.append(TABLE, rows, digest)
-        assert predictions.has(TABLE, digest)
+        assert predictions.has_batch(TABLE, digest)
     tables = prediction_tables(lake, TABLE)
     assert [lake.describe(table).rows for table in tables] == [2, 2]
     assert tables[0] == TABLE
@@ -122,4 +122,4 @@ def test_tables_of_a_family_are_not_those_of_its_neighbour() -> None:
     for table in (TABLE, f"{TABLE}_v2", f"{TABLE}_vip"):
         predictions.append(table, pa.table({"a": [1]}), table)
     assert prediction_tables(lake, TABLE) == [TABLE]
-    assert not predictions.has(TABLE, f"{TABLE}_v2")
+    assert not predictions.has_batch(TABLE, f"{TABLE}_v2")

@@ -14,8 +14,8 @@ from tests.conftest import ROOT, Tondo
 from tests.unit.conftest import BODY
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import open_platform
-from tondo.examples.bench.load import Target
-from tondo.examples.bench.point_in_time import compare
+from tondo.examples.bench.load import LoadTarget
+from tondo.examples.bench.point_in_time import assert_values_close
 from tondo.examples.bench.prediction_parts import split_by_component, time_handler_steps
 from tondo.examples.bench.registry import BASELINES, run_bench
 
@@ -72,9 +72,9 @@ def test_a_difference_is_an_error(theirs: list[float | None], differs: bool) -> 
     ours, others = (pa.chunked_array([pa.array(v, pa.float64())]) for v in ([1.0, None], theirs))
     if differs:
         with pytest.raises(AssertionError, match="x: 1 of 2"):
-            compare("x", ours, others)
+            assert_values_close("x", ours, others)
     else:
-        compare("x", ours, others)
+        assert_values_close("x", ours, others)
 
 
 def test_the_parts_of_a_prediction_are_all_of_it(replica: Any) -> None:
@@ -82,7 +82,7 @@ def test_the_parts_of_a_prediction_are_all_of_it(replica: Any) -> None:
     model = replica.predictor.model("late")
     bodies = [json.dumps(BODY).encode()] * 3
     found = time_handler_steps(
-        replica.app, model, Target("http://here/v1/models/late/predict", bodies)
+        replica.app, model, LoadTarget("http://here/v1/models/late/predict", bodies)
     )
     whole = found.pop("handler")
     assert sum(found.values()) == pytest.approx(whole, abs=1)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tondo.examples.demo.memory import peak_memory, total_memory
+from tondo.examples.demo.memory import platform_memory_bytes, track_peak_memory
 
 MEBIBYTES = 1 << 20
 HOLD = "held = b'x' * (64 << 20); print('ready', flush=True); input()"
@@ -31,10 +31,10 @@ def child_that_holds_memory() -> Iterator[subprocess.Popen[str]]:
 def test_children_count_and_the_peak_stays(tmp_path: Path) -> None:
     """What a child holds counts while it lives, and in the peak for ever."""
     file = tmp_path / "cluster.json"
-    before = total_memory(file)
-    with child_that_holds_memory(), peak_memory(file) as peak:
-        during = total_memory(file)
+    before = platform_memory_bytes(file)
+    with child_that_holds_memory(), track_peak_memory(file) as peak:
+        during = platform_memory_bytes(file)
     assert before > 0
     assert during > before + 60 * MEBIBYTES
-    assert total_memory(file) < during
+    assert platform_memory_bytes(file) < during
     assert peak.bytes > before + 60 * MEBIBYTES

@@ -11,8 +11,14 @@ import pytest
 from tests.support.features.memory_log import MemoryLog
 from tondo.app.errors import BadInput
 from tondo.app.times import format_time
-from tondo.examples.demo.replay import ReplayClock, ReplayStepResult, append, period_after, play
-from tondo.examples.demo.stage import NEW_YEAR, NOVEMBER, Period
+from tondo.examples.demo.replay import (
+    ReplayClock,
+    ReplayStepResult,
+    append_events,
+    period_after_last_event,
+    play_turns,
+)
+from tondo.examples.demo.stage import NEW_YEAR, NOVEMBER, ReplayPeriod
 from tondo.examples.demo.traffic import Body, TimedResponse, parse_response, summarize_responses
 from tondo.examples.flights.replay import Event, Request, Turn
 
@@ -44,10 +50,10 @@ class Platformlet:
             return TimedResponse(9.0, problem="503: away")
         return TimedResponse(2.0, version=1)
 
-    def play(self, story: list[Turn], span: Period) -> ReplayStepResult:
+    def play(self, story: list[Turn], span: ReplayPeriod) -> ReplayStepResult:
         """Plays turns."""
         told: list[Any] = []
-        return play(
+        return play_turns(
             story, self.logs, self.clock, span, self.catch_up, self.ask, lambda *a: told.append(a)
         )
 
@@ -71,7 +77,7 @@ def test_a_question_comes_after_all_that_was_known_before_it() -> None:
         Turn((event(start + 4), event(start + 4), event(start + 5)), question(start + 9)),
         Turn((event(start + 9),), None),
     ]
-    done = world.play(story, Period(start, start + 20))
+    done = world.play(story, ReplayPeriod(start, start + 20))
     assert world.seen == [
         (start + 3, {"departures": 0, "landings": 1, "weather": 1}),
         (start + 3, {"departures": 0, "landings": 1, "weather": 1}),
@@ -87,7 +93,7 @@ def test_one_failed_answer_fails_the_replay() -> None:
     world = Platformlet()
     world.broken = {"AA"}
     story = [Turn((), question(NOVEMBER + i, c)) for i, c in enumerate(["UA", "AA", "UA", "AA"])]
-    done = world.play(story, Period(NOVEMBER, NOVEMBER + 9))
+    done = world.play(story, ReplayPeriod(NOVEMBER, NOVEMBER + 9))
     assert (done.answers.requests, done.answers.failures, done.held) == (4, 2, False)
     assert done.lines[-1] == "503: away (2 times)"
 
@@ -95,16 +101,16 @@ def test_one_failed_answer_fails_the_replay() -> None:
 def test_a_new_home_begins_in_november() -> None:
     """Empty logs begin with the first of November on New York's clocks."""
     assert format_time(NOVEMBER) == "2013-11-01T04:00:00Z"
-    span = period_after(Platformlet().logs, days=2)
-    assert span == Period(NOVEMBER, NOVEMBER + 2 * DAY)
+    span = period_after_last_event(Platformlet().logs, days=2)
+    assert span == ReplayPeriod(NOVEMBER, NOVEMBER + 2 * DAY)
 
 
 def test_a_second_run_goes_on_where_the_streams_stand() -> None:
     """A stream cannot go back: the next run begins after the last event of any log."""
     world = Platformlet()
     last = event(NOVEMBER + 47 * HOUR, "weather")
-    append([event(NOVEMBER + 40 * HOUR), last], world.logs, world.clock)
-    span = period_after(world.logs, days=1)
+    append_events([event(NOVEMBER + 40 * HOUR), last], world.logs, world.clock)
+    span = period_after_last_event(world.logs, days=1)
     assert span.start == NOVEMBER + 47 * HOUR + 1
     # The clocks go back on 3 November, so that day of New York's has 25 hours.
     assert span.end - span.start == 25 * HOUR
@@ -113,11 +119,11 @@ def test_a_second_run_goes_on_where_the_streams_stand() -> None:
 def test_the_year_ends() -> None:
     """A replay stops at the new year, and a home that is there already is told so."""
     world = Platformlet()
-    append([event(NEW_YEAR - HOUR)], world.logs, world.clock)
-    assert period_after(world.logs, days=2).end == NEW_YEAR
-    append([event(NEW_YEAR)], world.logs, world.clock)
+    append_events([event(NEW_YEAR - HOUR)], world.logs, world.clock)
+    assert period_after_last_event(world.logs, days=2).end == NEW_YEAR
+    append_events([event(NEW_YEAR)], world.logs, world.clock)
     with pytest.raises(BadInput, match="already been replayed"):
-        period_after(world.logs, days=2)
+        period_after_last_event(world.logs, days=2)
 
 
 def test_the_tally_counts_versions_levels_and_latency() -> None:

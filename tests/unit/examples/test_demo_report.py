@@ -18,12 +18,12 @@ from tondo.examples.demo.online import MaterializeStepResult, is_serving
 from tondo.examples.demo.report import (
     Report,
     Step,
-    as_markdown,
-    as_table,
     failed_step,
+    format_markdown,
+    format_table,
     write_report,
 )
-from tondo.examples.demo.stage import NOVEMBER, Period
+from tondo.examples.demo.stage import NOVEMBER, ReplayPeriod
 from tondo.examples.demo.starting import RestartStepResult
 from tondo.examples.demo.steps import DemoRunner, Ended, run_demo
 from tondo.examples.demo.verification import parse_check_result
@@ -54,7 +54,7 @@ def test_the_demo_holds_only_if_every_step_did() -> None:
 
 def test_what_proves_nothing_does_not_hold() -> None:
     """A view without entities, a comparison of nothing or with a mismatch, and no answer."""
-    period = Period(NOVEMBER, NOVEMBER + 1)
+    period = ReplayPeriod(NOVEMBER, NOVEMBER + 1)
     for values, held in (({"a": 3, "b": 1}, True), ({"a": 3, "b": 0}, False), ({}, False)):
         assert MaterializeStepResult(period, values, {}).held is held
     done = {"rows": 9, "values": 90, "mismatches": 0, "differences_at_q": 2, "gap": {"p50": 1500}}
@@ -68,7 +68,7 @@ def test_what_proves_nothing_does_not_hold() -> None:
 def test_a_terminal_gets_a_table_that_fits_it() -> None:
     """On a terminal every line fits the width, and text in brackets is not taken for markup."""
     odd = Step("drift checked", True, ("most moved [red]: a", "x" * 200), 1.0)
-    text = as_table(Report((GOOD, odd), 60.0, 10), width=80)
+    text = format_table(Report((GOOD, odd), 60.0, 10), width=80)
     lines = re.sub(r"\x1b\[[0-9;]*m", "", text).splitlines()
     assert max(len(line) for line in lines) <= 80
     assert "[red]" in text
@@ -82,7 +82,7 @@ def test_the_files_are_whole_and_say_the_same(tmp_path: Path) -> None:
     told = orjson.loads(data.read_bytes())
     assert (told["held"], told["peakMemoryBytes"]) == (False, 10)
     assert told["steps"][0]["data"] == {"rows": 1000}
-    assert page.read_text() == as_markdown(report)
+    assert page.read_text() == format_markdown(report)
     assert "- weather 26,115" in page.read_text()
     assert sorted(p.name for p in data.parent.iterdir()) == ["demo.json", "demo.md"]
 

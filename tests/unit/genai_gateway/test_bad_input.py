@@ -67,9 +67,9 @@ def test_bodies_that_are_none(path: str, body: bytes, status: int) -> None:
 
 def test_a_body_without_room_in_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever comes when others fill it may come again, and gets in once there is room."""
-    monkeypatch.setattr(http, "_MOST_BODIES", 0)
+    monkeypatch.setattr(http, "_MAX_BUFFERED_BODIES", 0)
     assert request(PATHS[0], asking(PATHS[0])).status == 429
-    monkeypatch.setattr(http, "_MOST_BODIES", 1)
+    monkeypatch.setattr(http, "_MAX_BUFFERED_BODIES", 1)
     several = answers(ECHO, *[chat("x" * 60_000)] * 3)
     assert [got.status for got in several] == [200] * 3
 

@@ -12,7 +12,7 @@ from tondo.genai_gateway.errors import GatewayError, Limited
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.ledger import Batch, BlockRequest, Grant, Meter
 from tondo.genai_gateway.money.redis import RedisLedger, RedisLedgerConfig
-from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
+from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
 
 MINUTE, MONTH = Meter("key k", "requests", 1), Meter("project p", "usd", 1_000)
 
@@ -59,7 +59,7 @@ def test_a_client_that_leaves_takes_no_block_with_it() -> None:
         ledger.go_on.set()
         reservation = await allowance.reserve("next", {MONTH: 10})
         allowance.settle(reservation, {"usd": 0, "tokens": 0, "requests": 1})
-        await allowance.give_back()
+        await allowance.release_all()
         return sum(balance.held for balance in await ledger.balances())
 
     assert asyncio.run(work()) == 0
@@ -89,8 +89,8 @@ def test_replicas_that_are_gone_cost_nothing() -> None:
         for n in range(dead):
             gone = Allowance(ledger, f"gone{n}", clock)
             gone.settle(await gone.reserve("q", {MONTH: 1}), {"usd": 0, "tokens": 0, "requests": 1})
-            await gone.give_back()
-        clock.advance(LEASE / 1e6 + 1)
+            await gone.release_all()
+        clock.advance(LEASE_DURATION / 1e6 + 1)
         statements: list[str] = []
         ledger._db.set_trace_callback(statements.append)
         await ledger.report("alive", Batch(1))

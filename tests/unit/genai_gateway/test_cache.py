@@ -225,7 +225,7 @@ def test_entries_expire_and_make_room() -> None:
         cache.get(keys[0], 0)
     assert cache.get(keys[0], 0) == answer
     assert cache.get(keys[5], 0) is None
-    assert cache._bytes <= 4_000
+    assert cache._size_bytes <= 4_000
     cache.put(CacheKey("p", "big"), Answer("1", "m", 1, (Choice((Text("x" * 3_000),)),)), 60)
     assert cache.get(CacheKey("p", "big"), 0) is None
     clock.advance(61)

@@ -40,7 +40,7 @@ from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.layer import charge_id
 from tondo.genai_gateway.money.ledger import Ledger, Meter
-from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
+from tondo.genai_gateway.money.sqlite import LEASE_DURATION, SqliteLedger
 
 LIMITS = Limits(usd_per_month=1)
 CALLERS = {KEY: Caller("k", "p", limits=LIMITS)}
@@ -122,7 +122,7 @@ def test_the_id_of_another_key_pays_nothing_back() -> None:
         dead = Allowance(ledger, "dead", clock)
         await dead.reserve(charge_id(one, "same"), {Meter("key one", "usd", 500): 500})
         await dead.flush()
-        clock.advance(LEASE / 1e6 + 1)
+        clock.advance(LEASE_DURATION / 1e6 + 1)
         given: Json = {"callers": {KEY: other}, "ledger": ledger}
         more: Json = {"headers": {"x-request-id": "same"}, "config": PRICES, "gateway": given}
         path, body = "chat/completions", chat(stream=True)

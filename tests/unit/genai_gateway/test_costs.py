@@ -10,16 +10,16 @@ from genai_prices.data_snapshot import get_snapshot
 
 from tondo.genai_gateway.conversation import Json, Usage
 from tondo.genai_gateway.money.price_data import PriceTable
-from tondo.genai_gateway.money.prices import USD, read_price
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.usage_words import (
-    RESPONSES,
-    anthropic_usage,
-    converse_usage,
+from tondo.genai_gateway.money.prices import NANOS_PER_USD, read_price
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.usage_fields import (
+    RESPONSES_USAGE_PATHS,
     format_anthropic_usage,
     format_openai_usage,
-    gemini_usage,
-    openai_usage,
+    parse_anthropic_usage,
+    parse_converse_usage,
+    parse_gemini_usage,
+    parse_openai_usage,
 )
 
 OPENAI, CLAUDE = "https://api.openai.com/v1", "https://api.anthropic.com"
@@ -31,7 +31,7 @@ MILLION = 1_000_000
 
 def responses_usage(data: Json) -> Usage:
     """Usage of the Responses API."""
-    return openai_usage(data, RESPONSES)
+    return parse_openai_usage(data, RESPONSES_USAGE_PATHS)
 
 
 def modal(**counts: int) -> list[Json]:
@@ -42,7 +42,7 @@ def modal(**counts: int) -> list[Json]:
 # Address, model, flavour in the price library, reader, and the usage as a provider reports it.
 REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
     "reasoning inside the completion": (
-        *(OPENAI, "gpt-4o-mini", "chat", openai_usage),
+        *(OPENAI, "gpt-4o-mini", "chat", parse_openai_usage),
         {
             "prompt_tokens": MILLION,
             "completion_tokens": 700_000,
@@ -51,7 +51,7 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "cache writes in chat": (
-        *(OPENAI, "gpt-5.6", "chat", openai_usage),
+        *(OPENAI, "gpt-5.6", "chat", parse_openai_usage),
         {
             "prompt_tokens": MILLION,
             "completion_tokens": 10,
@@ -70,7 +70,7 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "an hour in the cache, and searches": (
-        *(CLAUDE, "claude-opus-4-5", "default", anthropic_usage),
+        *(CLAUDE, "claude-opus-4-5", "default", parse_anthropic_usage),
         {
             "input_tokens": 1_000,
             "cache_creation_input_tokens": MILLION,
@@ -84,11 +84,11 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "a long context": (
-        *(CLAUDE, "claude-sonnet-4-5", "default", anthropic_usage),
+        *(CLAUDE, "claude-sonnet-4-5", "default", parse_anthropic_usage),
         {"input_tokens": 900_000, "cache_creation_input_tokens": 90_000, "output_tokens": 5_000},
     ),
     "reasoning beside the completion": (
-        *(XAI, "grok-3-mini", "chat", openai_usage),
+        *(XAI, "grok-3-mini", "chat", parse_openai_usage),
         {
             "prompt_tokens": MILLION,
             "completion_tokens": 150_000,
@@ -97,7 +97,7 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "thoughts, tools and sound": (
-        *(GOOGLE, "gemini-2.5-flash", "default", gemini_usage),
+        *(GOOGLE, "gemini-2.5-flash", "default", parse_gemini_usage),
         {
             "promptTokenCount": MILLION,
             "promptTokensDetails": modal(TEXT=400_000, AUDIO=600_000),
@@ -109,7 +109,7 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "converse": (
-        *(BEDROCK, "us.anthropic.claude-sonnet-4-5-20250929-v1:0", "default", converse_usage),
+        *(BEDROCK, "us.anthropic.claude-sonnet-4-5-20250929-v1:0", "default", parse_converse_usage),
         {
             "inputTokens": MILLION,
             "outputTokens": 200_000,
@@ -119,11 +119,16 @@ REPORTS: dict[str, tuple[str, str, str, Any, Json]] = {
         },
     ),
     "Claude on Bedrock": (
-        *(BEDROCK, "anthropic.claude-opus-4-6-v1", "anthropic", anthropic_usage),
+        *(BEDROCK, "anthropic.claude-opus-4-6-v1", "anthropic", parse_anthropic_usage),
         {"input_tokens": 50_000, "cache_read_input_tokens": 700_000, "output_tokens": 90_000},
     ),
     "Claude on Vertex AI": (
-        *(f"{VERTEX}/anthropic/models", "claude-sonnet-4-5@20250929", "anthropic", anthropic_usage),
+        *(
+            f"{VERTEX}/anthropic/models",
+            "claude-sonnet-4-5@20250929",
+            "anthropic",
+            parse_anthropic_usage,
+        ),
         {"input_tokens": 50_000, "cache_creation_input_tokens": 70_000, "output_tokens": 90_000},
     ),
 }
@@ -139,8 +144,8 @@ def test_the_cost_is_that_of_the_price_library(name: str) -> None:
     due = prices.calc_price(provider.extract_usage(body, api_flavor=flavour)[1])["total_price"]
     price = PriceTable({}, {"p": url}).price("p", model)
     assert price is not None
-    assert price.of(read(usage)) / USD == pytest.approx(float(due), abs=0.005)
-    assert price.most(read(usage).input, read(usage).output) >= price.of(
+    assert price.cost(read(usage)) / NANOS_PER_USD == pytest.approx(float(due), abs=0.005)
+    assert price.most(read(usage).input, read(usage).output) >= price.cost(
         Usage(**{n: getattr(read(usage), n) for n in Usage.__slots__ if n != "searches"})
     )
 
@@ -148,13 +153,17 @@ def test_the_cost_is_that_of_the_price_library(name: str) -> None:
 @pytest.mark.parametrize(
     ("read", "write", "data"),
     [
-        (openai_usage, format_openai_usage, REPORTS["cache writes in chat"][4]),
+        (parse_openai_usage, format_openai_usage, REPORTS["cache writes in chat"][4]),
         (
             responses_usage,
-            lambda usage: format_openai_usage(usage, RESPONSES),
+            lambda usage: format_openai_usage(usage, RESPONSES_USAGE_PATHS),
             REPORTS["cache writes in responses"][4],
         ),
-        (anthropic_usage, format_anthropic_usage, REPORTS["an hour in the cache, and searches"][4]),
+        (
+            parse_anthropic_usage,
+            format_anthropic_usage,
+            REPORTS["an hour in the cache, and searches"][4],
+        ),
     ],
 )
 def test_counts_survive_the_way_back(read: Any, write: Any, data: Json) -> None:
@@ -166,6 +175,6 @@ def test_an_operator_can_price_every_kind() -> None:
     """A kind without a price costs what its base does."""
     given = {"input": 1, "output": 2, "cache_written": 3, "cache_written_long": 5}
     fields = {f"{name}_usd_per_million": usd for name, usd in given.items()}
-    price = read_price(Fields({**fields, "usd_per_search": 0.01}))
+    price = read_price(FieldReader({**fields, "usd_per_search": 0.01}))
     usage = Usage(100, 10, cache_written=60, cache_written_long=20, audio_input=30, searches=2)
-    assert price.of(usage) == 40_000 + 40 * 3_000 + 20 * 5_000 + 20_000 + 2 * USD // 100
+    assert price.cost(usage) == 40_000 + 40 * 3_000 + 20 * 5_000 + 20_000 + 2 * NANOS_PER_USD // 100

@@ -8,19 +8,19 @@ import re
 import orjson
 import pytest
 
-from tondo.app.llm.service.trials import PolicyTrial
+from tondo.app.llm.service.trials import PolicyTester
 from tondo.genai_gateway.guardrails.detector import PatternDetector, run_detectors
 from tondo.genai_gateway.guardrails.injection import injection_score
-from tondo.genai_gateway.guardrails.personal import personal_detector
+from tondo.genai_gateway.guardrails.personal import create_pii_detector
 from tondo.genai_gateway.guardrails.phrases import PhraseDetector
 from tondo.genai_gateway.guardrails.placeholders import Vault
 from tondo.genai_gateway.guardrails.policy import Policy, Step
-from tondo.genai_gateway.guardrails.secrets import secrets_detector
+from tondo.genai_gateway.guardrails.secrets import create_secrets_detector
 
 
 def kinds(text: str) -> list[tuple[str, str]]:
     """What is found in a text: kind and words."""
-    found = run_detectors((personal_detector(), secrets_detector()), text)
+    found = run_detectors((create_pii_detector(), create_secrets_detector()), text)
     return [(finding.kind, text[finding.start : finding.end]) for finding in found]
 
 
@@ -114,7 +114,7 @@ def test_disguises_are_seen_through(text: str) -> None:
     assert len(kinds(text)) == 1
 
 
-@pytest.mark.parametrize("detector", [personal_detector(), secrets_detector()])
+@pytest.mark.parametrize("detector", [create_pii_detector(), create_secrets_detector()])
 def test_every_expression_is_bounded(detector: PatternDetector) -> None:
     """Wherever a search begins it ends soon, so that no text is slow to look through."""
     for pattern in detector._patterns:
@@ -151,7 +151,7 @@ def test_placeholders_are_apart_from_what_users_write() -> None:
     """A user's own placeholder is never filled with somebody's value."""
     said = "what is ANONYMIZED_EMAIL_0? mine is a@b.example"
     vault = Vault.for_text(said)
-    name = vault.hide("EMAIL", "a@b.example")
+    name = vault.placeholder_for("EMAIL", "a@b.example")
     assert name not in said
     assert vault.restore(said) == said
     assert vault.restore(f"{name} {name}0") == f"a@b.example {name}0"
@@ -160,9 +160,9 @@ def test_placeholders_are_apart_from_what_users_write() -> None:
 def test_a_placeholder_stands_for_one_value() -> None:
     """The same value gets the same placeholder, another one another, in order of appearance."""
     vault = Vault()
-    names = [vault.hide("EMAIL", value) for value in ("a@x.de", "b@x.de", "a@x.de")]
+    names = [vault.placeholder_for("EMAIL", value) for value in ("a@x.de", "b@x.de", "a@x.de")]
     assert names == ["ANONYMIZED_EMAIL_0", "ANONYMIZED_EMAIL_1", "ANONYMIZED_EMAIL_0"]
-    assert vault.restore_json(f'"{vault.hide("PHONE", chr(34))}"') == '"\\""'
+    assert vault.restore_json(f'"{vault.placeholder_for("PHONE", chr(34))}"') == '"\\""'
 
 
 @pytest.mark.parametrize(
@@ -204,12 +204,12 @@ def test_a_policy_can_be_tried() -> None:
     """What a policy does with a text can be seen without a model; in shadow it does nothing."""
     steps = (Step("secrets", "refuse", ("input",)), Step("pii", "replace", ("input",)))
     policy = Policy("p", 3, steps)
-    tried = PolicyTrial(policy)("I am jane@example.com")
+    tried = PolicyTester(policy)("I am jane@example.com")
     assert tried["outcome"] == "changed"
     assert tried["becomes"] == "I am ANONYMIZED_EMAIL_0"
-    assert PolicyTrial(policy)("AKIAIOSFODNN7EXAMPLE")["outcome"] == "refused"
+    assert PolicyTester(policy)("AKIAIOSFODNN7EXAMPLE")["outcome"] == "refused"
     shadow = Policy("p", 4, tuple(Step(s.kind, "flag", s.on) for s in steps))
-    tried = PolicyTrial(shadow)("AKIAIOSFODNN7EXAMPLE jane@example.com")
+    tried = PolicyTester(shadow)("AKIAIOSFODNN7EXAMPLE jane@example.com")
     assert tried["outcome"] == "passed"
     assert tried["found"] == ["secrets:AWS_KEY", "pii:EMAIL"]
 
@@ -224,7 +224,7 @@ def test_a_policy_can_be_tried() -> None:
 )
 def test_names_that_cannot_be_replaced_are_refused(field: dict[str, object]) -> None:
     """A value in the name of a form or a tool would reach the model as it stands."""
-    tried = PolicyTrial(Policy("p", 1, (Step("pii", "replace", ("input",)),)))
+    tried = PolicyTester(Policy("p", 1, (Step("pii", "replace", ("input",)),)))
     body = orjson.dumps({"messages": [{"role": "user", "content": "Hi"}], **field}).decode()
     assert tried(body.replace("{}", "answer", 1))["outcome"] == "passed"
     assert tried(body.replace('"{}"', '"jane@example.com"'))["outcome"] == "refused"

@@ -10,7 +10,7 @@ from tests.support.genai_gateway.gateway_world import chat, chat_completion
 from tests.support.training.model_doubles import speak_anthropic
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import CannotTranslate
-from tondo.genai_gateway.events import fold
+from tondo.genai_gateway.events import events_to_response
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.gemini import GeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
@@ -31,7 +31,7 @@ def test_the_seal_of_a_call_goes_back(stream: bool) -> None:
     if stream:
         reader = adapter.reader(surface.read(CHAT))
         delta = {"choices": [{"delta": {"tool_calls": [sealed]}, "finish_reason": "tool_calls"}]}
-        answer = fold(reader.feed(b"", orjson.dumps(delta)))
+        answer = events_to_response(reader.feed(b"", orjson.dumps(delta)))
     else:
         answer = adapter.answer(chat_completion("", message={"tool_calls": [sealed]}), ANY)
     said = surface.answer(answer, ANY)["choices"][0]["message"]

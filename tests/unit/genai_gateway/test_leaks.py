@@ -165,9 +165,9 @@ def test_references_are_followed_only_so_often() -> None:
     twice = {f"d{i}": {"allOf": [{"$ref": f"#/$defs/d{i + 1}"}] * 2} for i in range(40)}
     schema = {"$ref": "#/$defs/d0", "$defs": {**twice, "d40": {"type": "integer"}}}
     with pytest.raises(BadRequest, match="too many nested references"):
-        SchemaCheck(schema).keeps("1")
+        SchemaCheck(schema).is_valid("1")
     few = SchemaCheck({**schema, "$ref": "#/$defs/d35"})
-    assert [few.keeps("1"), few.keeps('"1"')] == [True, False]
+    assert [few.is_valid("1"), few.is_valid('"1"')] == [True, False]
 
 
 CARD = "4111111111111111"

@@ -44,7 +44,7 @@ def model() -> embedder.MiniLm:
 def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with the model's files, made by the command that the hint tells."""
     folder = tmp_path_factory.mktemp("minilm")
-    hf, *arguments = embedder.DOWNLOAD.split()
+    hf, *arguments = embedder.DOWNLOAD_COMMAND.split()
     command = [str(Path(sys.executable).with_name(hf)), *arguments, str(folder)]
     subprocess.run(command, check=True, capture_output=True)
     return folder
@@ -57,9 +57,9 @@ def test_sentences_are_as_near_as_published(model: embedder.MiniLm) -> None:
         "That is a happy dog": 0.6946,
         "Today is a sunny day": 0.2569,
     }
-    person = model.embed(model.tokens("That is a happy person"))
+    person = model.embed(model.tokenize("That is a happy person"))
     for sentence, similarity in wanted.items():
-        found = float(person @ model.embed(model.tokens(sentence)))
+        found = float(person @ model.embed(model.tokenize(sentence)))
         assert found == pytest.approx(similarity, abs=2e-4)
 
 
@@ -72,7 +72,7 @@ def test_the_vectors_are_those_of_the_original(model: embedder.MiniLm) -> None:
     network.load_state_dict(read_tensors(name, arguments), strict=False)
     network.answer = torch.nn.Identity()
     for text in TEXTS:
-        tokens = model.tokens(text)
+        tokens = model.tokenize(text)
         tokens = tokens if len(tokens) <= 256 else [*tokens[:255], tokens[-1]]
         assert tokens == tokenize(text)
         with torch.inference_mode():
@@ -89,7 +89,7 @@ def embeddings(config: Json, *bodies: Json) -> list[Got]:
 def test_all_of_a_long_text_counts(model: embedder.MiniLm) -> None:
     """What follows the part that the model reads at once changes the vector, by its length."""
     cats, dogs = "The cat sleeps on the sofa. " * 50, "The dog runs in the park. " * 50
-    both, cat, dog = (model.embed(model.tokens(text)) for text in (cats + dogs, cats, dogs))
+    both, cat, dog = (model.embed(model.tokenize(text)) for text in (cats + dogs, cats, dogs))
     assert float(both @ both) == pytest.approx(1, abs=1e-5)
     assert float(both @ cat) == pytest.approx(float(both @ dog), abs=0.1)
     assert min(float(both @ cat), float(both @ dog)) > float(cat @ dog)
@@ -97,7 +97,7 @@ def test_all_of_a_long_text_counts(model: embedder.MiniLm) -> None:
 
 def test_embeddings_over_the_gateway(model: embedder.MiniLm) -> None:
     """Texts and their token numbers have the same vector; the usage counts tokens."""
-    tokens = model.tokens("good night")
+    tokens = model.tokenize("good night")
     texts, numbers = embeddings(
         CONFIG, {"input": ["good morning", "good night"]}, {"input": tokens}
     )
@@ -136,27 +136,27 @@ def test_a_folder_takes_the_place_of_hugging_face(folder: Path, model: embedder.
     steps = [{"step": "topics", "topics": {"law": ["Can I sue my landlord?"]}}]
     config = {**CONFIG, "minilm_folder": str(folder), "policies": {"p": {"steps": steps}}}
     (got,) = embeddings(config, {"input": "hello"})
-    wanted = model.embed(model.tokens("hello"))
+    wanted = model.embed(model.tokenize("hello"))
     np.testing.assert_array_equal(np.float32(got.json()["data"][0]["embedding"]), wanted)
 
 
 def test_other_files_are_refused(folder: Path, tmp_path: Path) -> None:
     """One changed byte, or a missing file, ends with what to run."""
-    words = bytearray((folder / embedder.VOCABULARY).read_bytes())
-    (tmp_path / embedder.VOCABULARY).write_bytes(words)
+    words = bytearray((folder / embedder.VOCABULARY_FILE).read_bytes())
+    (tmp_path / embedder.VOCABULARY_FILE).write_bytes(words)
     with pytest.raises(ConfigurationError, match=r"onnx/model\.onnx cannot be read") as caught:
         embedder.open_minilm(str(tmp_path))
-    assert embedder.DOWNLOAD in caught.value.hint
+    assert embedder.DOWNLOAD_COMMAND in caught.value.hint
     words[len(words) // 2] ^= 1
-    (tmp_path / embedder.VOCABULARY).write_bytes(words)
+    (tmp_path / embedder.VOCABULARY_FILE).write_bytes(words)
     (got,) = embeddings({**CONFIG, "minilm_folder": str(tmp_path)}, {"input": "hello"})
     assert got.status == 502
-    assert f"{embedder.VOCABULARY} is corrupt" in got.json()["error"]["message"]
+    assert f"{embedder.VOCABULARY_FILE} is corrupt" in got.json()["error"]["message"]
 
 
 def test_the_manual_tells_the_same_command() -> None:
     """The page about the gateway downloads the revision that it reads."""
-    assert embedder.DOWNLOAD in (ROOT / "docs" / "gateway.md").read_text()
+    assert embedder.DOWNLOAD_COMMAND in (ROOT / "docs" / "gateway.md").read_text()
 
 
 def test_without_a_network_the_hint_has_the_way_out(tmp_path: Path) -> None:

@@ -148,7 +148,7 @@ def test_the_audit_is_a_chain(tmp_path: Path) -> None:
     for record in [recorded(chat())] * 5:
         audit.record(record)
     audit.close()
-    assert verify_audit(path).whole
+    assert verify_audit(path).is_intact
     assert verify_audit(path).records == 5
     lines = path.read_bytes().splitlines(keepends=True)
     changed = lines[2].replace(b'"answered"', b'"refused"')
@@ -160,7 +160,7 @@ def test_the_audit_is_a_chain(tmp_path: Path) -> None:
         [*lines[:2], b"garbage\n", *lines[2:]],
     ):
         path.write_bytes(b"".join(damaged))
-        assert not verify_audit(path).whole
+        assert not verify_audit(path).is_intact
 
 
 def test_the_audit_goes_on_after_a_crash(tmp_path: Path) -> None:
@@ -174,7 +174,7 @@ def test_the_audit_goes_on_after_a_crash(tmp_path: Path) -> None:
         with path.open("ab") as file:
             file.write(b'{"hash":"12')
     AuditFile(path).close()
-    assert verify_audit(path).whole
+    assert verify_audit(path).is_intact
     assert verify_audit(path).records == 4
 
 
@@ -199,7 +199,7 @@ def test_no_record_is_lost_while_the_disk_is_full(
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     audit.check()
     audit.close()
-    assert (verify_audit(path).whole, verify_audit(path).records) == (True, 4)
+    assert (verify_audit(path).is_intact, verify_audit(path).records) == (True, 4)
 
 
 @pytest.mark.parametrize(
@@ -238,10 +238,10 @@ def test_a_flood_of_refusals_is_merged_and_counted_exactly(tmp_path: Path) -> No
         for caller in (None, None, Caller("noisy", "p")):
             gate.record_rejected_request("r", "chat", caller, Unauthorized("refused"))
         clock.advance(1)
-        gate.write_due()
+        gate.flush_due_records()
     for caller in (None, Caller("quiet", "p")):
         gate.record_rejected_request("r", "chat", caller, Unauthorized("refused"))
-    gate.write_due(is_final=True)
+    gate.flush_due_records(is_final=True)
     records = [
         json.loads(line)["record"] for line in (tmp_path / "1.jsonl").read_text().splitlines()
     ]
@@ -270,14 +270,14 @@ def test_metrics_follow_records() -> None:
     recorder = metrics.MetricsRecorder(meters)
     for _ in range(3):
         recorder.record(record)
-    assert meters.total(metrics.REQUESTS) == 0
+    assert meters.total(metrics.REQUESTS_METRIC) == 0
     recorder.flush()
     recorder.flush()
-    assert meters.total(metrics.REQUESTS, outcome="answered", project="p") == 3
-    assert meters.total(metrics.TOKENS, kind="input") == 21
-    assert meters.total(metrics.COST) == 3 * record.cost_nano_usd
-    assert meters.total(metrics.FINDINGS, kind="EMAIL", action="replace") == 3
-    assert [name for name, *_ in meters].count(metrics.FIRST_TOKEN) == 3
+    assert meters.total(metrics.REQUESTS_METRIC, outcome="answered", project="p") == 3
+    assert meters.total(metrics.TOKENS_METRIC, kind="input") == 21
+    assert meters.total(metrics.COST_METRIC) == 3 * record.cost_nano_usd
+    assert meters.total(metrics.FINDINGS_METRIC, kind="EMAIL", action="replace") == 3
+    assert [name for name, *_ in meters].count(metrics.FIRST_TOKEN_METRIC) == 3
 
 
 @pytest.mark.parametrize(

@@ -42,10 +42,10 @@ from tondo.genai_gateway.conversation import (
 from tondo.genai_gateway.errors import CannotTranslate, ConfigurationError
 from tondo.genai_gateway.money.price_data import PriceTable
 from tondo.genai_gateway.money.prices import Price
-from tondo.genai_gateway.money.tokens import estimated_tokens, max_input_tokens
+from tondo.genai_gateway.money.tokens import estimate_input_tokens, max_input_tokens
 from tondo.genai_gateway.surfaces.chat import ChatSurface
-from tondo.genai_gateway.upstreams.addresses import may_connect, validate_base_url
-from tondo.genai_gateway.upstreams.credentials import Secret, open_secret
+from tondo.genai_gateway.upstreams.addresses import is_address_allowed, validate_base_url
+from tondo.genai_gateway.upstreams.credentials import Secret, load_secret
 from tondo.genai_gateway.upstreams.dispatch import race_with_delay
 from tondo.genai_gateway.upstreams.routing import (
     Route,
@@ -170,8 +170,8 @@ def test_hedging_takes_the_first_and_drops_the_other() -> None:
 )
 def test_addresses(address: str, public: bool, private: bool) -> None:
     """Private networks only where the operator says so, metadata services never."""
-    assert may_connect(address, private=False) is public
-    assert may_connect(address, private=True) is private
+    assert is_address_allowed(address, private=False) is public
+    assert is_address_allowed(address, private=True) is private
 
 
 @pytest.mark.parametrize(
@@ -208,14 +208,14 @@ def test_a_name_of_a_private_address_is_not_connected_to(monkeypatch: pytest.Mon
 def test_secrets_are_references(tmp_path: Path) -> None:
     """From a file or the environment; never written out, never shown."""
     (tmp_path / "s").write_text(" s3cret \n")
-    secret = open_secret(f"file:{tmp_path / 's'}")
+    secret = load_secret(f"file:{tmp_path / 's'}")
     assert secret.value == "s3cret"
     assert "s3cret" not in repr(secret)
-    assert secret.hide("key s3cret is wrong") == "key [secret] is wrong"
-    assert open_secret("env:X", {"X": "y"}) == Secret("y")
+    assert secret.redact("key s3cret is wrong") == "key [secret] is wrong"
+    assert load_secret("env:X", {"X": "y"}) == Secret("y")
     for reference in ("sk-plain", "env:", "env:MISSING", "file:/no/such"):
         with pytest.raises(ConfigurationError) as error:
-            open_secret(reference, {})
+            load_secret(reference, {})
         assert "sk-plain" not in str(error.value)
 
 
@@ -255,9 +255,9 @@ def test_wrong_configuration_is_refused(change: Json) -> None:
 def test_prices() -> None:
     """Cached tokens, dearer long turns, published prices by address, and none for a look-alike."""
     price = Price(10, 30, 1, 12, above=((1_000, Price(20, 60, 2, 24)),))
-    assert price.of(Usage(100, 10, cached=40, cache_written=10)) == 50 * 10 + 40 + 120 + 300
-    assert price.of(Usage(2_000, 10)) == 2_000 * 20 + 600
-    assert price.most(2_000, 10) >= price.of(Usage(2_000, 10, cache_written=2_000))
+    assert price.cost(Usage(100, 10, cached=40, cache_written=10)) == 50 * 10 + 40 + 120 + 300
+    assert price.cost(Usage(2_000, 10)) == 2_000 * 20 + 600
+    assert price.most(2_000, 10) >= price.cost(Usage(2_000, 10, cache_written=2_000))
     table = PriceTable({}, {"o": "https://api.openai.com/v1", "mine": "http://10.0.0.1/v1"})
     known = table.price("o", "gpt-4o-mini")
     assert known is not None
@@ -282,7 +282,7 @@ def test_media_count() -> None:
 
     def most(part: Part, window: int = 0) -> int:
         request = replace(HELLO, messages=(Message("user", (part,)),))
-        assert 0 < estimated_tokens(request) <= max_input_tokens(request)
+        assert 0 < estimate_input_tokens(request) <= max_input_tokens(request)
         return max_input_tokens(request, window)
 
     picture, paper = Media("image", data="A" * 400_000), Media("document", data="A" * 400_000)

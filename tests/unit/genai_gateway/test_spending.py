@@ -17,22 +17,22 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.home import Home
 from tondo.app.llm.service.keys import LlmKeyFile
-from tondo.app.llm.service.spending import accounts
+from tondo.app.llm.service.spending import list_accounts
 from tondo.genai_gateway.records.audit import AuditFile
-from tondo.genai_gateway.records.spending import Spending
+from tondo.genai_gateway.records.spending import SpendingStore
 
 
 @pytest.fixture
-def table(tmp_path: Path) -> Spending:
+def table(tmp_path: Path) -> SpendingStore:
     """Spending beside an audit log with three requests on two days."""
     log = AuditFile(tmp_path / "audit" / "1.jsonl")
     for each in (spent(3, "a", "m", 5), spent(4, "a", "m", 7, "ann"), spent(4, "b", "n", 20)):
         log.record(each)
     log.close()
-    return Spending(tmp_path / "spending.db", tmp_path / "audit")
+    return SpendingStore(tmp_path / "spending.db", tmp_path / "audit")
 
 
-def test_sums_by_anything(table: Spending) -> None:
+def test_sums_by_anything(table: SpendingStore) -> None:
     """The highest first, days in their order, and only those that are asked for."""
     assert [(row["key"], row["nano_usd"]) for row in table.totals(["key"])] == [
         ("b", 20),
@@ -54,7 +54,7 @@ def test_sums_by_anything(table: Spending) -> None:
     }
 
 
-def test_each_record_counts_once(table: Spending, tmp_path: Path) -> None:
+def test_each_record_counts_once(table: SpendingStore, tmp_path: Path) -> None:
     """However often and by how many it is read, and while a line is not complete."""
     path = tmp_path / "audit" / "1.jsonl"
     line = path.read_bytes().splitlines(keepends=True)[0]
@@ -71,7 +71,7 @@ def test_each_record_counts_once(table: Spending, tmp_path: Path) -> None:
     assert sum(row["requests"] for row in table.totals(["project"])) == 5
 
 
-def test_old_files_may_be_removed(table: Spending, tmp_path: Path) -> None:
+def test_old_files_may_be_removed(table: SpendingStore, tmp_path: Path) -> None:
     """Their sums remain."""
     before = table.totals(["project"])
     (tmp_path / "audit" / "1.jsonl").unlink()
@@ -112,7 +112,7 @@ def test_a_budget_is_listed_before_anything_is_charged(tondo_home: Path, tondo: 
     for key in ("a", "b"):
         log.record(spent(platform.clock.now() // DAY, key, "m", 0))
     log.close()
-    limits = {row["account"]: row["limit"] for row in accounts(platform)}
+    limits = {row["account"]: row["limit"] for row in list_accounts(platform)}
     assert limits == {"project shop": 100, "key a": 5, "key b": None}
 
 

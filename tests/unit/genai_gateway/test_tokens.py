@@ -120,5 +120,5 @@ def test_a_token_is_never_shown() -> None:
     """Neither in an error that quotes it nor in a description of the object."""
     issuer = Issuer()
     assert run(sent(issuer)) == "t1"
-    assert issuer.tokens.hide("the token t1 is wrong") == "the token [secret] is wrong"
+    assert issuer.tokens.redact("the token t1 is wrong") == "the token [secret] is wrong"
     assert "t1" not in repr(AccessToken({"authorization": "Bearer t1"}, SECOND))

@@ -13,8 +13,8 @@ from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.guardrails.policy import read_policy
 from tondo.genai_gateway.guardrails.steps import FindingCache
-from tondo.genai_gateway.reading import Fields
-from tondo.genai_gateway.records.metrics import FINDINGS, MetricsRecorder
+from tondo.genai_gateway.reading import FieldReader
+from tondo.genai_gateway.records.metrics import FINDINGS_METRIC, MetricsRecorder
 
 TOPICS = {
     "medicine": ["What dose of this medicine should I take?", "Is this symptom dangerous?"],
@@ -71,7 +71,7 @@ def test_a_topic_may_have_any_name() -> None:
     (got,) = answers(gateway(step), body, recorders=[recorder])
     recorder.flush()
     assert "blocked law/tax" in got.json()["error"]["message"]
-    assert meters.total(FINDINGS, step="topics", kind="law/tax", action="refuse") == 1
+    assert meters.total(FINDINGS_METRIC, step="topics", kind="law/tax", action="refuse") == 1
 
 
 def test_injections_are_looked_for_in_instructions_too() -> None:
@@ -91,7 +91,7 @@ def test_injections_are_not_looked_for_in_answers(
     sides: list[str], scanned: tuple[str, ...], caplog: pytest.LogCaptureFixture
 ) -> None:
     """Policies of release 0.1 may ask for it: they are read, and the log says what is scanned."""
-    fields = Fields({"steps": [{"step": "injection", "on": sides}]}, "policies.p")
+    fields = FieldReader({"steps": [{"step": "injection", "on": sides}]}, "policies.p")
     (step,) = read_policy("p", fields).steps
     assert step.on == scanned
     assert "the injection step cannot scan responses" in caplog.text
@@ -100,7 +100,7 @@ def test_injections_are_not_looked_for_in_answers(
 def test_a_side_is_written_without_quotes() -> None:
     """YAML takes a bare ``on`` for true."""
     steps = yaml.safe_load("steps: [{step: pii, on: [output]}]")
-    assert read_policy("p", Fields(steps, "policies.p")).steps[0].on == ("output",)
+    assert read_policy("p", FieldReader(steps, "policies.p")).steps[0].on == ("output",)
 
 
 def test_each_text_is_looked_at_once() -> None:

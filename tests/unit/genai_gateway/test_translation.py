@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from tondo.genai_gateway.conversation import Answer, Choice, Json, Reasoning, Text, ToolCall, Usage
 from tondo.genai_gateway.errors import CannotTranslate, UpstreamFailed
-from tondo.genai_gateway.events import Event, fold, unfold
+from tondo.genai_gateway.events import Event, events_to_response, response_to_events
 from tondo.genai_gateway.providers.anthropic import AnthropicAdapter
 from tondo.genai_gateway.providers.gemini import GeminiAdapter
 from tondo.genai_gateway.providers.openai import OpenAIAdapter
@@ -192,7 +192,7 @@ def test_gemini_answers() -> None:
     ]
     pieces.append(gemini(parts[2:]))
     events: list[Event] = [e for piece in pieces for e in reader.feed(b"", orjson.dumps(piece))]
-    streamed = fold(events)
+    streamed = events_to_response(events)
     assert reader.complete
     for answer in (whole, streamed):
         assert answer.choices[0].stop == "tools"
@@ -213,7 +213,9 @@ def test_results_find_their_tool_in_gemini() -> None:
     request = ChatSurface().read({"model": "m", "messages": [{"role": "user", "content": "x"}]})
     body = gemini([{"functionCall": {"name": "f"}}, {"functionCall": {"name": "g"}}])
     answers = [GeminiAdapter().answer(body, request) for _ in range(2)]
-    answers.append(fold(GeminiAdapter().reader(request).feed(b"", orjson.dumps(body))))
+    answers.append(
+        events_to_response(GeminiAdapter().reader(request).feed(b"", orjson.dumps(body)))
+    )
     calls = [p for a in answers for p in a.choices[0].parts if isinstance(p, ToolCall)]
     assert len({call.id for call in calls}) == len(calls) == 6
 
@@ -237,7 +239,9 @@ def test_a_tool_without_parameters() -> None:
         {"type": "content_block_delta", "index": 0, "delta": delta},
         {"type": "content_block_stop", "index": 0},
     ]
-    answer = fold(event for body in bodies for event in reader.feed(b"", orjson.dumps(body)))
+    answer = events_to_response(
+        event for body in bodies for event in reader.feed(b"", orjson.dumps(body))
+    )
     assert answer.choices[0].parts == (ToolCall("t", "f", "{}"),)
 
 
@@ -249,7 +253,7 @@ def test_a_call_that_was_demanded_is_a_reason_to_stop() -> None:
     assert chat.answer(answer, request)["choices"][0]["finish_reason"] == "stop"
     assert messages.answer(answer, request)["stop_reason"] == "tool_use"
     writer = messages.writer(request)
-    streamed = b"".join(writer.event(event) for event in unfold(answer)) + writer.end()
+    streamed = b"".join(writer.event(event) for event in response_to_events(answer)) + writer.end()
     assert b'"stop_reason":"tool_use"' in streamed
 
 
@@ -262,8 +266,8 @@ def test_responses_speak_to_responses() -> None:
     request = surface.read({"model": "m", "input": "x", "stream": True})
     whole = adapter.answer(surface.answer(answer, request), request)
     writer, reader = surface.writer(request), adapter.reader(request)
-    raw = b"".join(writer.event(event) for event in unfold(answer)) + writer.end()
-    streamed = fold(e for n, d in EventParser().feed(raw) for e in reader.feed(n, d))
+    raw = b"".join(writer.event(event) for event in response_to_events(answer)) + writer.end()
+    streamed = events_to_response(e for n, d in EventParser().feed(raw) for e in reader.feed(n, d))
     assert reader.complete
     for again in (whole, streamed):
         assert again.choices[0].parts == parts

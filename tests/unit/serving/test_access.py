@@ -11,8 +11,8 @@ import pytest
 
 from tondo.app.access.keys import KeyFile
 from tondo.features.testing import ManualClock
-from tondo.serving.web.access import FileKeys, OpenAccess
-from tondo.serving.web.routes import ROUTES, Route
+from tondo.serving.web.access import FileKeyValidator, OpenAccess
+from tondo.serving.web.routes import ROUTES, HttpRoute
 from tondo.serving.web.shell import PredictionApp
 
 SECOND = 1_000_000
@@ -34,7 +34,7 @@ def clock() -> ManualClock:
 def test_a_known_key_is_let_in_and_others_are_not(tmp_path: Path, clock: ManualClock) -> None:
     """Only a bearer key whose digest is listed is let in."""
     write_keys(tmp_path / "keys.json", b"secret", stamp=1)
-    keys = FileKeys(tmp_path / "keys.json", clock)
+    keys = FileKeyValidator(tmp_path / "keys.json", clock)
     assert keys.allows(b"Bearer secret")
     assert keys.allows(b"bearer secret")
     assert not keys.allows(b"Bearer other")
@@ -49,7 +49,7 @@ def test_a_revoked_key_is_out_within_a_second(
     """When the file changes, remembered keys are checked again, also if the clock is set back."""
     path = tmp_path / "keys.json"
     write_keys(path, b"old", stamp=1)
-    keys = FileKeys(path, clock)
+    keys = FileKeyValidator(path, clock)
     assert keys.allows(b"Bearer old")
     write_keys(path, b"new", stamp=2)
     clock.advance(later)
@@ -61,7 +61,7 @@ def test_a_torn_file_keeps_the_keys_known_before(tmp_path: Path, clock: ManualCl
     """While the file cannot be read, nobody new comes in and nobody known is shut out."""
     path = tmp_path / "keys.json"
     write_keys(path, b"secret", stamp=1)
-    keys = FileKeys(path, clock)
+    keys = FileKeyValidator(path, clock)
     assert keys.allows(b"Bearer secret")
     path.write_text("[{")
     clock.advance(SECOND)
@@ -71,7 +71,7 @@ def test_a_torn_file_keeps_the_keys_known_before(tmp_path: Path, clock: ManualCl
 
 def test_without_a_file_nobody_is_let_in(tmp_path: Path, clock: ManualClock) -> None:
     """No keys file means no access, never open access."""
-    assert not FileKeys(tmp_path / "none.json", clock).allows(b"Bearer x")
+    assert not FileKeyValidator(tmp_path / "none.json", clock).allows(b"Bearer x")
 
 
 def test_open_access_is_open() -> None:
@@ -96,10 +96,10 @@ def test_a_limited_key_is_refused_on_every_other_route(replica: Any, tmp_path: P
     keys = KeyFile(tmp_path / "keys.json", replica.clock)
     limited, free = keys.create("partner", ["models/late"]), keys.create("all")
     app = PredictionApp(
-        replica.predictor, FileKeys(tmp_path / "keys.json", replica.clock), replica.metrics
+        replica.predictor, FileKeyValidator(tmp_path / "keys.json", replica.clock), replica.metrics
     )
 
-    def status(route: Route, name: str, key: str) -> int:
+    def status(route: HttpRoute, name: str, key: str) -> int:
         path = re.sub(r"{\w+}", name, route.path)
         headers = [(b"authorization", f"Bearer {key}".encode())] if key else []
         body = [{"type": "http.request", "body": b"{}"}]
@@ -122,7 +122,7 @@ def test_a_limited_key_is_refused_on_every_other_route(replica: Any, tmp_path: P
 def test_a_limited_key_learns_no_other_names(replica: Any, tmp_path: Path, kind: str) -> None:
     """It gets a general hint, because the usual one names the models that are served."""
     key = KeyFile(tmp_path / "keys.json", replica.clock).create("partner", ["models/lat"])
-    replica.app.handler.keys = FileKeys(tmp_path / "keys.json", replica.clock)
+    replica.app.handler.keys = FileKeyValidator(tmp_path / "keys.json", replica.clock)
     header = f"Bearer {key}".encode()
     status, _, body = replica.raw("/v1/models/lat/predict", kind, b"{}", authorization=header)
     hint = "Check the name, or ask its owner to run: tondo status"
@@ -153,15 +153,15 @@ def test_patterns_name_what_a_key_is_for(
     text = KeyFile(tmp_path / "k", clock).create(
         "k", ["models/shop.*", "models/late", "features/spending"]
     )
-    keys, header = FileKeys(tmp_path / "k", clock), f"Bearer {text}".encode()
+    keys, header = FileKeyValidator(tmp_path / "k", clock), f"Bearer {text}".encode()
     assert keys.allows(header)
-    assert keys.covers(header, path) == is_covered
+    assert keys.allows_path(header, path) == is_covered
 
 
 def test_a_key_ends_on_time(tmp_path: Path, clock: ManualClock) -> None:
     """To the microsecond, although it was accepted just before."""
     text = KeyFile(tmp_path / "k", clock).create("k", length=5_000_000)
-    keys, header = FileKeys(tmp_path / "k", clock), f"Bearer {text}".encode()
+    keys, header = FileKeyValidator(tmp_path / "k", clock), f"Bearer {text}".encode()
     clock.advance(4_999_999)
     assert keys.allows(header)
     clock.advance(1)

@@ -18,7 +18,7 @@ from tondo.features.testing import ManualClock
 from tondo.serving.admission import Shedding
 from tondo.serving.admission.shedding import LoopLag
 from tondo.serving.errors import OverItsShare, Overloaded, TooLarge
-from tondo.serving.inputs.policy import ServingPolicy, by_model
+from tondo.serving.inputs.policy import ServingPolicy, index_by_model
 from tondo.serving.models.desired import DesiredModel, DesiredState
 
 PATH = "/v1/models/late/predict"
@@ -139,7 +139,9 @@ def test_under_pressure_the_least_important_goes_first() -> None:
 def test_of_equals_the_greedy_one_goes_first() -> None:
     """Under pressure, who used more than its share of the time makes room for its neighbour."""
     door = Door()
-    door.policies = by_model([ServingPolicy("greedy", tier=4), ServingPolicy("modest", tier=4)])
+    door.policies = index_by_model(
+        [ServingPolicy("greedy", tier=4), ServingPolicy("modest", tier=4)]
+    )
 
     def work() -> None:
         door.press(30 * MILLISECOND, 1)
@@ -154,7 +156,7 @@ def test_batches_that_queue_up_refuse_no_short_requests() -> None:
     """Those wait in another queue; further batches are refused, first of those less important."""
     door = Door()
     tiers = {"bulk": 3, "small": 3, "rest": 4}
-    door.policies = by_model(ServingPolicy(name, tier=tier) for name, tier in tiers.items())
+    door.policies = index_by_model(ServingPolicy(name, tier=tier) for name, tier in tiers.items())
 
     def work() -> None:
         door.enter("bulk", 900_000).end(900 * MILLISECOND)
@@ -172,12 +174,12 @@ def test_a_single_pause_is_no_pressure() -> None:
     """Who comes after a long pause of the process does not wait, and nobody is refused."""
     shedding, clock = Shedding(), ManualClock()
     for _ in range(50):
-        shedding.heard(250 * MILLISECOND, clock.advance(250 * MILLISECOND))
+        shedding.record_wait(250 * MILLISECOND, clock.advance(250 * MILLISECOND))
         for _ in range(9):
-            shedding.heard(0, clock.advance(10 * MILLISECOND))
+            shedding.record_wait(0, clock.advance(10 * MILLISECOND))
     assert shedding.is_calm
     for _ in range(3):
-        shedding.heard(400 * MILLISECOND, clock.advance(400 * MILLISECOND))
+        shedding.record_wait(400 * MILLISECOND, clock.advance(400 * MILLISECOND))
     assert not shedding.is_calm, "but one pause after the other is"
 
 
@@ -251,7 +253,7 @@ def lateness(hold: Callable[[], object]) -> int:
             return len(heard) < 2
 
         lag = LoopLag(hears)
-        lag.watch()
+        lag.schedule_measurement()
         assert lag.is_watching
         hold()
         await done.wait()
@@ -301,7 +303,7 @@ def test_the_service_levels_of_each_model_are_counted() -> None:
     def work() -> None:
         ask(10 * MILLISECOND)
         ask(51 * MILLISECOND)
-        door.policies = by_model([ServingPolicy("m1", late_us=MILLISECOND)])
+        door.policies = index_by_model([ServingPolicy("m1", late_us=MILLISECOND)])
         ask(10 * MILLISECOND)
         with pytest.raises(ZeroDivisionError), door.admission.enter(path, {}):
             raise ZeroDivisionError

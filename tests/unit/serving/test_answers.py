@@ -20,8 +20,8 @@ from tests.support.serving.tables import ARROW, stream
 from tests.unit.conftest import BODY, Bench
 from tondo.serving.inference.scores import infer
 from tondo.serving.models.desired import DesiredModel
-from tondo.serving.models.model import LoadedModel, Version
-from tondo.serving.rpc import read_message, response_message
+from tondo.serving.models.model import LoadedModel, RespondingVersion
+from tondo.serving.rpc import parse_infer_message, response_message
 from tondo.training.package.answer import Answer
 
 PREDICT, INFER = "/v1/models/late/predict", "/v2/models/late/infer"
@@ -53,7 +53,7 @@ class SeveralBench(Bench):
 
     def load(self, wanted: DesiredModel) -> LoadedModel:
         """The usual model with another runtime."""
-        version = Version("flights.late", wanted.version, answers=self.answer.dtype)
+        version = RespondingVersion("flights.late", wanted.version, answers=self.answer.dtype)
         about = {
             "answer": self.answer,
             "codes": self.codes,
@@ -82,7 +82,7 @@ def test_every_surface_gives_the_numbers_of_the_runtime(tmp_path: Path, answer: 
     """By name or as a list, with the most probable class beside it, and so does the log."""
     replica = serving(tmp_path, answer, {})
     scores = Several().predict(np.array([[1.5]], np.float32))
-    (plain,), likeliest = answer.plain(scores), answer.predicted_classes(scores)
+    (plain,), likeliest = answer.to_json(scores), answer.predicted_classes(scores)
     assert likeliest == (["dog"] if answer is CLASSES else [])
 
     _, _, found = replica.ask(PREDICT)
@@ -128,7 +128,7 @@ def test_tensors_have_a_column_for_each_part(tmp_path: Path, answer: Answer, is_
     tensor = grpc.InferInput("features", [2, 2], "FP32").set_data_from_numpy(rows)
     asked = grpc.service_pb2.ModelInferRequest(model_name="late", inputs=[tensor._get_tensor()])
     asked.raw_input_contents.append(tensor._get_content())
-    found = infer(replica.predictor, "late", "", lambda: read_message(asked))
+    found = infer(replica.predictor, "late", "", lambda: parse_infer_message(asked))
     by_grpc = grpc.InferResult(response_message(found))
     for result in (by_http, by_grpc):
         np.testing.assert_array_equal(result.as_numpy("prediction"), scores)

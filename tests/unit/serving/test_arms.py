@@ -21,7 +21,7 @@ USERS = [{"user": f"u{i}", "item": i % 7} for i in range(20_000)]
 def arms(split: Split, rows: Any = USERS) -> list[str]:
     """The arm of each row."""
     assignment = Assignment(split)
-    return [assignment.arm_of([row], ("user",)) for row in rows]
+    return [assignment.assign_arm([row], ("user",)) for row in rows]
 
 
 def test_a_share_is_a_share_of_units_and_only_grows() -> None:
@@ -47,10 +47,10 @@ def test_a_request_of_several_units_gets_the_version_that_all_of_them_may_have()
     found = dict(zip((row["user"] for row in USERS), arms(split), strict=True))
     inside = [{"user": user} for user, arm in found.items() if arm == "canary"][:3]
     outside = {"user": next(user for user, arm in found.items() if arm != "canary")}
-    assert Assignment(split).arm_of(inside, ("user",)) == "canary"
+    assert Assignment(split).assign_arm(inside, ("user",)) == "canary"
     for place in range(4):
         mixed = [*inside[:place], outside, *inside[place:]]
-        assert Assignment(split).arm_of(mixed, ("user",)) == "champion"
+        assert Assignment(split).assign_arm(mixed, ("user",)) == "champion"
 
 
 def test_arms_of_an_experiment_answer_one_unit_at_a_time() -> None:
@@ -63,15 +63,15 @@ def test_arms_of_an_experiment_answer_one_unit_at_a_time() -> None:
     )
     for arm in ("a", "b"):
         one, other = [row for row, its in zip(USERS, found, strict=True) if its == arm][:2]
-        assert assignment.arm_of([one, {**one, "item": 8}], ("user",)) == arm
-        assert assignment.arm_of([one, other], ("user",)) == "champion"
+        assert assignment.assign_arm([one, {**one, "item": 8}], ("user",)) == arm
+        assert assignment.assign_arm([one, other], ("user",)) == "champion"
 
 
 @pytest.mark.parametrize("by", [(), ("nothing",)])
 def test_requests_without_a_unit_are_divided_one_by_one(by: tuple[str, ...]) -> None:
     """A model without entity keys does not send all its requests to the same version."""
     assignment = Assignment(Split("m", "s", shares={"canary": 0.25}, by=by))
-    found = [assignment.arm_of([{"distance": i}], ()) for i in range(4_000)]
+    found = [assignment.assign_arm([{"distance": i}], ()) for i in range(4_000)]
     assert found.count("canary") == pytest.approx(1_000, abs=110)
 
 
@@ -79,7 +79,7 @@ def test_a_chosen_unit_keeps_its_version_over_all_items() -> None:
     """With ``by``, the other keys of a row do not matter."""
     split = Split("m", "s", shares={"canary": 0.5}, by=("user",))
     rows = [{"user": "u1", "item": item} for item in range(50)]
-    assert len({Assignment(split).arm_of([row], ("user", "item")) for row in rows}) == 1
+    assert len({Assignment(split).assign_arm([row], ("user", "item")) for row in rows}) == 1
 
 
 def push(replica: Any, generation: int, split: Split | None, *arms: str) -> None:
@@ -132,7 +132,7 @@ def test_a_request_that_no_version_can_answer_does_not_count_against_the_new_one
         replica.cache.peek(key).runtime.predict = lambda matrix, key=key: asked.append(key) or 1 / 0
     with pytest.raises(ZeroDivisionError):
         replica.predictor.predict("late", BODY, "r")
-    turns = replica.predictor.loaded.trials["late"]._turns
+    turns = replica.predictor.loaded.trials["late"]._throttle
     wait_until(lambda: len(asked) == 2 and not turns._is_busy, 60, "both versions have failed")
     assert arm not in replica.predictor.evidence("late")["arms"]
 

@@ -43,10 +43,10 @@ def test_who_came_while_the_loop_was_busy_came_then() -> None:
         busy, connection = BusyLoop(), Connection()
         now = perf_counter_ns()
         assert busy.came(connection, now) == now
-        busy.worked(now - MS // 2, now)
+        busy.record_work(now - MS // 2, now)
         assert busy.came(connection, now) == now
         assert not connection.asked
-        busy.worked(now - 40 * MS, now)
+        busy.record_work(now - 40 * MS, now)
         assert busy.came(connection, now + MS) == now - 29 * MS
         assert busy.came(object(), now + MS) == now + MS
         assert busy.came(connection, now + SECOND * 1_000) == now + SECOND * 1_000
@@ -61,9 +61,9 @@ def test_a_long_answer_leaves_before_the_next_request_is_begun() -> None:
         busy, seen = BusyLoop(), list[str]()
 
         async def request(name: str) -> None:
-            await busy.turn()
+            await busy.wait_until_unblocked()
             seen.append(name)
-            busy.worked(0, 2 * MS)
+            busy.record_work(0, 2 * MS)
             asyncio.get_running_loop().call_soon(seen.append, f"{name} left")
 
         await asyncio.gather(*map(request, "abc"))

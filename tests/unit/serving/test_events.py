@@ -11,8 +11,13 @@ import pytest
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.serving.errors import Overloaded
-from tondo.serving.web.access import FileKeys, OpenAccess
-from tondo.serving.web.shell import MAX_PUSHED_BYTES, MAX_PUSHES, BoundedEvents, PredictionApp
+from tondo.serving.web.access import FileKeyValidator, OpenAccess
+from tondo.serving.web.shell import (
+    MAX_CONCURRENT_PUSHES,
+    MAX_PUSHED_BYTES,
+    BoundedEventSink,
+    PredictionApp,
+)
 
 PATH = "/v1/sources/taps%20new/events"
 
@@ -78,7 +83,7 @@ def test_what_does_not_stand_is_no_200(
 
 def test_nobody_pushes_without_a_key(replica: Any, sink: Sink, tmp_path: Path) -> None:
     """Nor to a replica that has no event log."""
-    keys = FileKeys(tmp_path / "none.json", replica.clock)
+    keys = FileKeyValidator(tmp_path / "none.json", replica.clock)
     assert replica.ask(PATH, b"{}", app=app(replica, sink, keys=keys))[0] == 401
     assert replica.ask(PATH, b"{}")[0] == 404
     assert replica.ask(PATH, method="GET", app=app(replica, sink))[0] == 405
@@ -90,7 +95,7 @@ def test_what_is_too_much_is_refused_and_not_passed_on() -> None:
 
     async def full(size: int, count: int) -> None:
         sink = Sink()
-        events = BoundedEvents(sink)
+        events = BoundedEventSink(sink)
         waiting = [
             asyncio.ensure_future(events.push("s", b" " * size, False)) for _ in range(count)
         ]
@@ -102,5 +107,5 @@ def test_what_is_too_much_is_refused_and_not_passed_on() -> None:
         await asyncio.gather(*waiting)
         assert await events.push("s", b" " * size, False)
 
-    asyncio.run(full(1, MAX_PUSHES))
+    asyncio.run(full(1, MAX_CONCURRENT_PUSHES))
     asyncio.run(full(MAX_PUSHED_BYTES // 2, 2))

@@ -3,14 +3,14 @@
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.serving.inputs.fields import field, parse_time, read_fields, suggest_names
+from tondo.serving.inputs.fields import compile_field, parse_time, read_fields, suggest_names
 
 NAN = float("nan")
 
 
 def read(dtype: str, value: object) -> object:
     """Reads one field ``x`` of a type."""
-    return read_fields([field("x", dtype)], {"x": value}, "request field")["x"]
+    return read_fields([compile_field("x", dtype)], {"x": value}, "request field")["x"]
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_an_offset_is_honoured_to_the_microsecond() -> None:
 def test_a_missing_key_is_named_with_the_near_miss() -> None:
     """A misspelt key is named together with what was probably meant."""
     with pytest.raises(BadInput) as refused:
-        read_fields([field("carrier", "str")], {"carier": "AA"}, "entity key")
+        read_fields([compile_field("carrier", "str")], {"carier": "AA"}, "entity key")
     assert "'carrier' is missing" in refused.value.what
     assert "'carier'" in refused.value.hint
 
@@ -92,13 +92,15 @@ def test_a_missing_key_is_named_with_the_near_miss() -> None:
 def test_an_unknown_field_is_refused() -> None:
     """A field that the service does not know is refused, not ignored."""
     with pytest.raises(BadInput, match=r"unknown .+ 'color'"):
-        read_fields([field("carrier", "str")], {"carrier": "AA", "color": 1}, "entity key")
+        read_fields([compile_field("carrier", "str")], {"carrier": "AA", "color": 1}, "entity key")
 
 
 def test_among_very_many_names_nobody_looks_for_a_near_miss() -> None:
     """It would take seconds."""
     with pytest.raises(BadInput) as refused:
-        read_fields([field("hour", "int")], {f"hours{n}": 1 for n in range(201)}, "request field")
+        read_fields(
+            [compile_field("hour", "int")], {f"hours{n}": 1 for n in range(201)}, "request field"
+        )
     assert "hours" not in refused.value.hint
 
 

@@ -14,7 +14,7 @@ from tests.support.asgi_client import replies
 from tests.unit.conftest import BODY, json_lines
 from tondo.features.errors import Unavailable
 from tondo.serving.inputs.body import MAX_BODY
-from tondo.serving.web.shell import FastLane
+from tondo.serving.web.shell import FastPathMiddleware
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_a_file_that_was_appended_to_is_read_to_its_end(replica: Any) -> None:
 
 def test_bodies_have_only_so_much_memory(replica: Any) -> None:
     """What is more is 503 and may come again; what was answered makes room."""
-    bodies = replica.app._bodies
+    bodies = replica.app._body_budget
     bodies.most = 100_000
     part = {"type": "http.request", "body": b" " * 40_000, "more_body": True}
     end = {"type": "http.request", "body": json.dumps(BODY).encode()}
@@ -88,7 +88,7 @@ def test_a_body_that_is_dropped_takes_no_memory(replica: Any) -> None:
     part = {"type": "http.request", "body": b" " * (MAX_BODY // 2 + 1), "more_body": True}
 
     async def receive() -> dict[str, Any]:
-        held.append(replica.app._bodies.held)
+        held.append(replica.app._body_budget.held)
         return {**part, "more_body": len(held) < 6}
 
     sent = asyncio.run(replies(replica.app, "/v1/models/late/predict", receive))
@@ -123,17 +123,17 @@ def test_the_lane_passes_serves_own_paths_on(replica: Any) -> None:
         await send({"type": "http.response.start", "status": 204, "headers": []})
         await send({"type": "http.response.body", "body": b"{}"})
 
-    before = FastLane.handler
-    lane = FastLane(serves)
+    before = FastPathMiddleware.handler
+    lane = FastPathMiddleware(serves)
     try:
-        FastLane.handler = None
+        FastPathMiddleware.handler = None
         replica.call(lane, "GET", "/healthz", [])
-        FastLane.open(replica.app)
+        FastPathMiddleware.open(replica.app)
         replica.call(lane, "GET", "/-/healthz", [])
         message = {"type": "http.request", "body": b""}
         assert replica.call(lane, "GET", "/healthz", [message])[0] == 200
     finally:
-        FastLane.handler = before
+        FastPathMiddleware.handler = before
     assert taken == ["/healthz", "/-/healthz"]
 
 

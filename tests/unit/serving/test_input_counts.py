@@ -17,10 +17,10 @@ from tondo.features.language.expressions import Col, lit
 from tondo.serving.monitoring.drift import check
 from tondo.serving.monitoring.input_counts import (
     InputCounts,
-    WatchedColumns,
+    MonitoredColumns,
     histogram_from_counts,
     reference_histogram,
-    watched_columns,
+    select_monitored_columns,
 )
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.baseline import Baseline, Bins, bins_of, category_bins, with_codes
@@ -36,9 +36,9 @@ def _columns(**values: Any) -> tuple[list[MatrixColumn], Baseline]:
     return made, Baseline({name: bins_of(given) for name, given in values.items()}, scores)
 
 
-def _taken(watched: WatchedColumns, matrix: Any, scores: Any) -> dict[str, Any]:
+def _taken(watched: MonitoredColumns, matrix: Any, scores: Any) -> dict[str, Any]:
     counts = InputCounts()
-    watch = counts.of("d", watched)
+    watch = counts.create_observer("d", watched)
     for row in range(len(matrix)):
         watch(np.asarray(matrix[row : row + 1], np.float32), scores[row : row + 1])
     names, found = counts.take()["d"]
@@ -64,7 +64,7 @@ def test_they_are_those_of_the_logged_values() -> None:
     served = {name: RANDOM.permutation(values)[:400] for name, values in training.items()}
     served["normal"][:40], served["tenths"][5:9] = np.nan, 1e30
     scores = RANDOM.random(400)
-    watched = watched_columns(columns, baseline, PROBABILITY)
+    watched = select_monitored_columns(columns, baseline, PROBABILITY)
     found = _taken(watched, np.column_stack(list(served.values())), scores)
     assert list(found) == [*training, "score"]
     for name, values in served.items():
@@ -86,7 +86,7 @@ def test_texts_lists_and_named_scores_count_too() -> None:
     answer = Answer("classes", ("early", "late"))
     scores = RANDOM.random((600, 2))
     parts = {name: bins_of(scores[:, place]) for place, name in enumerate(answer.names)}
-    watched = watched_columns(columns, Baseline(features, parts), answer)
+    watched = select_monitored_columns(columns, Baseline(features, parts), answer)
     found = _taken(watched, np.column_stack([items[:, 0] * 2, codes, items]), scores)
     assert list(found) == ["carrier", "last[0]", "last[1]", "score[early]", "score[late]"]
     assert _same(found["carrier"], codes, features["carrier"])
@@ -99,7 +99,7 @@ def test_what_a_float32_cannot_tell_apart_is_not_counted() -> None:
     columns, baseline = _columns(
         time=1.7e9 + RANDOM.uniform(0, 3_600, 900), year=2_000.0 + RANDOM.integers(0, 25, 900)
     )
-    watched = watched_columns(columns, baseline, PROBABILITY)
+    watched = select_monitored_columns(columns, baseline, PROBABILITY)
     assert list(watched.edges) == ["year", "score"]
     assert watched.places.tolist() == [1]
 
@@ -108,9 +108,9 @@ def test_every_row_of_a_large_request_counts() -> None:
     """At once, so that its rows do not take the memory of others."""
     columns, baseline = _columns(a=np.arange(1_000.0))
     counts = InputCounts()
-    watch = counts.of("d", watched_columns(columns, baseline, PROBABILITY))
+    watch = counts.create_observer("d", select_monitored_columns(columns, baseline, PROBABILITY))
     watch(np.arange(5_000, dtype=np.float32)[:, None], np.zeros(5_000))
-    assert not counts._waiting
+    assert not counts._pending_buffers
     _, found = counts.take()["d"]
     assert found[0].sum() == 5_000
     assert found[0][11] >= 3_900  # all that is beyond the training data
@@ -120,20 +120,20 @@ def test_many_rows_are_counted_before_anybody_takes_them() -> None:
     """What waits to be counted keeps matrices in memory."""
     columns, baseline = _columns(a=np.arange(100.0))
     counts = InputCounts()
-    watch = counts.of("d", watched_columns(columns, baseline, PROBABILITY))
+    watch = counts.create_observer("d", select_monitored_columns(columns, baseline, PROBABILITY))
     for _ in range(50_000):
         watch(np.zeros((1, 1), np.float32), np.zeros(1))
     counts.flush()
-    assert sum(len(one.requests) for one in counts._waiting) < 2_000
+    assert sum(len(one.requests) for one in counts._pending_buffers) < 2_000
     assert counts.take()["d"][1][0].sum() == 50_000
-    assert not counts._waiting
+    assert not counts._pending_buffers
 
 
 def test_nothing_is_lost_between_threads() -> None:
     """Two copies of a model answer in several threads while another thread takes the counts."""
     columns, baseline = _columns(a=np.arange(100.0))
-    watched, counts = watched_columns(columns, baseline, PROBABILITY), InputCounts()
-    copies = [counts.of("d", watched), counts.of("d", watched)]
+    watched, counts = select_monitored_columns(columns, baseline, PROBABILITY), InputCounts()
+    copies = [counts.create_observer("d", watched), counts.create_observer("d", watched)]
 
     def answer(number: int) -> None:
         for _ in range(3_000):
@@ -153,11 +153,11 @@ def test_wide_rows_do_not_wait_for_as_many(rows: int, width: int) -> None:
     """Those of tokens or embeddings would take gigabytes."""
     columns, baseline = _columns(a=np.arange(100.0))
     counts = InputCounts()
-    watch = counts.of("d", watched_columns(columns, baseline, PROBABILITY))
+    watch = counts.create_observer("d", select_monitored_columns(columns, baseline, PROBABILITY))
     for _ in range(2_000):
         watch(np.zeros((rows, width), np.float32), np.zeros(rows))
     counts.flush()
-    kept = [matrix.nbytes for one in counts._waiting for matrix, _ in one.requests]
+    kept = [matrix.nbytes for one in counts._pending_buffers for matrix, _ in one.requests]
     assert sum(kept) < 16 * 1024 * 1024
 
 
@@ -166,7 +166,7 @@ def test_two_close_values_are_not_counted_either(first: float) -> None:
     """There is one edge then, and no distance between edges to judge by."""
     ids, flags = first + np.arange(900.0) % 2, 1_000.0 + np.arange(900.0) % 2
     columns, baseline = _columns(id=ids, flag=flags, huge=np.array([1e300, 2e300] * 450))
-    assert list(watched_columns(columns, baseline, PROBABILITY).edges) == ["flag", "score"]
+    assert list(select_monitored_columns(columns, baseline, PROBABILITY).edges) == ["flag", "score"]
 
 
 @pytest.fixture
@@ -262,7 +262,9 @@ def test_rare_integers_do_not_hide_extremes(extreme: float | None) -> None:
     if extreme:
         window[:500] = extreme
     bins = with_codes(bins_of(training), training)
-    watched = watched_columns([MatrixColumn("a", Col("a"))], Baseline({"a": bins}, {}), PROBABILITY)
+    watched = select_monitored_columns(
+        [MatrixColumn("a", Col("a"))], Baseline({"a": bins}, {}), PROBABILITY
+    )
     counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
     reference = reference_histogram(bins)
     report = check({"a": reference}, {"a": histogram_from_counts(reference, counts[0].tolist())})

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from tondo.serving.monitoring import BatchedMetrics
-from tondo.serving.monitoring.serve_panels import ServePanels
+from tondo.serving.monitoring.serve_panels import ServeDashboardMetrics
 
 
 class Kept:
@@ -49,7 +49,7 @@ def test_a_flush_exports_what_gathered_once() -> None:
 def test_serves_panels_count_every_answer_once() -> None:
     """By path and status as Serve does, but none that Serve has counted; and few latencies."""
     exporter = Kept()
-    metrics = BatchedMetrics(Kept(), show=ServePanels(exporter).answered)
+    metrics = BatchedMetrics(Kept(), show=ServeDashboardMetrics(exporter).export_responses)
     answers = {("predict", 200): 1_000, ("predict_lines", 503): 1, ("other", 404): 1}
     for (operation, status), amount in {**answers, ("handle_predict", 200): 1}.items():
         for _ in range(amount):

@@ -14,7 +14,7 @@ from schemathesis.config import SchemathesisConfig
 from schemathesis.generation import GenerationMode
 from schemathesis.specs.openapi.checks import positive_data_acceptance
 
-from tondo.serving.web.access import FileKeys
+from tondo.serving.web.access import FileKeyValidator
 from tondo.serving.web.routes import ROUTES
 from tondo.serving.web.shell import PredictionApp
 
@@ -35,7 +35,7 @@ def app(replica: Any, tmp_path: Path) -> PredictionApp:
     keys = tmp_path / "keys.json"
     digest = hashlib.sha256(b"mine").hexdigest()
     keys.write_text(json.dumps([{"name": "me", "sha256": digest}]))
-    return PredictionApp(replica.predictor, FileKeys(keys, replica.clock), replica.metrics)
+    return PredictionApp(replica.predictor, FileKeyValidator(keys, replica.clock), replica.metrics)
 
 
 def read(app: PredictionApp, path: str) -> Any:

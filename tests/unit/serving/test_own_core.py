@@ -13,15 +13,15 @@ from uuid import uuid4
 import pytest
 
 from tondo.serving.capacity import cpu_affinity as own_core
-from tondo.serving.capacity.cpu_affinity import Seat, unpin_thread
+from tondo.serving.capacity.cpu_affinity import CorePinner, unpin_thread
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux lets a thread stay")
 
 SITS = """
 import asyncio, sys
-from tondo.serving.capacity.cpu_affinity import Seat
+from tondo.serving.capacity.cpu_affinity import CorePinner
 async def sit():
-    seat = Seat([int(sys.argv[1])], name=sys.argv[2])
+    seat = CorePinner([int(sys.argv[1])], name=sys.argv[2])
     seat.look()
     print(seat.core, flush=True)
     sys.stdin.read()
@@ -34,7 +34,9 @@ class Sitter:
 
     def __init__(self, name: str) -> None:
         self.waited, self.luck = 0, 0.0
-        self.seat = Seat(os.sched_getaffinity(0), lambda: self.waited, name, lambda: self.luck)
+        self.seat = CorePinner(
+            os.sched_getaffinity(0), lambda: self.waited, name, lambda: self.luck
+        )
         self.thread = ThreadPoolExecutor(1)
 
     def looks(self) -> set[int]:
@@ -42,7 +44,7 @@ class Sitter:
         return self.thread.submit(asyncio.run, self._look()).result()
 
     async def _look(self) -> set[int]:
-        self.seat.look()
+        self.seat.rebalance()
         return os.sched_getaffinity(0)
 
 
@@ -87,7 +89,7 @@ def test_a_core_is_free_again_when_its_process_was_killed(name: str) -> None:
         with sitting(place, name) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == f"{place}\n"
-            seat = Seat([place], name=name)
+            seat = CorePinner([place], name=name)
             asyncio.run(look(seat))
             assert seat.core is None
 
@@ -130,9 +132,9 @@ def test_how_long_a_thread_waited_only_grows() -> None:
     assert 0 <= before <= own_core.run_queue_wait_ns()
 
 
-async def look(seat: Seat) -> None:
+async def look(seat: CorePinner) -> None:
     """Looks once, from an event loop."""
-    seat.look()
+    seat.rebalance()
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from tests.unit.conftest import BODY
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.errors import NotFound, UnknownModel
-from tondo.serving.inputs.degradation import NONE, degradation_of
+from tondo.serving.inputs.degradation import NO_DEGRADATION, compute_degradation
 from tondo.serving.models.model import ScoreResult
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
@@ -84,7 +84,7 @@ def test_degradation_is_that_of_the_worst_feature(
     states: list[str], substitutes: list[str], level: int, features: dict[str, str]
 ) -> None:
     """Every substitute has its level, and none is silent."""
-    found = degradation_of(["a", "b"], [Served([1, 2], states, substitutes, {})])
+    found = compute_degradation(["a", "b"], [Served([1, 2], states, substitutes, {})])
     assert (found.level, found.features) == (level, features)
 
 
@@ -92,9 +92,9 @@ def test_the_worst_row_counts() -> None:
     """Of several rows the worst is told, whichever comes first."""
     good = Served([1], ["value"], ["none"], {})
     stale, missing = Served([1], ["value"], ["stale"], {}), Served([None], ["error"], ["none"], {})
-    assert degradation_of(["a"], [good, good]) == NONE
+    assert compute_degradation(["a"], [good, good]) == NO_DEGRADATION
     for rows in ([stale, missing, good], [missing, good, stale]):
-        assert degradation_of(["a"], rows).features == {"a": "missing"}
+        assert compute_degradation(["a"], rows).features == {"a": "missing"}
 
 
 def test_features_alone_come_with_their_states(replica: Any) -> None:
@@ -167,7 +167,7 @@ def test_a_key_is_logged_always_or_never(replica: Any) -> None:
 def _entry(replica: Any, carrier: str) -> PredictionEntry:
     model = replica.predictor.model("late")
     row = {"carrier": carrier, "distance": 1.0, "hour": 1, "dest": "x"}
-    scored = ScoreResult([0.0], [replica.reader.served], NONE)
+    scored = ScoreResult([0.0], [replica.reader.served], NO_DEGRADATION)
     return PredictionEntry("r", model.version, model.plan, [row], 0, scored, 1)
 
 

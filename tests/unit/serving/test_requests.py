@@ -5,7 +5,7 @@ import pytest
 import tondo.features as f
 from tondo.features.errors import BadInput
 from tondo.serving.inputs.body import MAX_ROWS, Row, parse_json, read_request
-from tondo.serving.inputs.fields import field
+from tondo.serving.inputs.fields import compile_field
 from tondo.serving.inputs.plan import RequestShape, request_shape
 
 
@@ -90,8 +90,8 @@ def test_many_rows_are_read_like_one(odd: object, fields: dict[str, str]) -> Non
     """Among many, a row is taken or refused as it is by itself."""
     shape = RequestShape(
         "svc",
-        (field("k", "str"), field("n", "int")),
-        tuple(field(name, dtype) for name, dtype in fields.items()),
+        (compile_field("k", "str"), compile_field("n", "int")),
+        tuple(compile_field(name, dtype) for name, dtype in fields.items()),
         *((), (), (), frozenset(), False),
     )
 

@@ -18,7 +18,7 @@ from tondo.features.system.deadline import current_deadline
 from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.rpc import RpcServer, read_message
+from tondo.serving.rpc import RpcServer, parse_infer_message
 
 ROWS = np.array([[1.5, 2], [np.nan, 4], [3, 1e30]], np.float32)
 KEY = {"authorization": "Bearer mine"}
@@ -31,7 +31,7 @@ class OneKey:
         """Whether it is one of them."""
         return authorization in (b"Bearer mine", b"Bearer limited")
 
-    def covers(self, authorization: bytes, path: str) -> bool:
+    def allows_path(self, authorization: bytes, path: str) -> bool:
         """The limited one is not for everything."""
         return bool(path) or authorization == b"Bearer mine"
 
@@ -203,4 +203,4 @@ def test_a_parameter_without_a_value_says_nothing() -> None:
     asked.outputs[0].parameters["classification"].SetInParent()
     tensor = asked.inputs.add(name="features", datatype="FP32", shape=[1, 1])
     tensor.contents.fp32_contents.append(1.0)
-    assert read_message(asked).tensors["features"].values.tolist() == [[1.0]]
+    assert parse_infer_message(asked).tensors["features"].values.tolist() == [[1.0]]

@@ -14,7 +14,7 @@ from tests.support.serving.scaling import Scaled
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
 from tondo.serving.capacity.autoscaling import ByBusyTime
-from tondo.serving.capacity.busy import BUSY, UtilizationMeter, utilization
+from tondo.serving.capacity.busy import BUSY_LOOP, UtilizationMeter, utilization
 from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 
@@ -69,10 +69,10 @@ def test_what_was_refused_is_work_as_well() -> None:
             door.enter("m4", length).end(cost)
         door.admission.shedding.close(0, door.clock.now())
         for length, cost in ((100, 300), (90_000, 50 * MILLISECOND)):
-            before = BUSY.refused
+            before = BUSY_LOOP.refused
             with pytest.raises(Overloaded):
                 door.enter("m4", length)
-            assert BUSY.refused - before == pytest.approx(cost * 1_000, rel=0.01)
+            assert BUSY_LOOP.refused - before == pytest.approx(cost * 1_000, rel=0.01)
 
     asyncio.run(works())
 

@@ -19,9 +19,9 @@ from tondo.serving.capacity.dedicated_replicas import ReplicaPlacement
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.web import short_requests
-from tondo.serving.web.shell import FastLane, Receive, Response, Scope, Send
+from tondo.serving.web.shell import FastPathMiddleware, Receive, Response, Scope, Send
 from tondo.serving.web.short_requests import ShortRequests
-from tondo.serving.web.tier_path import TierPath
+from tondo.serving.web.tier_path import TierRouter
 
 PREDICT = "/v1/models/late/predict"
 WHOLE = json.dumps(BODY).encode()
@@ -89,11 +89,11 @@ def _length(message: bytes) -> int:
 @pytest.fixture
 def served(replica: Any) -> Iterator[Served]:
     """The replica's application, open for short requests."""
-    before = FastLane.handler, FastLane.at_once
-    FastLane.open(replica.app)
+    before = FastPathMiddleware.handler, FastPathMiddleware.at_once
+    FastPathMiddleware.open(replica.app)
     short_requests._header_cache.clear()
     yield Served(replica)
-    FastLane.handler, FastLane.at_once = before
+    FastPathMiddleware.handler, FastPathMiddleware.at_once = before
 
 
 def request(
@@ -156,7 +156,7 @@ def test_both_ways_give_the_same_response(served: Served, asked: bytes) -> None:
     """Twice on a connection: the second time, the head is known."""
     last = request(close=True)
     quick = answers(served.exchange(asked, asked, last))
-    FastLane.at_once = None
+    FastPathMiddleware.at_once = None
     usual = answers(served.exchange(asked, asked, last))
     assert quick == usual
     assert len(quick) == 3
@@ -205,8 +205,8 @@ def test_clients_of_http_1_0_get_the_end_of_the_connection(served: Served) -> No
 def test_a_tier_answers_for_its_own_models(served: Served, tier: int, status: int) -> None:
     """Under its path, also once the head is known; for other tiers the client is sent there."""
     replica, place = served.replica, ReplicaPlacement(frozenset({tier}), tier)
-    replica.app = TierPath(replica.app, replica.app.handler, place)
-    FastLane.open(replica.app)
+    replica.app = TierRouter(replica.app, replica.app.handler, place)
+    FastPathMiddleware.open(replica.app)
     path = f"/t{tier}{PREDICT}"
     received = served.exchange(*[request(path)] * 3, request(path, close=True))
     heads = received.split(b"HTTP/1.1 ")[1:]
@@ -251,7 +251,7 @@ def test_a_handler_is_asked_only_once(served: Served) -> None:
             await app(scope, receive, send)
 
     served.replica.app = Noting()
-    FastLane.at_once = at_once
+    FastPathMiddleware.at_once = at_once
     received = served.exchange(*[request()] * 5, request(close=True))
     assert [status for status, _, _ in answers(received)] == [200] * 6
     assert len(asked) == 5

@@ -9,8 +9,13 @@ import pytest
 
 from tests.support.logged import bare, kept
 from tondo.features.online import Served
-from tondo.serving.models.model import Version
-from tondo.serving.prediction_logs.records import batch, origin_of, pack_entry, read_batch
+from tondo.serving.models.model import RespondingVersion
+from tondo.serving.prediction_logs.records import (
+    build_batch_origin,
+    pack_batch,
+    pack_entry,
+    read_batch,
+)
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 
 TABLE = "lake.predictions_x"
@@ -27,7 +32,7 @@ class KeptTable:
         self.batches: dict[str, pa.Table] = {}
         self.crash = ""
 
-    def has(self, table: str, digest: str) -> bool:
+    def has_batch(self, table: str, digest: str) -> bool:
         """True if the batch was kept."""
         return digest in self.batches
 
@@ -65,12 +70,14 @@ def test_each_type_of_answer_is_committed_apart(tmp_path: Path) -> None:
     """A family may answer with classes from now on; batches of release 0.1 do not name a type."""
     number, lake = bare("1", {"n": 1}), KeptTable()
     scored = number.scored._replace(predictions=[{"cat": 0.25, "dog": 0.75}])
-    classes = replace(number, version=Version("m", 2, answers="map<str,float>"), scored=scored)
-    earlier = msgpack.packb(astuple(origin_of(number.version, number.plan))[:8]) + pack_entry(
-        number
+    classes = replace(
+        number, version=RespondingVersion("m", 2, answers="map<str,float>"), scored=scored
     )
+    earlier = msgpack.packb(
+        astuple(build_batch_origin(number.version, number.plan))[:8]
+    ) + pack_entry(number)
     for entry, records in ((number, earlier), (number, kept(number)), (classes, kept(classes))):
-        columns = origin_of(entry.version, entry.plan).columns
+        columns = build_batch_origin(entry.version, entry.plan).columns
         SpoolSink(tmp_path).write(TABLE, columns, records)
     SpoolCommitter(tmp_path, lake).commit()
     found = [batch["prediction"].to_pylist() for batch in lake.batches.values()]
@@ -165,7 +172,7 @@ def test_batches_of_the_first_release_are_read_alike() -> None:
     *header, ((at, values, *usual, positions),) = msgpack.unpackb(pack_entry(entry))
     assert usual == [None, None]
     old = msgpack.packb([*header, [[at, values, served.states, served.substitutes, positions]]])
-    origin = origin_of(entry.version, entry.plan)
-    rows = read_batch(batch(origin, [old]))
+    origin = build_batch_origin(entry.version, entry.plan)
+    rows = read_batch(pack_batch(origin, [old]))
     assert rows["states"].to_pylist() == [["value", "value"]]
-    assert rows.equals(read_batch(batch(origin, [pack_entry(entry)])))
+    assert rows.equals(read_batch(pack_batch(origin, [pack_entry(entry)])))

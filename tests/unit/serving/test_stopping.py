@@ -9,8 +9,8 @@ import pytest
 
 from tests.unit.conftest import BODY
 from tondo.serving.errors import Unauthorized
-from tondo.serving.inputs.call import UNKNOWN, Call
-from tondo.serving.refusals import Refusal, RefusalBuffer
+from tondo.serving.inputs.call import UNKNOWN_OPERATION, Call
+from tondo.serving.refusals import RefusalBuffer, RejectedRequest
 
 PREDICT = "/v1/models/late/predict"
 
@@ -26,7 +26,7 @@ def test_every_answer_is_logged(replica: Any, how: str) -> None:
         replica.replica.close()
     assert replica.ask(PREDICT)[0] == 503
     with pytest.raises(Exception, match="shutting down"):
-        replica.app.handler.handle_inline(Call(PREDICT, {}, operation=UNKNOWN))
+        replica.app.handler.handle_inline(Call(PREDICT, {}, operation=UNKNOWN_OPERATION))
     assert replica.log.counts().written == 1
     replica.predictor.predict("late", BODY, "admitted")
     assert (replica.log.counts().written, replica.log.counts().waiting) == (2, 0)
@@ -42,10 +42,12 @@ def test_a_replica_answers_again_after_an_interrupted_shutdown(replica: Any) -> 
 
 def test_close_writes_refusals_except_those_of_the_favicon(replica: Any) -> None:
     """A browser asks for the icon by itself whenever somebody opens the console."""
-    written = Counter[Refusal]()
+    written = Counter[RejectedRequest]()
     handler = replica.app.handler
     handler.refusals = RefusalBuffer(written.update, wait_s=60)
     for path in (PREDICT, "/favicon.ico"):
-        handler.failed(Call(path, {}, operation=UNKNOWN), Unauthorized("no key", "Send one."))
+        handler.failed(
+            Call(path, {}, operation=UNKNOWN_OPERATION), Unauthorized("no key", "Send one.")
+        )
     replica.replica.close()
     assert [refusal.path for refusal in written] == [PREDICT]

@@ -18,7 +18,7 @@ from tondo.features.testing import ManualClock
 from tondo.serving.inference.scores import build_custom_input
 from tondo.serving.inputs.tensors import Tensor
 from tondo.serving.models import suspension
-from tondo.serving.models.suspension import WatchedModels
+from tondo.serving.models.suspension import ModelCircuitBreaker
 from tondo.training.package.own_code.quarantine import Quarantine
 
 FAILURES = (ValueError("bad row"), MemoryError(), DeadlinePassed("too late"))
@@ -33,7 +33,7 @@ def checks_at_once() -> Any:
 
 
 def is_suspended(
-    models: WatchedModels, check: Callable[[], float], error: Exception | None
+    models: ModelCircuitBreaker, check: Callable[[], float], error: Exception | None
 ) -> bool:
     """Sends a request that ends with this error; returns whether it never reached the model."""
     calls = []
@@ -51,7 +51,7 @@ def is_suspended(
 @given(st.lists(st.sampled_from([None, *FAILURES, *FAILURES]), max_size=100))
 def test_no_sequence_of_requests_suspends_a_healthy_model(errors: list[Exception | None]) -> None:
     """Whether they fail or miss their deadline."""
-    models = WatchedModels(ManualClock(0), {})
+    models = ModelCircuitBreaker(ManualClock(0), {})
     assert not any(is_suspended(models, lambda: 0.001, error) for error in [*errors, None])
 
 
@@ -62,7 +62,7 @@ def test_a_broken_model_is_suspended_until_its_check_passes(
 ) -> None:
     """Bad requests cannot keep it suspended afterwards."""
     clock = ManualClock(0)
-    models = WatchedModels(clock, {})
+    models = ModelCircuitBreaker(clock, {})
     assert [is_suspended(models, broken, error) for _ in range(6)] == [False] * 5 + [True]
     outcomes = []
     for check in [broken] * 4 + [lambda: 0.001] * 4:

@@ -7,7 +7,7 @@ import orjson
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.serving.inference.request import read_infer
+from tondo.serving.inference.request import read_infer_request
 from tondo.serving.inference.scores import build_feature_matrix
 
 COLUMNS = ("amount", "city", "age")
@@ -17,7 +17,7 @@ CODES = {"city": {"Oslo": 0, "Lima": 1, "Pune": 2}}
 def _matrix(rows, parameters):
     tensor = {"name": "features", "datatype": "FP32", "shape": [len(rows), 3], "data": rows}
     body = orjson.dumps({"inputs": [{**tensor, "parameters": parameters}]})
-    return build_feature_matrix(read_infer(body, b"").tensors, COLUMNS, CODES)
+    return build_feature_matrix(read_infer_request(body, b"").tensors, COLUMNS, CODES)
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -8,12 +8,12 @@ import pytest
 
 from tests.unit.conftest import START, Bench
 from tondo.features.testing import ManualClock
-from tondo.serving.capacity.dedicated_replicas import SHARED, ReplicaGroup, ReplicaPlacement
+from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup, ReplicaPlacement
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import ModelSlots
-from tondo.serving.web.access import FileKeys, KeyCheck, OpenAccess
+from tondo.serving.web.access import ApiKeyValidator, FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import PredictionApp
-from tondo.serving.web.tier_path import TierPath
+from tondo.serving.web.tier_path import TierRouter
 
 APART = frozenset({1, 4})
 MODELS = tuple(DesiredModel(f"m{tier}", tier, "/p", f"d{tier}", tier=tier) for tier in (1, 2, 3, 4))
@@ -22,13 +22,15 @@ MODELS = tuple(DesiredModel(f"m{tier}", tier, "/p", f"d{tier}", tier=tier) for t
 class Apart(Bench):
     """A replica of one place, told of models of every tier."""
 
-    def __init__(self, folder: Path, mine: ReplicaGroup, keys: KeyCheck | None = None) -> None:
+    def __init__(
+        self, folder: Path, mine: ReplicaGroup, keys: ApiKeyValidator | None = None
+    ) -> None:
         super().__init__(folder)
         keys = keys or OpenAccess()
         place = ReplicaPlacement(APART, mine)
         self.slots = ModelSlots(self.predictor, self.cache, self.load_service, place=place)
         app = PredictionApp(self.predictor, keys, self.metrics)
-        self.path = TierPath(app, app.handler, place)
+        self.path = TierRouter(app, app.handler, place)
         self.said = self.slots.apply(DesiredState(MODELS, (), 1))
 
     def asked(self, path: str) -> tuple[int, str | None]:
@@ -39,7 +41,7 @@ class Apart(Bench):
 
 @pytest.mark.parametrize(
     ("mine", "loaded"),
-    [(SHARED, {"d2", "d3"}), (1, {"d1"}), (4, {"d4"}), ("m3", {"d3"}), ("m4", {"d4"})],
+    [(SHARED_GROUP, {"d2", "d3"}), (1, {"d1"}), (4, {"d4"}), ("m3", {"d3"}), ("m4", {"d4"})],
 )
 def test_a_replica_holds_the_models_of_its_place(
     tmp_path: Path, mine: ReplicaGroup, loaded: set[str]
@@ -53,7 +55,7 @@ def test_a_replica_holds_the_models_of_its_place(
 def test_every_model_has_one_path(tmp_path: Path) -> None:
     """There it is answered; from everywhere else the answer is where it is."""
     homes = {"m1": "/t1", "m2": "", "m3": "", "m4": "/t4"}
-    for mine, prefix in ((SHARED, ""), (1, "/t1"), (4, "/t4")):
+    for mine, prefix in ((SHARED_GROUP, ""), (1, "/t1"), (4, "/t4")):
         replica = Apart(tmp_path, mine)
         for name, home in homes.items():
             path = f"/v1/models/{name}/predict"
@@ -80,6 +82,6 @@ def test_a_mistake_is_told_where_it_is_made(tmp_path: Path) -> None:
     """Unknown models and paths are sent nowhere, and strangers are told nothing of any model."""
     assert Apart(tmp_path, 1).asked("/t1/v1/models/none/predict") == (404, None)
     assert Apart(tmp_path, 1).asked("/t1/v1/nothing") == (404, None)
-    keys = FileKeys(tmp_path / "keys.json", ManualClock(START))
+    keys = FileKeyValidator(tmp_path / "keys.json", ManualClock(START))
     for name in ("m1", "m4", "none"):
         assert Apart(tmp_path, 1, keys).asked(f"/t1/v1/models/{name}/predict") == (401, None)

@@ -18,8 +18,8 @@ from tondo.features.errors import Unavailable
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.slots import ModelSlots
 from tondo.serving.predictor import Predictor
-from tondo.serving.tracing.replica import ReplicaTraces
-from tondo.serving.tracing.tracer import open_traces
+from tondo.serving.tracing.replica import ReplicaTracing
+from tondo.serving.tracing.tracer import create_tracer
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
 
@@ -32,11 +32,11 @@ class TracedBench(Bench):
 
     def __init__(self, folder: Path, url: str, rate: float) -> None:
         super().__init__(folder)
-        self.traces = open_traces(url, rate)
-        wrap = ReplicaTraces(self.traces)
+        self.traces = create_tracer(url, rate)
+        wrap = ReplicaTracing(self.traces)
         self.cache = ModelCache(wrap.models(self.load), 1_000, self.clock)
         self.predictor = Predictor(self.clock, wrap.log(self.log), self.metrics, self.cache)
-        services = wrap.services(self.load_service)
+        services = wrap.wrap_service_loader(self.load_service)
         self.replica.slots = ModelSlots(self.predictor, self.cache, services)
         self.app = wrap.app(PredictionApp(self.predictor, OpenAccess(), self.metrics))  # type: ignore[assignment]
         self.serve(1, 1)

@@ -18,7 +18,7 @@ from tondo.training import steps
 from tondo.training.declared_types import declared_type_remarks
 from tondo.training.evaluation_page.answers import output_sections
 from tondo.training.metrics import Outcomes
-from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
+from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.package.answer import Answer
 from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.validation import compare_samples
@@ -51,7 +51,9 @@ def test_unnamed_quantiles_that_cross_or_are_missing(tmp_path: Path) -> None:
     low, high = frame.carrier_delay__mean_3h, frame.carrier_delay__flights_3h
     with closing(package.open_runtime()) as runtime:
         assert np.isnan(runtime.predict(rows)).all(axis=1).sum() == low.isna().sum() > 0
-        assert f" {(low > high).sum()} of " in next(crossing_remarks(runtime, LEVELS, rows))
+        assert f" {(low > high).sum()} of " in next(
+            quantile_crossing_remarks(runtime, LEVELS, rows)
+        )
         assert "assumed to be 0.1, 0.9" in next(unnamed_result_remarks(package, runtime))
 
 

@@ -70,7 +70,7 @@ def test_classes_are_learnt_by_name(tmp_path: Path) -> None:
     assert result.evaluation.value("recall", segment="class=late") > 0.9
     samples = result.package.samples()
     predicted = result.package.open_runtime().predict(result.package.prepare_table(samples))
-    said = [max(row, key=row.get) for row in answer.plain(predicted)]
+    said = [max(row, key=row.get) for row in answer.to_json(predicted)]
     assert np.mean(np.array(said) == word(samples)) > 0.95
 
 
@@ -139,7 +139,7 @@ def test_one_quantile_is_one_number(tmp_path: Path) -> None:
     """A single bound is a plain number in the answer, not an object with one number."""
     frame = frame_of(tmp_path, lambda table: pa.array(delay(table)))
     result = learnt(tmp_path, frame, answer="quantiles", quantiles=(0.9,))
-    assert result.package.manifest.answer.plain(np.array([1.5])) == [1.5]
+    assert result.package.manifest.answer.to_json(np.array([1.5])) == [1.5]
     assert result.version.primary is not None
 
 

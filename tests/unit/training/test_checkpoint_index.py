@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from pyarrow.fs import LocalFileSystem
 
-from tondo.training.on_ray.checkpoint_index import BACKUP, INDEX, CheckpointIndex
+from tondo.training.on_ray.checkpoint_index import BACKUP_FILE, INDEX_FILE, CheckpointIndex
 
 OLD, NEW = b'{"checkpoints": [1, 2]}', b'{"checkpoints": [2, 3]}'
 INCOMPLETE = [NEW[:length] for length in range(len(NEW))]
@@ -13,7 +13,7 @@ INCOMPLETE = [NEW[:length] for length in range(len(NEW))]
 
 def repaired(folder, index, backup):
     """The contents of both files after a repair; None stands for a missing file."""
-    paths = (folder / INDEX, folder / BACKUP)
+    paths = (folder / INDEX_FILE, folder / BACKUP_FILE)
     for path, content in zip(paths, (index, backup), strict=True):
         path.unlink(missing_ok=True)
         if content is not None:

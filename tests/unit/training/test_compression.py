@@ -17,7 +17,7 @@ from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.compression.variants import Variant, build_variants, select_variant
 from tondo.training.dataset import TrainingFrame, TrainingRows, read_rows
-from tondo.training.progress import Report, silent
+from tondo.training.progress import ProgressReporter, ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.torch import TorchTrainer
@@ -46,7 +46,7 @@ class Noting(LocalTrainer):
         super().__init__()
         self.names: list[str] = []
 
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+    def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         self.names.append(job.name)
         return super().fit(job, report)
 
@@ -59,7 +59,7 @@ def context(tmp_path_factory: pytest.TempPathFactory) -> RunContext:
     large = {"max_depth": 6, "eta": 0.02, "subsample": 0.5}
     model = flights_model(ROWS, parameters=large, rounds=300, early_stopping=0, report_every=300)
     frame = TrainingFrame(flights_plan(), (folder / "frame",), {})
-    return RunContext(model, frame, "r", folder, Noting(), ManualClock(0), silent)
+    return RunContext(model, frame, "r", folder, Noting(), ManualClock(0), ignore_progress)
 
 
 @pytest.fixture(scope="module")
@@ -118,13 +118,15 @@ def test_a_large_network_can_be_trained_in_8_bits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The variant is what a training with that setting gives, so that it can be rebuilt."""
-    monkeypatch.setattr("tondo.training.compression.variants._TURNS", 1)
+    monkeypatch.setattr("tondo.training.compression.variants._BENCHMARK_PASSES", 1)
     pq.write_table(frame_of(600, 0), tmp_path / "frame")
     frame = TrainingFrame(flights_plan(), (tmp_path / "frame",), {})
     wide = {"hidden": [1_030, 1_024]}
     column = {"mean": ref("carrier_delay:mean_3h")}
     model = flights_model(600, framework="torch", columns=column, parameters=wide, rounds=1)
-    context = RunContext(model, frame, "r", tmp_path, TorchTrainer(), ManualClock(0), silent)
+    context = RunContext(
+        model, frame, "r", tmp_path, TorchTrainer(), ManualClock(0), ignore_progress
+    )
     dataset = steps.prepare(context)
     package = steps.assemble(context, dataset, steps.train(context, dataset))
     made, not_made = build_variants(context, 1, package, 0.0)

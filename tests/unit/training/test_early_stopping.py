@@ -19,7 +19,7 @@ from tondo.training.package import (
 )
 from tondo.training.package.answer import Answer
 from tondo.training.package.intake import ImportSpec, ingest_model_file, verify_model_file
-from tondo.training.package.samples import PREDICTION, to_serving_rows
+from tondo.training.package.samples import PREDICTION_COLUMN, to_serving_rows
 
 PLAN, FRAME = flights_plan(), flights_frame(900, seed=4)
 COLUMNS = matrix_columns(PLAN, {"mean": col("carrier_delay__mean_3h"), "far": col("leg__distance")})
@@ -75,7 +75,7 @@ def test_an_imported_model_scores_as_its_library(
     runtime = package.open_runtime()
     by_table = runtime.predict(package.prepare_table(FRAME))
     by_row = runtime.predict(package.prepare(to_serving_rows(PLAN, FRAME)))
-    for found in (by_table, by_row, package.samples().column(PREDICTION).to_numpy()):
+    for found in (by_table, by_row, package.samples().column(PREDICTION_COLUMN).to_numpy()):
         np.testing.assert_allclose(found, own_scores(theirs), rtol=1e-5, atol=1e-6)
 
 

@@ -15,7 +15,7 @@ from tests.support.training.learnt import learnt
 from tondo.features.errors import DamagedData
 from tondo.training.evaluation_page import Costs
 from tondo.training.evaluation_page.answers import output_sections
-from tondo.training.evaluation_page.numbers import margins
+from tondo.training.evaluation_page.numbers import bootstrap_margins
 from tondo.training.evaluation_page.rendering import render
 from tondo.training.evaluation_page.thresholds import threshold_points, threshold_table
 from tondo.training.gallery import ModelVersion
@@ -123,11 +123,13 @@ def test_margins_are_those_of_the_formula() -> None:
     score = random.random(40_000)
     rows = Outcomes((random.random(40_000) < score).astype(float), score)
     expected = 1.96 * np.std((rows.label - score) ** 2) / np.sqrt(len(score))
-    assert margins(rows, PROBABILITY)["brier"] == pytest.approx(expected, rel=0.25)
+    assert bootstrap_margins(rows, PROBABILITY)["brier"] == pytest.approx(expected, rel=0.25)
     some = rows.take(np.arange(0, 40_000, 20))
-    assert margins(some, PROBABILITY, of=40_000)["brier"] == pytest.approx(expected, rel=0.25)
+    assert bootstrap_margins(some, PROBABILITY, of=40_000)["brier"] == pytest.approx(
+        expected, rel=0.25
+    )
     ranked = Outcomes(rows.label, score, np.arange(40_000) // 8)
-    assert 0 < (margins(ranked, Answer("ranking"))["ndcg"] or 0) < 0.02
+    assert 0 < (bootstrap_margins(ranked, Answer("ranking"))["ndcg"] or 0) < 0.02
 
 
 def test_quantiles_are_counted_by_their_names() -> None:

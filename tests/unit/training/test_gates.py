@@ -33,9 +33,14 @@ from tondo.training.constant import ConstantCheck, check_against_constant
 from tondo.training.dataset import Dataset, Split, TrainingFrame, split_rows
 from tondo.training.gallery import MemoryGallery
 from tondo.training.learned_rows import SeenRows, load_seen_rows
-from tondo.training.metrics import MEASURES, Outcomes, measure
+from tondo.training.metrics import METRIC_FUNCTIONS, Outcomes, compute_metrics
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.paired import Predictions, advantage, jackknife_groups, significance_margin
+from tondo.training.paired import (
+    Predictions,
+    jackknife_groups,
+    metric_improvement,
+    significance_margin,
+)
 from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
@@ -178,7 +183,7 @@ def held_share(kind: str, metric: str, noise: float, runs: int, repeats: int = 1
             for size in (noise, 0.5)
         )
         groups = jackknife_groups(model, split.table.take(rows))
-        loss = -advantage(metric, ours.metric(metric) or 0, theirs.metric(metric) or 0)
+        loss = -metric_improvement(metric, ours.metric(metric) or 0, theirs.metric(metric) or 0)
         held += loss > 0 and loss > significance_margin(metric, ours, theirs, groups, 0.01)
     return held / runs
 
@@ -243,8 +248,8 @@ def test_nan_has_no_rank(kind: str) -> None:
     signal = random.normal(size=50)
     split, predicted = split_of(kind, signal, random), scores_of(kind, signal)
     predicted[3] = np.nan
-    values = measure(Outcomes(split.label, predicted, split.group), ANSWERS[kind])
-    assert values.keys() == MEASURES[kind].keys()
+    values = compute_metrics(Outcomes(split.label, predicted, split.group), ANSWERS[kind])
+    assert values.keys() == METRIC_FUNCTIONS[kind].keys()
     assert np.isnan([*values.values()]).all()
 
 

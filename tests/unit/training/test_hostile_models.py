@@ -30,9 +30,9 @@ from tests.support.training.hostile_models import (
 )
 from tondo.features.errors import BadInput, DamagedData, NotFound
 from tondo.training.package import open_runtime
-from tondo.training.package.child import ask_child
+from tondo.training.package.child import run_in_subprocess
 from tondo.training.package.intake import (
-    KINDS,
+    FRAMEWORK_BY_SUFFIX,
     ExternalModel,
     ImportSpec,
     ingest_model_file,
@@ -90,7 +90,7 @@ def refusal(folder: Path, name: str, ending: str, content: bytes) -> str:
     """Why the structure of a file is refused."""
     path = written(folder, name, ending, content)
     with pytest.raises(DamagedData) as refused:
-        check_structure(KINDS[ending], path, COLUMNS)
+        check_structure(FRAMEWORK_BY_SUFFIX[ending], path, COLUMNS)
     return refused.value.what
 
 
@@ -142,7 +142,7 @@ def test_any_damage_is_refused_or_harmless(
     content = whole[:start] + data.draw(st.binary(max_size=16)) + whole[end:]
     path = written(tmp_path_factory.getbasetemp(), "damaged", ending, content)
     with suppress(DamagedData):
-        check_structure(KINDS[ending], path, COLUMNS)
+        check_structure(FRAMEWORK_BY_SUFFIX[ending], path, COLUMNS)
 
 
 def test_hostile_arrays_are_refused(tmp_path: Path, arrays: bytes) -> None:
@@ -243,11 +243,11 @@ def test_a_child_answers_with_nothing_but_its_answer(
     """What a library prints is not taken for a part of it, nor for the reason of a failure."""
     (tmp_path / "noisy.py").write_text(NOISY)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
-    assert ask_child("noisy:work", "b'the answer'") == b"the answer"
+    assert run_in_subprocess("noisy:work", "b'the answer'") == b"the answer"
     with pytest.raises(DamagedData, match=r"^division by zero$"):
-        ask_child("noisy:work", "1 / 0")
+        run_in_subprocess("noisy:work", "1 / 0")
     with pytest.raises(DamagedData, match=r"^the subprocess exited with status 7$"):
-        ask_child("noisy:work", "os._exit(7)")
+        run_in_subprocess("noisy:work", "os._exit(7)")
 
 
 def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes) -> None:
@@ -258,9 +258,11 @@ def test_what_no_check_foresees_ends_with_its_child(tmp_path: Path, trees: bytes
         ingest_model_file(written(tmp_path, *greedy), ImportSpec(COLUMNS))
     assert refused.value.hint
     with pytest.raises(DamagedData, match=r"subprocess crashed \(signal 11\)"):
-        ask_child("builtins:exec", "import os; os.kill(os.getpid(), 11)")
+        run_in_subprocess("builtins:exec", "import os; os.kill(os.getpid(), 11)")
     with pytest.raises(DamagedData, match="did not finish within 1 s"):
-        ask_child("builtins:exec", "import threading; threading.Event().wait()", timeout=1.0)
+        run_in_subprocess(
+            "builtins:exec", "import threading; threading.Event().wait()", timeout=1.0
+        )
     assert os.getpid() == before
 
 

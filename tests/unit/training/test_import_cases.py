@@ -41,8 +41,8 @@ from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.class_matching import ClassOptions, match_classes
-from tondo.training.package.contributions import contributions
-from tondo.training.package.output_matching import outputs_remark
+from tondo.training.package.contributions import compute_contributions
+from tondo.training.package.output_matching import describe_served_outputs
 from tondo.training.package.own_code.estimator import answers
 from tondo.training.trainers.estimators import converters, pickled
 
@@ -230,7 +230,7 @@ def test_linear_trees_are_explained(tmp_path: Path) -> None:
     model = lightgbm.LGBMRegressor(**TREES, verbose=-1, linear_tree=True).fit(OWN[fields], LATE)
     package = imported(case_of(model, tmp_path / "m.txt", fields, "value"), tmp_path)
     matrix = package.prepare_table(package.samples())[:2]
-    explained = contributions(package, package.open_runtime(), matrix)
+    explained = compute_contributions(package, package.open_runtime(), matrix)
     assert explained.total.ravel() == pytest.approx(package.open_runtime().predict(matrix))
 
 
@@ -323,10 +323,10 @@ def test_the_hint_suggests_no_order_of_classes() -> None:
 
 def test_targets_that_are_matched_by_position_are_remarked_on() -> None:
     """Nothing in a model says which output is which target."""
-    assert "by position, as width, height" in outputs_remark(
+    assert "by position, as width, height" in describe_served_outputs(
         (), Answer("values", ("width", "height"))
     )
-    assert not outputs_remark((), Answer("value"))
+    assert not describe_served_outputs((), Answer("value"))
 
 
 @pytest.mark.parametrize("form", ["file", "estimator", "booster"])

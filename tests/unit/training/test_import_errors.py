@@ -25,14 +25,14 @@ from tests.support.training.import_cases import OWN, case_of, refusal, served
 from tests.support.training.import_errors import save_function
 from tests.support.training.model_checks import imported, in_a_batch, over_http, prepared, table_of
 from tests.support.training.output_names import LEVELS, graph
-from tondo.app.runs.service.user_errors import user_errors
+from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.errors import BadInput, TondoError
 from tondo.training import custom_model, steps
-from tondo.training.missing_answers import non_finite_prediction_remarks
+from tondo.training.missing_predictions import non_finite_prediction_remarks
 from tondo.training.package.mlflow import pack_mlflow_model, unpack_model
-from tondo.training.package.onnx_models import served_outputs
+from tondo.training.package.onnx_models import select_served_outputs
 from tondo.training.package.output_matching import OutputOptions
-from tondo.training.package.own_code.main import Predictor
+from tondo.training.package.own_code.main import ModelInvoker
 from tondo.training.trainers.importing import import_model_file
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
@@ -46,7 +46,7 @@ def mlflow_answers(folder: Path) -> list[Any]:
     """Imports the model in the subfolder ``saved``, and returns its answers for ROWS."""
     context, dataset, options = prepared(case_of(b"", folder / "m.pkl", [*ROWS], "value"), folder)
     with (
-        user_errors(folder),
+        locate_user_errors(folder),
         unpack_model(pack_mlflow_model(folder / "saved", folder)) as (file, logged),
     ):
         fitted = import_model_file(file, dataset, replace(options, logged=logged))
@@ -127,7 +127,9 @@ def test_a_request_with_an_unseen_category_gets_the_reason(tmp_path: Path) -> No
 def read_result(result: Any) -> Any:
     """The scores of a class that returns this for two rows, in a family of the targets w and h."""
     about = {"columns": {"x": "number"}, "answer": {"kind": "values", "names": ["w", "h"]}}
-    return Predictor(SimpleNamespace(predict=lambda _: result), about).predict(np.ones((2, 1)), {})
+    return ModelInvoker(SimpleNamespace(predict=lambda _: result), about).predict(
+        np.ones((2, 1)), {}
+    )
 
 
 @pytest.mark.parametrize(
@@ -164,7 +166,7 @@ def test_nan_values_get_a_warning(tmp_path: Path, name: str, words: str) -> None
     rule = runpy.run_path(str(tmp_path / "rule.py"))["Rule"]
     package = steps.assemble(context, dataset, custom_model(rule, dataset))
     with closing(package.open_runtime()) as runtime:
-        (remark,) = non_finite_prediction_remarks(dataset.read_by(package), runtime)
+        (remark,) = non_finite_prediction_remarks(dataset.for_package(package), runtime)
     assert words in remark
 
 
@@ -177,7 +179,7 @@ def test_onnx_outputs_of_other_levels_are_refused(spelling: str, is_chosen: bool
 
     def outputs(*levels: int) -> list[str]:
         names = tuple(map(spelling.format, levels))
-        return served_outputs(graph([*names]), LEVELS, OutputOptions({}, names * is_chosen))
+        return select_served_outputs(graph([*names]), LEVELS, OutputOptions({}, names * is_chosen))
 
     assert len(outputs(10, 50, 90)) == 3
     with pytest.raises(BadInput, match="predicts the quantiles"):

@@ -16,7 +16,7 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.package.answer import Answer
 from tondo.training.package.class_matching import ClassOptions, match_classes
-from tondo.training.package.intake import KINDS, ImportSpec, verify_model_file
+from tondo.training.package.intake import FRAMEWORK_BY_SUFFIX, ImportSpec, verify_model_file
 from tondo.training.package.mlflow import pack_mlflow_model
 from tondo.training.package.onnx_models import class_labels
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
@@ -29,7 +29,7 @@ CLASSES = Answer("classes", ("early", "late", "on time"))
 
 def taken(folder: Path, file: Path, expected: ImportSpec) -> Runtime:
     """The runtime of an imported file."""
-    framework = KINDS[file.suffix]
+    framework = FRAMEWORK_BY_SUFFIX[file.suffix]
     (folder / FILES[framework]).write_bytes(verify_model_file(file, expected))
     return open_runtime(framework, folder, expected.answer)
 

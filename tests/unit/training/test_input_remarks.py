@@ -30,11 +30,11 @@ from tondo.training.dataset import make_dataset
 from tondo.training.package.columns import compile_table
 from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.mlflow import pack_mlflow_model
-from tondo.training.trainers.estimators.gaps import impute_missing
 from tondo.training.trainers.estimators.imported import load_in_process, select_inputs
+from tondo.training.trainers.estimators.imputation import impute_missing
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
-from tondo.training.trainers.estimators.readers import input_names_of
-from tondo.training.trainers.given import import_native_model
+from tondo.training.trainers.estimators.readers import estimator_feature_names
+from tondo.training.trainers.native_import import import_native_model
 
 pytestmark = [
     pytest.mark.thorough,
@@ -137,7 +137,7 @@ def test_catboost_and_statsmodels_are_matched_by_name(
 ) -> None:
     """Except for the names that statsmodels makes up."""
     _, dataset, _ = prepared(case_of(b"", tmp_path / "m.pkl", FIELDS, "value"), tmp_path)
-    inputs = select_inputs(dataset, input_names_of(model), None).inputs
+    inputs = select_inputs(dataset, estimator_feature_names(model), None).inputs
     assert [name for c in inputs for name in c.expr.names()] == [f"form__{n}" for n in order]
 
 

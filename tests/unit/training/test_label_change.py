@@ -13,9 +13,9 @@ from tests.unit.conftest import times
 from tondo.app.installation.compose import open_platform
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.offline.join import local_join
+from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import build_training_set
-from tondo.training.label_change import Label, label_change
+from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.spine import LABEL
 
 AMOUNTS = np.random.default_rng(0).lognormal(3, 1, 300)
@@ -24,7 +24,7 @@ CORRECTED = np.where(np.arange(300) % 20, FLAGS, 1.0)
 CLASSES = np.where(AMOUNTS > 30, "large", "small")
 
 
-def label(definition: str, values: Any, first: int) -> Label:
+def label(definition: str, values: Any, first: int) -> VersionLabel:
     """The label of a training set with 200 of the rows, newest first."""
     platform, rows = open_platform(), np.arange(first, first + 200)[::-1]
     form = RequestView("form", request={"n": int}, features={"n": col("n")})
@@ -32,9 +32,15 @@ def label(definition: str, values: Any, first: int) -> Label:
     spine = pa.table({"at": times(START + MINUTE * rows), "n": rows % 7, LABEL: values[rows]})
     lake, folder = platform.lake(), platform.home.training_sets
     built = build_training_set(
-        plan, lake, spine, folder, time_column="at", join=local_join(lake), clock=platform.clock
+        plan,
+        lake,
+        spine,
+        folder,
+        time_column="at",
+        join=create_local_join(lake),
+        clock=platform.clock,
     )
-    return Label(definition, built.id)
+    return VersionLabel(definition, built.id)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +60,7 @@ def label(definition: str, values: Any, first: int) -> Label:
 def test_shared_rows_decide(definitions: tuple[str, str], old: Any, new: Any, words: str) -> None:
     """Also for a version of an earlier release, which has no definition on record."""
     labels = label(definitions[0], old, 0), label(definitions[1], new, 100)
-    change = label_change(*labels, open_platform().home.training_sets)
+    change = describe_label_change(*labels, open_platform().home.training_sets)
     assert words in change
     assert bool(change) == bool(words)
 
@@ -63,5 +69,7 @@ def test_shared_rows_decide(definitions: tuple[str, str], old: Any, new: Any, wo
 def test_without_shared_rows_the_definition_decides() -> None:
     """A training set may be gone."""
     folder = open_platform().home.training_sets
-    assert "from a to b" in label_change(Label("a", "gone"), Label("b", "gone"), folder)
-    assert not label_change(Label("a", ""), Label("a", ""), folder)
+    assert "from a to b" in describe_label_change(
+        VersionLabel("a", "gone"), VersionLabel("b", "gone"), folder
+    )
+    assert not describe_label_change(VersionLabel("a", ""), VersionLabel("a", ""), folder)

@@ -18,7 +18,7 @@ from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.canvas import Gates, Spine
 from tondo.training.dataset import TrainingFrame, make_dataset
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.promotion import Hold, decide
 from tondo.training.spine import LABEL, build_spine
 from tondo.training.steps import RunContext
@@ -88,7 +88,9 @@ def test_three_classes_are_refused_where_two_are_learnt(tmp_path: Path, framewor
     pq.write_table(frame, tmp_path / "frame.parquet")
     model = replace(flights_model(), framework=framework)
     joined = TrainingFrame(flights_plan(), (tmp_path / "frame.parquet",), {})
-    context = RunContext(model, joined, "r", tmp_path, LocalTrainer(), ManualClock(0), silent)
+    context = RunContext(
+        model, joined, "r", tmp_path, LocalTrainer(), ManualClock(0), ignore_progress
+    )
     with pytest.raises(BadInput, match=r"'late' of lake.flights, which has the values 0, 1, 2\n"):
         steps.train(context, make_dataset(model, joined))
 

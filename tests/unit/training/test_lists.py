@@ -31,7 +31,7 @@ from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.package import Package, compile_rows, compile_table, input_names, matrix_columns
 from tondo.training.promotion import Hold
 from tondo.training.run import RunResult
-from tondo.training.trainers.given import ImportOptions, import_native_model
+from tondo.training.trainers.native_import import ImportOptions, import_native_model
 from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.torch import TorchTrainer
 from tondo.training.trainers.xgboost import LocalTrainer

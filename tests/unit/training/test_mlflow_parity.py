@@ -21,7 +21,7 @@ from tondo.training import steps
 from tondo.training.package.mlflow import MlflowSettings, pack_mlflow_model, unpack_model
 from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process, is_pickle
-from tondo.training.trainers.given import import_native_model
+from tondo.training.trainers.native_import import import_native_model
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
 

@@ -16,7 +16,8 @@ from sklearn.preprocessing import FunctionTransformer, OneHotEncoder
 
 from tests.support.training.import_cases import LATE, OWN, TREES, case_of, served
 from tests.support.training.model_checks import prepared
-from tondo.training.trainers.estimators.opaque import trust_probes
+from tondo.training.package.own_code.archive import read_metadata
+from tondo.training.trainers.estimators.opaque import reuse_fallback_reason, trust_probes
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore")]
@@ -84,3 +85,13 @@ def test_a_rebuild_converts_as_the_earlier_release_did(tmp_path: Path) -> None:
     _, dataset, options = prepared(case, tmp_path)
     with trust_probes(True):
         assert import_pickle_in_process(case.file, dataset, options).framework == "onnx"
+
+
+def test_a_rebuild_stores_the_original_fallback_reason(tmp_path: Path) -> None:
+    """The reason is part of the digest, so rewording it must not break rebuilds."""
+    case = case_of(with_function(canonical), tmp_path / "m.joblib", ["city"])
+    _, dataset, options = prepared(case, tmp_path)
+    with reuse_fallback_reason("an earlier wording"):
+        fitted = import_pickle_in_process(case.file, dataset, options)
+    (tmp_path / "model.zip").write_bytes(fitted.model)
+    assert read_metadata(tmp_path / "model.zip")["why"] == "an earlier wording"

@@ -27,7 +27,7 @@ from tondo.training.package.columns import category_sizes
 from tondo.training.package.parity import check_parity
 from tondo.training.package.runtimes import open_runtime
 from tondo.training.package.structure.tensors import Architecture
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.run import RunResult
 from tondo.training.spine import LABEL
 from tondo.training.trainers.port import TrainingJob
@@ -73,21 +73,23 @@ def test_a_network_is_served_as_it_was_trained(tmp_path: Path, frame: TrainingFr
 
 def test_the_same_job_gives_the_same_network(job: TrainingJob) -> None:
     """Nothing but the job decides about the bytes, and the best epoch is what is kept."""
-    first, second = (TorchTrainer().fit(job, silent) for _ in range(2))
+    first, second = (TorchTrainer().fit(job, ignore_progress) for _ in range(2))
     assert first.model == second.model
     assert first.best_round == int(np.argmax(first.curve["auc"]))
 
 
 def test_a_network_of_a_number_learns_its_scale(job: TrainingJob) -> None:
     """A regression is measured in the label's own unit."""
-    fitted = TorchTrainer().fit(replace(job, answer=Answer("value"), metric="rmse"), silent)
+    fitted = TorchTrainer().fit(
+        replace(job, answer=Answer("value"), metric="rmse"), ignore_progress
+    )
     assert min(fitted.curve["rmse"]) < 0.5
 
 
 def test_what_a_network_does_not_know_is_said(job: TrainingJob) -> None:
     """A parameter of another library, and a framework that there is not, are errors."""
     with pytest.raises(BadInput, match="max_depth"):
-        TorchTrainer().fit(replace(job, parameters={"max_depth": 3}), silent)
+        TorchTrainer().fit(replace(job, parameters={"max_depth": 3}), ignore_progress)
     with pytest.raises(DefinitionError, match="unknown framework 'jax'"):
         flights_model(framework="jax")
 
@@ -161,7 +163,7 @@ def test_a_network_that_diverges_says_why(job: TrainingJob, tmp_path: Path) -> N
     names = ("delay", "flights", "distance", "evening", "dest")
     wild = replace(job, train=train, columns=names, parameters={"learning_rate": 1e30})
     with pytest.raises(TrainingError, match="diverged in epoch 1") as caught:
-        TorchTrainer().fit(wild, silent)
+        TorchTrainer().fit(wild, ignore_progress)
     assert "Lower learning_rate. Some values of distance are" in caught.value.hint
 
 

@@ -33,9 +33,9 @@ from tondo.training.package.output_matching import OutputOptions, match_outputs
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.trainers.estimators.imported import load_in_process
 from tondo.training.trainers.estimators.pickled import import_pickle_in_process
-from tondo.training.trainers.given import import_native_model
 from tondo.training.trainers.importing import import_model_file
 from tondo.training.trainers.named_outputs import rebuild_mode, select_output_columns
+from tondo.training.trainers.native_import import import_native_model
 
 FRAUD = {"": col("status") == "fraud"}
 PRICE = {"": col("price")}

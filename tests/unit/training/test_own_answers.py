@@ -22,7 +22,7 @@ from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.own_code.independence import check_independence
-from tondo.training.package.own_code.main import NUMBER, Predictor
+from tondo.training.package.own_code.main import NUMBER, ModelInvoker
 from tondo.training.package.samples import recorded_scores
 
 Predict = Callable[[Any], Any]
@@ -30,10 +30,10 @@ X = np.random.default_rng(0).random(40)
 SIZES = Answer("classes", ("large", "medium", "small"))
 
 
-def predictor(predict: Predict, answer: Answer = PROBABILITY) -> Predictor:
+def predictor(predict: Predict, answer: Answer = PROBABILITY) -> ModelInvoker:
     """What asks a class with this method in its process."""
     about = {"columns": {"x": NUMBER}, "answer": answer.data()}
-    return Predictor(SimpleNamespace(predict=predict), about)
+    return ModelInvoker(SimpleNamespace(predict=predict), about)
 
 
 def overwritten(rows: Any) -> Any:

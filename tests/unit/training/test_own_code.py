@@ -23,11 +23,11 @@ from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput, DamagedData, DeadlinePassed
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, set_deadline
-from tondo.features.system.request_caller import CALLER
+from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
-from tondo.training.package.own_code.runtime import OwnCodeRuntime, _Call
+from tondo.training.package.own_code.runtime import OwnCodeRuntime, _PredictionCall
 from tondo.training.package.samples import to_serving_rows
 from tondo.training.run import RunResult
 
@@ -189,7 +189,7 @@ def test_a_process_that_leaks_is_replaced(runtime: OwnCodeRuntime) -> None:
     while runtime._worker.process is before:
         runtime.predict(row(0))
     assert runtime.predict(row(9))[0] == pytest.approx(0.45)
-    assert runtime.own_bytes() < 400_000_000
+    assert runtime.process_memory_bytes() < 400_000_000
 
 
 def test_a_deadline_ends_the_wait(runtime: OwnCodeRuntime) -> None:
@@ -204,7 +204,7 @@ def test_a_deadline_ends_the_wait(runtime: OwnCodeRuntime) -> None:
 
 
 def _predict_as(caller: int, runtime: OwnCodeRuntime, late: float) -> Any:
-    CALLER.set(caller)
+    CURRENT_CALLER.set(caller)
     return runtime.predict(row(late))
 
 
@@ -262,7 +262,7 @@ def test_queued_requests_are_answered_before_the_process_ends(
 
     monkeypatch.setattr(runtime._worker.process, "predict", held_predict)
     runtime._worker._batch_seconds = 1e6
-    first, second = (_Call(row(late), 0, NO_DEADLINE) for late in (0, 9))
+    first, second = (_PredictionCall(row(late), 0, NO_DEADLINE) for late in (0, 9))
     runtime._worker.put(first)
     assert is_busy.wait(60)
     runtime._worker.put(second)

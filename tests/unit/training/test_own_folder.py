@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tondo.training.trainers import own_folder
+from tondo.training.trainers import scratch_folder
 
 
 def test_what_killed_processes_left_is_removed(
@@ -17,7 +17,7 @@ def test_what_killed_processes_left_is_removed(
 ) -> None:
     """The folders of living processes stay, and so do new ones, which may not be locked yet."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    monkeypatch.setattr(own_folder, "_folder", [])
+    monkeypatch.setattr(scratch_folder, "_folder", [])
     for name in ("left", "used", "new"):
         folder = tmp_path / f"tondo-own-{name}"
         folder.mkdir()
@@ -27,9 +27,9 @@ def test_what_killed_processes_left_is_removed(
     used = os.open(tmp_path / "tondo-own-used", os.O_RDONLY)
     try:
         fcntl.flock(used, fcntl.LOCK_SH)
-        own = own_folder.scratch_folder()
+        own = scratch_folder.scratch_folder()
     finally:
         os.close(used)
     there = {path.name.removeprefix("tondo-own-") for path in tmp_path.iterdir()}
     assert there == {"used", "new", own.name.removeprefix("tondo-own-")}
-    assert own_folder.scratch_folder() == own
+    assert scratch_folder.scratch_folder() == own

@@ -19,7 +19,7 @@ from tests.support.training.learnable_flights import flights_frame, flights_plan
 from tondo.features import col, lit, query_time, ref
 from tondo.features.errors import BadInput, Conflict, DamagedData, DefinitionError, NotFound
 from tondo.features.language.expressions import Expr
-from tondo.features.language.zones import DATABASE_VERSION
+from tondo.features.language.zones import TZDATA_VERSION
 from tondo.training.package import (
     Package,
     PackageContent,
@@ -34,10 +34,10 @@ from tondo.training.package import (
 )
 from tondo.training.package.answer import Answer
 from tondo.training.package.columns import MatrixColumn
-from tondo.training.package.manifest import manifest_of
+from tondo.training.package.manifest import parse_manifest
 from tondo.training.package.parity import TOLERANCE
 from tondo.training.package.samples import (
-    PREDICTION,
+    PREDICTION_COLUMN,
     recorded_scores,
     to_serving_rows,
     write_samples,
@@ -93,7 +93,7 @@ def test_a_package_survives_being_loaded(package: Package) -> None:
     loaded = load_package(package.path, package.digest)
     assert loaded.plan.fingerprint == flights_plan().fingerprint
     assert [c.name for c in loaded.manifest.columns] == list(COLUMNS)
-    assert loaded.samples().column_names[-1] == PREDICTION
+    assert loaded.samples().column_names[-1] == PREDICTION_COLUMN
     assert loaded.baseline().features["leg__distance"].counts == (150,) * 10
     assert sum(loaded.baseline().scores[""].counts) == 500
 
@@ -139,7 +139,7 @@ def test_predictions_of_another_release_may_be_rounded_otherwise(
     """Both releases may differ from the library by the tolerance, so from each other by two."""
     copy = shutil.copytree(package.path, tmp_path / "copy")
     samples = package.samples()
-    outputs, recorded = samples.drop_columns([PREDICTION]), recorded_scores(samples)
+    outputs, recorded = samples.drop_columns([PREDICTION_COLUMN]), recorded_scores(samples)
     write_samples(copy, outputs, recorded + 1.9 * TOLERANCE)
     assert validate_in_child(copy, tree_digest(copy)).largest_difference > TOLERANCE
     write_samples(copy, outputs, recorded + 3 * TOLERANCE)
@@ -256,6 +256,6 @@ def test_a_manifest_records_the_time_zone_database(
     assert "tzdata" not in package.manifest.data()
     column = MatrixColumn("hour", col("at").in_zone("Asia/Tokyo").hour())
     data = replace(package.manifest, columns=(column,)).data()
-    assert data["tzdata"] == DATABASE_VERSION
-    assert manifest_of(data | {"tzdata": "1999a"}).data()["tzdata"] == "1999a"
+    assert data["tzdata"] == TZDATA_VERSION
+    assert parse_manifest(data | {"tzdata": "1999a"}).data()["tzdata"] == "1999a"
     assert "trained with time zone database 1999a" in caplog.text

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tondo.features.errors import BadInput
-from tondo.training.packed_files import pack
+from tondo.training.packed_files import pack_files
 
 FILES = Path("models/rule/files")
 
@@ -28,16 +28,16 @@ def test_a_relative_path_has_one_meaning_or_is_refused(tmp_path, monkeypatch, in
     contents = {in_project, here} - {None}
     if len(contents) != 1:
         with pytest.raises(BadInput, match="is ambiguous" if contents else "were not found at"):
-            pack(FILES, tmp_path / "shop")
+            pack_files(FILES, tmp_path / "shop")
         return
-    files, _ = pack(FILES, tmp_path / "shop")
+    files, _ = pack_files(FILES, tmp_path / "shop")
     assert {name: file.read_text() for name, file in files.items()} == {"k.txt": contents.pop()}
 
 
 def test_a_single_file_is_packed_under_its_name(tmp_path):
     """The class finds it in its folder."""
     write(tmp_path, "1")
-    assert list(pack(FILES / "k.txt", tmp_path)[0]) == ["k.txt"]
+    assert list(pack_files(FILES / "k.txt", tmp_path)[0]) == ["k.txt"]
 
 
 @pytest.mark.parametrize(("content", "has_changed"), [("1", False), ("2", True), (None, True)])
@@ -45,4 +45,4 @@ def test_files_are_compared_in_a_copy_of_the_project(tmp_path, content, has_chan
     """Each training on a platform elsewhere gets a new copy."""
     write(tmp_path / "first", "1")
     write(tmp_path / "second", content)
-    assert pack(FILES, tmp_path / "first")[1].have_changed(tmp_path / "second") == has_changed
+    assert pack_files(FILES, tmp_path / "first")[1].have_changed(tmp_path / "second") == has_changed

@@ -29,7 +29,7 @@ from tests.support.training.pipelines import dataset as dataset
 from tondo.training import fit_sklearn
 from tondo.training.dataset import Dataset
 from tondo.training.package import Package
-from tondo.training.package.own_code.values import frame_of_values
+from tondo.training.package.own_code.values import build_model_frame
 from tondo.training.trainers.estimators.pickled import import_pickle
 
 
@@ -145,7 +145,7 @@ def many() -> pa.Table:
 
 def check_equal(package: Package, estimator: Any, dataset: Dataset, rows: pa.Table) -> None:
     """Raises an error unless both answer the same."""
-    expected = estimator.predict_proba(frame_of_values(dataset.plan, dataset.inputs, rows))[:, 1]
+    expected = estimator.predict_proba(build_model_frame(dataset.plan, dataset.inputs, rows))[:, 1]
     scores = package.open_runtime().predict(package.prepare_table(rows))
     np.testing.assert_allclose(scores, expected, atol=1e-4)
 
@@ -185,7 +185,7 @@ def test_missing_numbers_are_filled_with_medians_only_where_needed(
     assert LATE in fitted.remark
     package = packaged(tmp_path, dataset, fitted)
     scores = package.open_runtime().predict(package.prepare_table(many))
-    rows = frame_of_values(dataset.plan, dataset.inputs, many)[NUMBERS].fillna(numbers.median())
+    rows = build_model_frame(dataset.plan, dataset.inputs, many)[NUMBERS].fillna(numbers.median())
     read = rows if columns is NUMBERS else np.pad(rows.to_numpy(), ((0, 0), (0, 1)))
     np.testing.assert_allclose(scores, estimator.predict_proba(read)[:, 1], atol=1e-4)
 

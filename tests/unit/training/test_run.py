@@ -21,7 +21,7 @@ from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset
 from tondo.training.errors import TrainingError
 from tondo.training.package import load_package
-from tondo.training.progress import Report
+from tondo.training.progress import ProgressReporter
 from tondo.training.promotion import Hold, Promote
 from tondo.training.provenance import CodeState, code_state
 from tondo.training.run import RunInputs, RunResult, run_model
@@ -167,7 +167,7 @@ def test_a_model_may_bring_its_own_steps(runner: Runner, model: CanvasModel) -> 
         return steps.prepare(context)
 
     class Recorder:
-        def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+        def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
             called.append(job.name)
             return LocalTrainer().fit(job, report)
 

@@ -31,7 +31,7 @@ from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.gallery import MemoryGallery
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
-from tondo.training.stepping import Caching, Stepper
+from tondo.training.stepping import CacheContext, Stepper
 from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer
 
@@ -65,7 +65,7 @@ class Runner:
         self.runs += 1
         # This file alone: it runs others by their path, so that all beside it would count too.
         project = Project(Path(__file__), (Path(__file__),))
-        caching = Caching(StepCache(self.steps, most), project, first)
+        caching = CacheContext(StepCache(self.steps, most), project, first)
         name = f"run-{self.runs}"
         return RunInputs(name, self.frames, self.folder / name, CodeState(""), caching=caching)
 
@@ -217,7 +217,9 @@ def with_files(context, dataset):
 
 def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monkeypatch):
     """Edited, added and removed files all count, although no code or parameter names them."""
-    monkeypatch.setattr("tondo.training.trainers.own_code._code_in", lambda own, project: [])
+    monkeypatch.setattr(
+        "tondo.training.trainers.own_code._collect_code_files", lambda own, project: []
+    )
     (folder := tmp_path / "files").mkdir()
     monkeypatch.setenv("MODEL_FILES", str(folder))
     model = replace(MODEL, train=with_files)

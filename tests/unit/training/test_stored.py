@@ -22,7 +22,7 @@ from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.system.storage import Storage, open_storage
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.package import tree_digest
-from tondo.training.stored import NearCopies, StoredFolders
+from tondo.training.stored import LocalCopyCache, StoredFolders
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def place(storage: Any) -> Storage:
 
 def node(place: Storage, near: Path, most_bytes: int = 1_000_000) -> StoredFolders:
     """The same folders, as a node sees them whose own disk has ``near``."""
-    return StoredFolders(place, NearCopies(near, most_bytes))
+    return StoredFolders(place, LocalCopyCache(near, most_bytes))
 
 
 def made(path: Path, content: str) -> Path:
@@ -114,7 +114,7 @@ def test_an_address_that_is_none_is_refused() -> None:
         open_storage("s4://bucket")
 
 
-def copy_of(near: NearCopies, text: str) -> Path:
+def copy_of(near: LocalCopyCache, text: str) -> Path:
     """The node's copy of a file with that text."""
     digest = hashlib.sha256(text.encode()).hexdigest()
     return near.path(digest, lambda place: place.write_text(text))
@@ -124,8 +124,8 @@ USER = """
 import sys
 from pathlib import Path
 from tests.unit.training.test_stored import copy_of
-from tondo.training.stored import NearCopies
-print(copy_of(NearCopies(Path(sys.argv[1]), 10), "by another"), flush=True)
+from tondo.training.stored import LocalCopyCache
+print(copy_of(LocalCopyCache(Path(sys.argv[1]), 10), "by another"), flush=True)
 sys.stdin.read()
 """
 
@@ -134,7 +134,7 @@ def test_copies_leave_when_nobody_uses_them(tmp_path: Path) -> None:
     """More than fit stay while processes have them; then those that were used first go."""
     command = [sys.executable, "-c", USER, str(tmp_path)]
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    near = NearCopies(tmp_path, 10)
+    near = LocalCopyCache(tmp_path, 10)
     with subprocess.Popen(command, cwd=ROOT, **pipes) as user:  # type: ignore[call-overload]
         theirs = Path(user.stdout.readline().strip())
         mine = copy_of(near, "my own")
@@ -151,13 +151,13 @@ def test_copies_leave_on_nfs_too(tmp_path: Path) -> None:
     earlier = LocalArtifacts(tmp_path).place("ab" * 32)
     earlier.parent.mkdir(parents=True)
     earlier.write_text("of a process that has ended")
-    assert copy_of(NearCopies(tmp_path, 10), "my own").exists()
+    assert copy_of(LocalCopyCache(tmp_path, 10), "my own").exists()
     assert not earlier.exists()
 
 
 def test_two_that_fetch_the_same_do_not_harm_each_other(tmp_path: Path) -> None:
     """Both get it, though both were writing at the same time."""
-    near, both = NearCopies(tmp_path, 10), threading.Barrier(2, timeout=5)
+    near, both = LocalCopyCache(tmp_path, 10), threading.Barrier(2, timeout=5)
 
     def fetch(place: Path) -> None:
         with suppress(threading.BrokenBarrierError):  # one fetched it again, alone

@@ -38,7 +38,7 @@ def test_a_training_retries_a_validation_that_times_out(tmp_path: Path, monkeypa
         runner.run(MODEL, "damaged")
     errors[:] = [Unfinished("too slow")] * 2
     champion = runner.run(MODEL, "patient").package
-    monkeypatch.setattr("tondo.training.comparison._their_features", unreachable)
+    monkeypatch.setattr("tondo.training.comparison._join_champion_features", unreachable)
     with pytest.raises(Unavailable, match="the champion could not be evaluated"):
         runner.run(MODEL, "challenger", champion)
     assert len(runner.ports.gallery.list()) == 1
@@ -56,19 +56,19 @@ def test_a_training_retries_a_validation_that_times_out(tmp_path: Path, monkeypa
 def test_the_kind_of_a_failure_survives_its_process(code: str, transient: bool) -> None:
     """Its words play no part."""
     with pytest.raises(DamagedData) as caught:
-        child.ask_child("builtins:exec", code)
+        child.run_in_subprocess("builtins:exec", code)
     assert is_transient(caught.value) == transient
 
 
 def test_a_timeout_is_not_remembered_as_a_bad_parameter(monkeypatch: Any) -> None:
     """The next check in the same process asks again."""
-    errors = [Unfinished("too slow")] * child.ATTEMPTS
+    errors = [Unfinished("too slow")] * child.MAX_ATTEMPTS
 
-    def ask_child(*arguments: str) -> None:
+    def run_in_subprocess(*arguments: str) -> None:
         if errors:
             raise errors.pop()
 
-    monkeypatch.setattr(parameters, "ask_child", ask_child)
+    monkeypatch.setattr(parameters, "run_in_subprocess", run_in_subprocess)
     model = flights_model(4_000, parameters={"max_depth": 7, "eta": 0.0123})
     with pytest.raises(Unfinished, match="could not be checked"):
         parameters.check_parameters(model)

@@ -15,7 +15,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, Conflict
 from tondo.features.testing import ManualClock
 from tondo.training.errors import TrainingError
-from tondo.training.progress import Progress, silent
+from tondo.training.progress import Progress, ignore_progress
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.on_ray import Ports, search
@@ -33,7 +33,7 @@ def job(tmp_path_factory: pytest.TempPathFactory) -> TrainingJob:
 
 def searched(job: TrainingJob, folder: Path, ranges: dict[str, str], **plan: Any) -> Trials:
     """A search in this process."""
-    ports = Ports(LocalTrainer(), ManualClock(), silent)
+    ports = Ports(LocalTrainer(), ManualClock(), ignore_progress)
     return search(SearchPlan(read_space(ranges)[0], job.metric, **plan), job, folder, ports)
 
 

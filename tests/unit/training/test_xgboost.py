@@ -19,7 +19,7 @@ from tondo.features.errors import DamagedData
 from tondo.training import dataset
 from tondo.training.dataset import Split, write_split
 from tondo.training.errors import TrainingError
-from tondo.training.progress import Progress, silent
+from tondo.training.progress import Progress, ignore_progress
 from tondo.training.trainers import loading
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.resumable import (
@@ -40,9 +40,9 @@ def job(tmp_path_factory: pytest.TempPathFactory) -> TrainingJob:
 
 def test_the_same_job_gives_the_same_bytes(job: TrainingJob) -> None:
     """Training twice gives one model, sampling of rows and columns included."""
-    first, second = (LocalTrainer().fit(job, silent).model for _ in range(2))
+    first, second = (LocalTrainer().fit(job, ignore_progress).model for _ in range(2))
     assert first == second
-    assert LocalTrainer().fit(replace(job, seed=4), silent).model != first
+    assert LocalTrainer().fit(replace(job, seed=4), ignore_progress).model != first
 
 
 def trained(job: TrainingJob, start: Checkpoint, *others: Any) -> Checkpoint:
@@ -91,7 +91,7 @@ def most_memory(job: TrainingJob) -> int:
         return int(status.partition("RssAnon:")[2].split()[0]) * 1_024
 
     loading.PART_VALUES = dataset.PART_VALUES = 1 << 19
-    LocalTrainer().fit(replace(job, train=job.validate), silent)
+    LocalTrainer().fit(replace(job, train=job.validate), ignore_progress)
     before, peak, is_over = used(), 0, threading.Event()
 
     def watch() -> None:
@@ -101,7 +101,7 @@ def most_memory(job: TrainingJob) -> int:
 
     watcher = threading.Thread(target=watch)
     watcher.start()
-    LocalTrainer().fit(job, silent)
+    LocalTrainer().fit(job, ignore_progress)
     is_over.set()
     watcher.join()
     return peak - before
@@ -152,7 +152,7 @@ def test_a_damaged_checkpoint_is_never_parsed(job: TrainingJob, tmp_path: Path) 
 def test_early_stopping_cuts_to_the_best_round(job: TrainingJob) -> None:
     """The model holds the trees up to its best validation round and no more."""
     greedy = replace(job, rounds=200, early_stopping=5, parameters={"max_depth": 8, "eta": 1.0})
-    fitted = LocalTrainer().fit(greedy, silent)
+    fitted = LocalTrainer().fit(greedy, ignore_progress)
     auc = fitted.curve["auc"]
     assert len(auc) < 200
     assert fitted.best_round == int(np.argmax(auc))
@@ -185,6 +185,6 @@ def test_wrong_parameters_are_explained(job: TrainingJob) -> None:
         ({"max_dept": 3}, 'does not use parameter "max_dept"'),
     ):
         with pytest.raises(TrainingError, match=what):
-            LocalTrainer().fit(replace(job, parameters=parameters), silent)
+            LocalTrainer().fit(replace(job, parameters=parameters), ignore_progress)
     with pytest.raises(TrainingError):
-        LocalTrainer().fit(replace(job, metric="beauty"), silent)
+        LocalTrainer().fit(replace(job, metric="beauty"), ignore_progress)

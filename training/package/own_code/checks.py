@@ -29,7 +29,7 @@ def reject_unusable_results() -> Iterator[None]:
         raise BadInput(message, hint) from None
 
 
-def check_not_classes(path: Path, answer: Answer, scores: Floats) -> None:
+def reject_class_label_output(path: Path, answer: Answer, scores: Floats) -> None:
     """Raises BadInput if an MLflow model returns class labels instead of probabilities."""
     is_mlflow = read_metadata(path)["class"] == "saved:Saved"
     if is_mlflow and answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():

@@ -15,7 +15,7 @@ from tondo.training.package.runtimes.port import Runtime
 _SEARCH_TIMEOUT_S = 10
 
 
-def failing_values(
+def describe_failing_values(
     runtime: Runtime, columns: Sequence[MatrixColumn], rows: Matrix, samples: Matrix
 ) -> list[str]:
     """Finds the first failing row by bisection and describes its offending values.
@@ -25,8 +25,10 @@ def failing_values(
     with suppress(ProcessEnded):
         while len(rows) > 1:
             midpoint = len(rows) // 2
-            rows = rows[:midpoint] if _fails(runtime, rows[:midpoint]) else rows[midpoint:]
-        if len(rows) and _fails(runtime, rows):
+            rows = (
+                rows[:midpoint] if _prediction_fails(runtime, rows[:midpoint]) else rows[midpoint:]
+            )
+        if len(rows) and _prediction_fails(runtime, rows):
             return [
                 f"a {'missing ' if rows[0, index] is None else ''}value in {columns[index].name}"
                 for index in failing_indexes(runtime, dict(enumerate(rows[0])), samples)
@@ -39,17 +41,17 @@ def failing_indexes(runtime: Runtime, values: dict[int, Any], samples: Matrix) -
 
     Raises ProcessEnded if the model process exits.
     """
-    if not len(samples) or _fails(runtime, samples[:1]):
+    if not len(samples) or _prediction_fails(runtime, samples[:1]):
         return
     deadline = time.monotonic() + _SEARCH_TIMEOUT_S
     for index, value in values.items():
         row = samples[:1].copy()
         row[0, index] = value
-        if time.monotonic() < deadline and _fails(runtime, row):
+        if time.monotonic() < deadline and _prediction_fails(runtime, row):
             yield index
 
 
-def _fails(runtime: Runtime, rows: Matrix) -> bool:
+def _prediction_fails(runtime: Runtime, rows: Matrix) -> bool:
     try:
         runtime.predict(rows)
     except CodeFailed:

@@ -17,7 +17,7 @@ from tondo.training.package.arrays import Floats, Ints, Matrix
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 from tondo.training.package.runtimes.port import Runtime
 
-_ROWS, _SINGLE_ROWS, _MAX_MISSING_COLUMNS = 24, 4, 16
+_PROBE_BATCH_ROWS, _SINGLE_ROW_PROBES, _MAX_MISSING_COLUMNS = 24, 4, 16
 _TOLERANCE = 1e-4
 """The tolerance for float32 rounding, which varies with the batch size."""
 _INDEPENDENCE_HINT = (
@@ -37,17 +37,17 @@ def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
             "the model returns different predictions when called again with the same rows",
             "Do not keep state between predict calls, and turn off randomness such as dropout.",
         )
-    for scenario, indexes, hint in _batches(rows):
-        _compare(scenario, runtime.predict(rows[indexes]), scores[indexes], hint)
+    for scenario, indexes, hint in _alternative_batches(rows):
+        _check_scores_unchanged(scenario, runtime.predict(rows[indexes]), scores[indexes], hint)
     # Missing values are often imputed from other rows, and the samples may have none. Code that
     # raises on missing values fails visibly, so it is not rejected here.
     with suppress(CodeFailed, ProcessEnded):
         incomplete_rows = _with_missing_values(rows)
-        batch_scores = runtime.predict(np.concatenate([incomplete_rows, rows[:_ROWS]]))
+        batch_scores = runtime.predict(np.concatenate([incomplete_rows, rows[:_PROBE_BATCH_ROWS]]))
         for index in range(len(incomplete_rows)):
             span = slice(index, index + 1)
             scenario = "when a row with a missing value is scored alone"
-            _compare(
+            _check_scores_unchanged(
                 scenario,
                 runtime.predict(incomplete_rows[span]),
                 batch_scores[span],
@@ -55,18 +55,22 @@ def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
             )
 
 
-def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
+def _alternative_batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
     """Yields alternative batches of the rows as (description, indexes, failure hint)."""
     shuffled_indexes = np.random.default_rng(0).permutation(len(rows))
     yield "when the rows are shuffled", shuffled_indexes, _ORDER_HINT
-    for index in shuffled_indexes[:_SINGLE_ROWS]:
+    for index in shuffled_indexes[:_SINGLE_ROW_PROBES]:
         yield "when the row is scored alone", np.array([index]), _INDEPENDENCE_HINT
     yield (
         "when the row is scored with different rows",
-        shuffled_indexes[-_ROWS:],
+        shuffled_indexes[-_PROBE_BATCH_ROWS:],
         _INDEPENDENCE_HINT,
     )
-    yield "when rows are repeated", np.tile(shuffled_indexes[:_SINGLE_ROWS], 2), _INDEPENDENCE_HINT
+    yield (
+        "when rows are repeated",
+        np.tile(shuffled_indexes[:_SINGLE_ROW_PROBES], 2),
+        _INDEPENDENCE_HINT,
+    )
 
 
 def _with_missing_values(rows: Matrix) -> Matrix:
@@ -77,7 +81,7 @@ def _with_missing_values(rows: Matrix) -> Matrix:
     return incomplete_rows
 
 
-def _compare(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:
+def _check_scores_unchanged(scenario: str, scores: Floats, expected: Floats, hint: str) -> None:
     mismatches = ~scores_match(scores, expected)
     if mismatches.any():
         raise BadInput(

@@ -35,7 +35,7 @@ DECLARED = "declared"
 """The column kind that preserves value types. Used only by a training check."""
 BAD_RESULT_PREFIX = "predict returned"
 """The prefix of errors about a result with the wrong type, shape or names."""
-_POSITIVE = ("1.0", "true", "yes")
+_POSITIVE_CLASS_NAMES = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
 MESSAGE_SIZES = struct.Struct("<QQ")
 
@@ -53,7 +53,9 @@ def frame_of(
         return pd.DataFrame(numbers, columns=names, copy=False)
     positions = iter(range(len(columns)))
     values = {
-        index: numbers[:, next(positions)] if kind == NUMBER else _column(other_columns[name], kind)
+        index: numbers[:, next(positions)]
+        if kind == NUMBER
+        else _build_column(other_columns[name], kind)
         for index, (name, kind) in enumerate(columns.items())
     }
     frame = pd.DataFrame(values, copy=False)
@@ -67,7 +69,7 @@ def _column_index(*names: str) -> Any:
     return pd.Index(names)
 
 
-def _column(values: Sequence[Any], kind: str) -> Any:
+def _build_column(values: Sequence[Any], kind: str) -> Any:
     array = np.empty(len(values), object)
     for index, value in enumerate(values):
         array[index] = np.nan if value is None else value
@@ -100,7 +102,7 @@ def _load_model(folder: Path, metadata: Mapping[str, Any]) -> Any:
     return model
 
 
-class Predictor:
+class ModelInvoker:
     """Calls a model and aligns its predictions with the input rows and the output names.
 
     The model's metadata provides the input ``columns``, the output kind and names (``answer``), and
@@ -114,7 +116,7 @@ class Predictor:
         self._outputs: list[str] = about.get("outputs", [])
         self.result_names: list[str] | None = None
         self._follows_index: bool | None = None
-        self._orders: dict[tuple[Any, ...], int | list[int]] = {}
+        self._column_order_cache: dict[tuple[Any, ...], int | list[int]] = {}
 
     def predict(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
         """Scores a batch of rows; see ``frame_of`` for the arguments."""
@@ -132,7 +134,7 @@ class Predictor:
         """Calls the model and returns its scores, plus their index if the rows were reordered."""
         result = self._model.predict(frame_of(self._columns, numbers.copy(), other_columns))
         try:
-            return self._read(_to_pandas(result), len(numbers))
+            return self._parse_result(_to_pandas(result), len(numbers))
         except (IndexError, KeyError, TypeError, ValueError) as error:
             if str(error).startswith(BAD_RESULT_PREFIX):
                 raise
@@ -141,7 +143,7 @@ class Predictor:
                 f"{BAD_RESULT_PREFIX} {problem}: {' '.join(str(error).split())}"
             ) from None
 
-    def _read(self, result: Any, row_count: int) -> tuple[Any, Any]:
+    def _parse_result(self, result: Any, row_count: int) -> tuple[Any, Any]:
         if self.result_names is None:
             self.result_names = _result_names(result)
         if self._outputs and not isinstance(result, pd.DataFrame):
@@ -151,9 +153,9 @@ class Predictor:
             return np.ascontiguousarray(result, np.float64), None
         if isinstance(result, pd.DataFrame):
             columns = tuple(result.columns)
-            if columns not in self._orders:
-                self._orders = {columns: self._select_columns(list(columns))}
-            result = result.iloc[:, self._orders[columns]]
+            if columns not in self._column_order_cache:
+                self._column_order_cache = {columns: self._select_columns(list(columns))}
+            result = result.iloc[:, self._column_order_cache[columns]]
         _reject_datetimes(result)
         scores = np.ascontiguousarray(result.to_numpy(np.float64, na_value=np.nan))
         index = result.index
@@ -218,7 +220,9 @@ def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> 
     all_indexes = list(range(len(columns)))
     if len(names) < 2:
         positive_indexes = [
-            i for i, column in enumerate(columns) if _normalize_name(column) in _POSITIVE
+            i
+            for i, column in enumerate(columns)
+            if _normalize_name(column) in _POSITIVE_CLASS_NAMES
         ]
         is_binary = kind == "probability" and len(columns) == 2 and len(positive_indexes) == 1
         return positive_indexes if is_binary else all_indexes
@@ -295,7 +299,7 @@ def _normalize_name(name: Any) -> str:
 def _serve(stream: Any, folder: Path) -> None:
     metadata = json.loads((folder / METADATA_FILE).read_bytes())
     try:
-        predictor = Predictor(_load_model(folder, metadata), metadata)
+        predictor = ModelInvoker(_load_model(folder, metadata), metadata)
     except BaseException:
         send(stream, {"error": traceback.format_exc()})
         return

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tondo.features.errors import BadInput
 
-_HINT = "Check the model's requirements, and that this machine can reach a package index."
+_INSTALL_HINT = "Check the model's requirements, and that this machine can reach a package index."
 
 
 def install_requirements(requirements: Sequence[str]) -> Path | None:
@@ -27,7 +27,7 @@ def install_requirements(requirements: Sequence[str]) -> Path | None:
     if all(map(_is_installed, requirements)):
         return None
     cache_key = "\n".join((*sorted(requirements), sys.version))
-    folder = _cache() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
+    folder = _cache_folder() / hashlib.sha256(cache_key.encode()).hexdigest()[:16]
     if not folder.exists():
         folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
@@ -49,14 +49,16 @@ def _is_installed(requirement: str) -> bool:
     return False
 
 
-def _cache() -> Path:
+def _cache_folder() -> Path:
     cache_home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
     return Path(cache_home, "tondo", "packages")
 
 
 def _install(requirements: Sequence[str], folder: Path) -> None:
     uv = shutil.which("uv", path=os.pathsep.join((str(Path(sys.executable).parent), os.defpath)))
-    install_command = [uv, "pip", "install", "--python", sys.executable] if uv else _PIP
+    install_command = (
+        [uv, "pip", "install", "--python", sys.executable] if uv else _PIP_INSTALL_COMMAND
+    )
     result = subprocess.run(
         [*install_command, "--quiet", "--target", str(folder), *requirements],
         capture_output=True,
@@ -65,7 +67,7 @@ def _install(requirements: Sequence[str], folder: Path) -> None:
     )
     if result.returncode:
         last_line = result.stderr.strip().rpartition("\n")[2]
-        raise BadInput(f"{', '.join(requirements)} cannot be installed: {last_line}", _HINT)
+        raise BadInput(f"{', '.join(requirements)} cannot be installed: {last_line}", _INSTALL_HINT)
 
 
-_PIP = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check"]
+_PIP_INSTALL_COMMAND = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check"]

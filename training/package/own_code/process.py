@@ -26,11 +26,11 @@ from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.packages import install_requirements
 from tondo.training.package.own_code.rounding import lossy_matrix_columns, rounding_warning
-from tondo.training.package.own_code.values import split_kinds
+from tondo.training.package.own_code.values import split_numeric_columns
 
-_POLL_S, _MEMORY_CHECK_S = 0.1, 0.5
+_POLL_INTERVAL_S, _MEMORY_CHECK_INTERVAL_S = 0.1, 0.5
 """The polling interval during a prediction, and the minimum interval between memory checks."""
-_SOCKET_TIMEOUT = struct.pack("@ll", 0, round(_POLL_S * 1e6))
+_SOCKET_TIMEOUT = struct.pack("@ll", 0, round(_POLL_INTERVAL_S * 1e6))
 _READ_SIZE = 65_536
 _INHERITED_VARIABLES = (
     "CUDA_VISIBLE_DEVICES",
@@ -42,7 +42,7 @@ _INHERITED_VARIABLES = (
     "TZ",
 )
 """The environment variables passed to the model. Others may contain platform secrets."""
-_ONE_THREAD = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
+_SINGLE_THREAD_ENV = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
 _log = logging.getLogger("tondo.serving")
 
 
@@ -71,11 +71,11 @@ class ModelProcess:
     def __init__(self, folder: Path, metadata: Mapping[str, Any]) -> None:
         """Starts the process. Raises CodeFailed or ProcessEnded if the model fails to load."""
         self._columns: Mapping[str, str] = metadata["columns"]
-        self._memory, self._seconds = metadata["memory"], metadata["time_limit"] / SECOND
+        self._memory_limit, self._time_limit_s = metadata["memory"], metadata["time_limit"] / SECOND
         self.result_names: list[str] = []
         # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
-        self._warns_of_rounding = metadata["class"] != "estimator:Estimator"
-        self._rounded: set[str] = set()
+        self._warn_on_rounding = metadata["class"] != "estimator:Estimator"
+        self._warned_columns: set[str] = set()
         packages_folder = install_requirements(metadata["requirements"])
         channel, child_end = socketpair()
         with child_end:
@@ -83,7 +83,7 @@ class ModelProcess:
                 [sys.executable, "-P", main.__file__, str(child_end.fileno()), str(folder)],
                 pass_fds=[child_end.fileno()],
                 stdin=subprocess.DEVNULL,
-                env=_environment(packages_folder),
+                env=_child_environment(packages_folder),
                 cwd=folder,
                 start_new_session=True,
             )
@@ -91,7 +91,7 @@ class ModelProcess:
         self._channel = channel
         for option in (SO_RCVTIMEO, SO_SNDTIMEO):  # Python's own timeout is another system call
             channel.setsockopt(SOL_SOCKET, option, _SOCKET_TIMEOUT)
-        self._wait_until = time.monotonic() + metadata["load_limit"] / SECOND
+        self._deadline = time.monotonic() + metadata["load_limit"] / SECOND
         try:
             self._receive()
         except BaseException:
@@ -100,11 +100,11 @@ class ModelProcess:
 
     def predict(self, matrix: Matrix) -> Floats:
         """Scores a batch of rows. Raises CodeFailed or ProcessEnded."""
-        numbers, other_columns = split_kinds(matrix, self._columns)
-        if self._warns_of_rounding:
+        numbers, other_columns = split_numeric_columns(matrix, self._columns)
+        if self._warn_on_rounding:
             self._warn_once(lossy_matrix_columns(matrix, numbers, self._columns))
         header = orjson.dumps({"rows": len(matrix), "others": other_columns})
-        self._wait_until = time.monotonic() + self._seconds
+        self._deadline = time.monotonic() + self._time_limit_s
         self._send(header, numbers.tobytes())
         reply, content = self._receive()
         return np.frombuffer(content).reshape(reply["shape"])
@@ -114,8 +114,8 @@ class ModelProcess:
         now = time.monotonic()
         if now < self._next_memory_check:
             return False
-        self._next_memory_check = now + _MEMORY_CHECK_S
-        return bool(self.resident_bytes() > self._memory)
+        self._next_memory_check = now + _MEMORY_CHECK_INTERVAL_S
+        return bool(self.resident_bytes() > self._memory_limit)
 
     def resident_bytes(self) -> int:
         """Returns the resident memory of the process and its children, or 0 after exit."""
@@ -129,8 +129,8 @@ class ModelProcess:
         self._channel.close()
 
     def _warn_once(self, rounded_columns: set[str]) -> None:
-        if names := rounded_columns - self._rounded:
-            self._rounded |= names
+        if names := rounded_columns - self._warned_columns:
+            self._warned_columns |= names
             _log.warning("%s", rounding_warning(sorted(names)))
 
     def _send(self, header: bytes, content: bytes) -> None:
@@ -144,10 +144,10 @@ class ModelProcess:
                 raise self._exit_error() from None
 
     def _receive(self) -> tuple[Any, bytes]:
-        data = self._read(bytearray(), main.MESSAGE_SIZES.size)
+        data = self._read_at_least(bytearray(), main.MESSAGE_SIZES.size)
         header_size, payload_size = main.MESSAGE_SIZES.unpack_from(data)
         start = main.MESSAGE_SIZES.size + header_size
-        self._read(data, start + payload_size)
+        self._read_at_least(data, start + payload_size)
         reply = orjson.loads(data[main.MESSAGE_SIZES.size : start])
         if reply.get("names"):
             self.result_names = reply["names"]
@@ -155,7 +155,7 @@ class ModelProcess:
             raise CodeFailed(reply["error"])
         return reply, bytes(data[start:])
 
-    def _read(self, data: bytearray, size: int) -> bytearray:
+    def _read_at_least(self, data: bytearray, size: int) -> bytearray:
         """Reads until ``data`` has at least ``size`` bytes, all from the same message."""
         while len(data) < size:
             try:
@@ -174,26 +174,27 @@ class ModelProcess:
         """Raises ProcessEnded if the process has exited or exceeds a limit."""
         if self._process.poll() is not None:
             raise self._exit_error()
-        if time.monotonic() > self._wait_until:
+        if time.monotonic() > self._deadline:
             raise ProcessInterrupted("the model process did not respond within its time limit")
         if self.exceeds_memory_limit():
             raise ProcessEnded(
-                f"the model process used more memory than its limit of {self._memory / 1e9:g} GB"
+                "the model process used more memory than its limit of "
+                f"{self._memory_limit / 1e9:g} GB"
             )
 
     def _exit_error(self) -> ProcessEnded:
         with suppress(subprocess.TimeoutExpired):
-            self._process.wait(_POLL_S)
+            self._process.wait(_POLL_INTERVAL_S)
         status = self._process.returncode
         cause = f"signal {-status}" if status and status < 0 else f"status {status}"
         kind = ProcessInterrupted if status == -signal.SIGKILL else ProcessEnded
         return kind(f"the model process exited ({cause})")
 
 
-def _environment(packages_folder: Path | None) -> dict[str, str]:
+def _child_environment(packages_folder: Path | None) -> dict[str, str]:
     variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
     return {
-        **_ONE_THREAD,
+        **_SINGLE_THREAD_ENV,
         **variables,
         **({"PYTHONPATH": str(packages_folder)} if packages_folder else {}),
     }

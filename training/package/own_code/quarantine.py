@@ -17,20 +17,20 @@ class Quarantine:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._ended_at = _NEVER
-        self._blamed_at: dict[int, float] = {}
+        self._last_exit_at = _NEVER
+        self._quarantined_at: dict[int, float] = {}
         self._seen_at: dict[int, float] = {}
 
     def has_recent_exit(self, now: float) -> bool:
         """Returns whether the model process exited within the quarantine period."""
-        return now - self._ended_at < _QUARANTINE_S
+        return now - self._last_exit_at < _QUARANTINE_S
 
     def record_exit(self, callers: set[int], now: float) -> None:
         """Records that the process exited while handling these callers' requests."""
         with self._lock:
             if len(callers) == 1 and self.has_recent_exit(now):
-                self._blamed_at |= dict.fromkeys(callers, now)
-            self._ended_at = now
+                self._quarantined_at |= dict.fromkeys(callers, now)
+            self._last_exit_at = now
 
     def should_isolate(self, caller: int, now: float) -> bool:
         """Returns whether a caller is quarantined while others are also using the model."""
@@ -42,4 +42,4 @@ class Quarantine:
             )
 
     def _is_quarantined(self, caller: int, now: float) -> bool:
-        return now - self._blamed_at.get(caller, _NEVER) < _QUARANTINE_S
+        return now - self._quarantined_at.get(caller, _NEVER) < _QUARANTINE_S

@@ -24,7 +24,7 @@ def lossy_sample_columns(columns: Sequence[MatrixColumn], rows: FamilyRows) -> l
     for column in columns:
         if rows.dtype(column) == "int":
             values = rows.values(column).drop_null().to_numpy()
-            if any(map(_is_rounded, values[np.abs(values) > _MAX_EXACT_INT])):
+            if any(map(_loses_precision, values[np.abs(values) > _MAX_EXACT_INT])):
                 names.append(column.name)
     return names
 
@@ -38,7 +38,7 @@ def lossy_matrix_columns(matrix: Matrix, numbers: Floats, kinds: Mapping[str, st
     return {
         name
         for (index, name), rows in zip(columns, is_large.T, strict=True)
-        if any(map(_is_rounded, matrix[rows, index]))
+        if any(map(_loses_precision, matrix[rows, index]))
     }
 
 
@@ -51,5 +51,5 @@ def rounding_warning(names: Collection[str]) -> str:
     return warning if names else ""
 
 
-def _is_rounded(value: object) -> bool:
+def _loses_precision(value: object) -> bool:
     return isinstance(value, int | np.integer) and int(value) != float(value)

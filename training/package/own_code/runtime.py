@@ -26,7 +26,7 @@ import psutil
 from tondo.features.durations import DAY, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
-from tondo.features.system.request_caller import CALLER
+from tondo.features.system.request_caller import CURRENT_CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code.main import METADATA_FILE
@@ -34,7 +34,7 @@ from tondo.training.package.own_code.process import CodeFailed, ModelProcess, Pr
 from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
 
-_MAX_BATCH_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
+_MAX_BATCH_ROWS, _TARGET_BATCH_TIME_US = 1_024, 50 * MILLISECOND
 """The maximum size and target duration of a batch that merges several requests."""
 _FAILURE_WINDOW_S = 600
 _FOLDER_PREFIX = "tondo-model-"
@@ -42,7 +42,7 @@ _log = logging.getLogger("tondo.serving")
 
 
 @dataclass(slots=True, eq=False)
-class _Call:
+class _PredictionCall:
     """A queued prediction request. ``seconds`` is the time that the model spent on its batch.
 
     A call without a ``caller`` is a health check, which is never batched with requests.
@@ -71,15 +71,15 @@ class OwnCodeRuntime(Runtime):
         self._failures = deque[tuple[float, str]](maxlen=1_000)
         self._new_worker = partial(_ModelWorker, path, answer, self._quarantine, self._failures)
         self._worker = self._new_worker()
-        self._isolated: _ModelWorker | None = None
+        self._isolated_worker: _ModelWorker | None = None
         self._lock = threading.Lock()
         weakref.finalize(self, self._worker.close)
         self._worker.loaded.result()
 
     def predict(self, matrix: Matrix) -> Floats:
-        call = _Call(matrix, CALLER.get(), current_deadline())
+        call = _PredictionCall(matrix, CURRENT_CALLER.get(), current_deadline())
         with self._lock:  # so that no call is queued on a closed worker
-            self._worker_for(CALLER.get()).put(call)
+            self._worker_for(CURRENT_CALLER.get()).put(call)
         remaining_us = call.deadline.left()
         try:
             return call.scores.result(None if remaining_us > DAY else remaining_us / SECOND)
@@ -88,7 +88,7 @@ class OwnCodeRuntime(Runtime):
             raise _deadline_error() from None
 
     def check(self, matrix: Matrix) -> float:
-        call = _Call(matrix, None, NO_DEADLINE)
+        call = _PredictionCall(matrix, None, NO_DEADLINE)
         self._worker.put(call)
         call.scores.result()
         return call.seconds
@@ -100,20 +100,20 @@ class OwnCodeRuntime(Runtime):
     def _worker_for(self, caller: int) -> _ModelWorker:
         now = time.monotonic()
         if self._quarantine.should_isolate(caller, now):
-            if self._isolated is None:
+            if self._isolated_worker is None:
                 _log.warning("isolating a caller whose requests repeatedly crash the model process")
-                self._isolated = self._new_worker(self._worker)
-                self._close_isolated = weakref.finalize(self, self._isolated.close)
-            return self._isolated
-        if self._isolated is not None and not self._quarantine.has_recent_exit(now):
+                self._isolated_worker = self._new_worker(self._worker)
+                self._close_isolated = weakref.finalize(self, self._isolated_worker.close)
+            return self._isolated_worker
+        if self._isolated_worker is not None and not self._quarantine.has_recent_exit(now):
             self._close_isolated()
-            self._isolated = None
+            self._isolated_worker = None
         return self._worker
 
-    def own_bytes(self) -> int:
+    def process_memory_bytes(self) -> int:
         return self._worker.process.resident_bytes()
 
-    def trouble(self) -> str:
+    def health_warning(self) -> str:
         """Summarizes recent failures of the model's code, or returns "" if there were none."""
         cutoff = time.monotonic() - _FAILURE_WINDOW_S
         recent_reasons = [reason for failed_at, reason in [*self._failures] if failed_at > cutoff]
@@ -126,8 +126,8 @@ class OwnCodeRuntime(Runtime):
 
     def close(self) -> None:
         self._worker.close()
-        if self._isolated is not None:
-            self._isolated.close()
+        if self._isolated_worker is not None:
+            self._isolated_worker.close()
 
 
 class _ModelWorker:
@@ -151,13 +151,13 @@ class _ModelWorker:
         self._quarantine = quarantine
         self._failures = failures
         self._fallback = fallback
-        self._calls: SimpleQueue[_Call | None] = SimpleQueue()
+        self._calls: SimpleQueue[_PredictionCall | None] = SimpleQueue()
         self._restart_reason = ""
         self._max_rows = 1.0
         self.loaded: Future[None] = Future()
-        threading.Thread(target=self._work, name="tondo:model", daemon=True).start()
+        threading.Thread(target=self._serve_calls, name="tondo:model", daemon=True).start()
 
-    def put(self, call: _Call) -> None:
+    def put(self, call: _PredictionCall) -> None:
         """Adds a prediction call to the worker's queue."""
         self._calls.put(call)
 
@@ -165,7 +165,7 @@ class _ModelWorker:
         """Stops the process after the queued calls finish."""
         self._calls.put(None)
 
-    def _work(self) -> None:
+    def _serve_calls(self) -> None:
         """Loads the model and serves calls until the worker is closed."""
         with temporary_model_folder() as path:
             self._folder = Path(path)
@@ -175,7 +175,9 @@ class _ModelWorker:
                 self._metadata = orjson.loads((self._folder / METADATA_FILE).read_bytes())
                 self._metadata |= {"answer": self._answer.data()}
                 (self._folder / METADATA_FILE).write_bytes(orjson.dumps(self._metadata))
-                self._batch_seconds = self._metadata.get("batch_time", _BATCH_TIME) / SECOND
+                self._batch_seconds = (
+                    self._metadata.get("batch_time", _TARGET_BATCH_TIME_US) / SECOND
+                )
                 self.process = ModelProcess(self._folder, self._metadata)
             except Exception as error:
                 self.loaded.set_exception(error)
@@ -184,7 +186,7 @@ class _ModelWorker:
             self.loaded.set_result(None)
             with suppress(_WorkerClosed):
                 while True:
-                    for batch in self._batches(self._next_calls()):
+                    for batch in self._group_into_batches(self._next_calls()):
                         self._run_batch(batch)
                     self._restart_if_needed()
             self.process.end()
@@ -195,9 +197,9 @@ class _ModelWorker:
             while (call := self._calls.get()) is not None:
                 self._fallback.put(call)
 
-    def _next_calls(self) -> Sequence[_Call]:
+    def _next_calls(self) -> Sequence[_PredictionCall]:
         """Waits for the next batch of calls. Raises _WorkerClosed on shutdown."""
-        calls, rows = list[_Call](), 0
+        calls, rows = list[_PredictionCall](), 0
         while not calls or (rows + 1 <= self._max_rows and not self._calls.empty()):
             call = self._calls.get()
             if call is None and calls:
@@ -210,18 +212,20 @@ class _ModelWorker:
                 rows += len(call.matrix)
         return calls
 
-    def _batches(self, calls: Sequence[_Call]) -> Iterable[Sequence[_Call]]:
+    def _group_into_batches(
+        self, calls: Sequence[_PredictionCall]
+    ) -> Iterable[Sequence[_PredictionCall]]:
         """Groups calls into batches, separating health checks from requests.
 
         After a recent crash, each caller also gets a separate batch.
         """
         separate_callers = self._quarantine.has_recent_exit(time.monotonic())
-        batches = defaultdict[int | None, list[_Call]](list)
+        batches = defaultdict[int | None, list[_PredictionCall]](list)
         for call in calls:
             batches[call.caller if separate_callers or call.caller is None else 0].append(call)
         return batches.values()
 
-    def _run_batch(self, calls: Sequence[_Call]) -> None:
+    def _run_batch(self, calls: Sequence[_PredictionCall]) -> None:
         if not (calls := _drop_expired(calls)):
             return
         matrices = [call.matrix for call in calls]
@@ -237,7 +241,7 @@ class _ModelWorker:
             call.seconds = seconds
             call.scores.set_result(call_scores)
 
-    def _handle_failure(self, calls: Sequence[_Call], error: Exception) -> None:
+    def _handle_failure(self, calls: Sequence[_PredictionCall], error: Exception) -> None:
         """Fails a single call, or retries a batch's calls individually."""
         now = time.monotonic()
         if isinstance(error, ProcessEnded):
@@ -285,7 +289,7 @@ class _ModelWorker:
             _log.exception("failed to restart the model process")
 
 
-def _drop_expired(calls: Sequence[_Call]) -> list[_Call]:
+def _drop_expired(calls: Sequence[_PredictionCall]) -> list[_PredictionCall]:
     """Fails calls whose deadline has passed, and returns the rest."""
     live_calls = []
     for call in calls:

@@ -15,24 +15,24 @@ import pyarrow as pa
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.language.types import infer
+from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import (
-    LISTS,
-    NUMERIC,
-    TEXT,
+    LIST_DTYPES,
+    NUMERIC_DTYPES,
+    STRING_DTYPE,
     MatrixColumn,
     PrepareRows,
     PrepareTable,
-    Values,
+    RowValues,
     category_codes,
     compile_row_converter,
     compute_column,
     output_types,
 )
 from tondo.training.package.own_code.main import NUMBER, frame_of
-from tondo.training.package.unknown import UNKNOWN
+from tondo.training.package.unknown import UNKNOWN_CATEGORY
 
 
 def unexpanded_columns(
@@ -45,22 +45,24 @@ def unexpanded_columns(
     result = [replace(column, length=None, tokenizer=None) for column in columns]
     if not is_declared:
         names = {column.name for column in columns}
-        string_outputs = (name for name, dtype in output_types(plan).items() if dtype == TEXT)
+        string_outputs = (
+            name for name, dtype in output_types(plan).items() if dtype == STRING_DTYPE
+        )
         result += [MatrixColumn(name, Col(name)) for name in string_outputs if name not in names]
     return tuple(result)
 
 
-def kinds_of(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> dict[str, str]:
+def column_kinds(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> dict[str, str]:
     """Returns each column's kind: number (including bool), text or list."""
     schema = output_types(plan)
-    return {column.name: _kind(column.expr, schema) for column in columns}
+    return {column.name: _expression_kind(column.expr, schema) for column in columns}
 
 
-def _kind(expr: Expr, schema: Mapping[str, DType]) -> str:
-    dtype = infer(expr, schema)
-    if dtype in NUMERIC:
+def _expression_kind(expr: Expr, schema: Mapping[str, DType]) -> str:
+    dtype = infer_dtype(expr, schema)
+    if dtype in NUMERIC_DTYPES:
         return NUMBER
-    return "list" if dtype in LISTS else "text"
+    return "list" if dtype in LIST_DTYPES else "text"
 
 
 def compile_value_rows(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
@@ -79,13 +81,15 @@ def compile_value_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> P
     return prepare
 
 
-def _to_object_matrix(rows: Sequence[Values]) -> Matrix:
+def _to_object_matrix(rows: Sequence[RowValues]) -> Matrix:
     count = sum(map(len, rows))
     matrix: Matrix = np.fromiter(chain.from_iterable(rows), object, count)
     return matrix.reshape(len(rows), -1) if count else matrix
 
 
-def split_kinds(matrix: Matrix, kinds: Mapping[str, str]) -> tuple[Floats, dict[str, list[Any]]]:
+def split_numeric_columns(
+    matrix: Matrix, kinds: Mapping[str, str]
+) -> tuple[Floats, dict[str, list[Any]]]:
     """Splits a matrix into a float64 matrix and a dictionary of its non-numeric columns."""
     numeric_indexes = [index for index, kind in enumerate(kinds.values()) if kind == NUMBER]
     other_columns = {
@@ -96,10 +100,10 @@ def split_kinds(matrix: Matrix, kinds: Mapping[str, str]) -> tuple[Floats, dict[
     return matrix[:, numeric_indexes].astype(np.float64), other_columns
 
 
-def frame_of_values(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
+def build_model_frame(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> Any:
     """Converts a table to the data frame that is passed to a model."""
-    kinds = kinds_of(plan, columns)
-    return frame_of(kinds, *split_kinds(compile_value_table(plan, columns)(table), kinds))
+    kinds = column_kinds(plan, columns)
+    return frame_of(kinds, *split_numeric_columns(compile_value_table(plan, columns)(table), kinds))
 
 
 def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matrix], Matrix]:
@@ -107,7 +111,7 @@ def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callabl
 
     Strings become category indexes. Lists, and strings without categories, become NaN.
     """
-    codes, kinds = category_codes(columns), kinds_of(plan, columns)
+    codes, kinds = category_codes(columns), column_kinds(plan, columns)
 
     def encode(matrix: Matrix) -> Matrix:
         encoded_matrix = np.full(matrix.shape, np.nan, np.float32)
@@ -117,7 +121,7 @@ def drift_encoder(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callabl
             elif name in codes:
                 vocab, strings = codes[name], matrix[:, index]
                 encoded_matrix[:, index] = [
-                    np.nan if t is None else vocab.get(t, UNKNOWN) for t in strings
+                    np.nan if t is None else vocab.get(t, UNKNOWN_CATEGORY) for t in strings
                 ]
         return encoded_matrix
 

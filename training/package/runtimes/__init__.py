@@ -13,8 +13,8 @@ from tondo.features.errors import DamagedData, Unfinished, is_transient
 from tondo.features.system.extras import install_hint
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.child import BUSY_HINT
-from tondo.training.package.reasons import reason
-from tondo.training.package.runtimes.port import OrderedRuntime, Runtime
+from tondo.training.package.reasons import summarize_error
+from tondo.training.package.runtimes.port import Runtime, SortedQuantilesRuntime
 
 FILES = {
     "lightgbm": "model.txt",
@@ -25,7 +25,10 @@ FILES = {
     "xgboost": "model.ubj",
 }
 """The file that each runtime reads."""
-_LIBRARIES = (("libtorch_global_deps.so", os.RTLD_GLOBAL), ("libtorch.so", os.RTLD_LOCAL))
+_TORCH_SHARED_LIBRARIES = (
+    ("libtorch_global_deps.so", os.RTLD_GLOBAL),
+    ("libtorch.so", os.RTLD_LOCAL),
+)
 """PyTorch's native libraries, in its load order and modes. They do not call Python."""
 _SWITCH_INTERVAL_S = 0.0005
 
@@ -38,25 +41,25 @@ def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runti
     times out.
     """
     try:
-        runtime = _open(kind, folder / FILES[kind], answer)
+        runtime = _create_runtime(kind, folder / FILES[kind], answer)
     except Exception as error:
-        message = f"{kind} could not load the model: {reason(error)}"
+        message = f"{kind} could not load the model: {summarize_error(error)}"
         if is_transient(error):
             raise Unfinished(message, BUSY_HINT) from error
         raise DamagedData(
             message, install_hint(error) or "Retrain or reimport the model."
         ) from error
     needs_sorting = answer.kind == "quantiles" and not answer.is_single
-    return OrderedRuntime(runtime, answer) if needs_sorting else runtime
+    return SortedQuantilesRuntime(runtime, answer) if needs_sorting else runtime
 
 
-def foresee_runtime(folder: Path) -> None:
+def preload_runtime(folder: Path) -> None:
     """Preloads PyTorch, which takes seconds to import, if the package needs it."""
     if (folder / FILES["torch"]).exists():
         _load_torch()
 
 
-def _open(kind: str, path: Path, answer: Answer) -> Runtime:
+def _create_runtime(kind: str, path: Path, answer: Answer) -> Runtime:
     if kind == "lightgbm":
         from tondo.training.package.runtimes.lightgbm import LightGBMRuntime
 
@@ -113,8 +116,8 @@ def _load_shared_libraries() -> None:
         return
     dlopen = ctypes.CDLL(None).dlopen
     dlopen.restype, dlopen.argtypes = ctypes.c_void_p, (ctypes.c_char_p, ctypes.c_int)
-    for name, mode in _LIBRARIES:
+    for name, mode in _TORCH_SHARED_LIBRARIES:
         dlopen(bytes(Path(package.origin).parent / "lib" / name), os.RTLD_NOW | mode)
 
 
-__all__ = ["FILES", "Runtime", "foresee_runtime", "open_runtime"]
+__all__ = ["FILES", "Runtime", "open_runtime", "preload_runtime"]

@@ -11,7 +11,7 @@ import numpy.typing as npt
 from safetensors.numpy import save
 
 from tondo.training.package.arrays import Bools, Floats32, Ints
-from tondo.training.package.runtimes.trees import CHOICES, TRANSFORMS
+from tondo.training.package.runtimes.trees import CATEGORY_TABLE_PREFIX, TRANSFORMS
 from tondo.training.package.structure.forest import LEAF
 
 
@@ -39,7 +39,7 @@ class Forest:
     choices: Mapping[int, Bools] = field(default_factory=dict)
 
 
-def flatten(forest: Forest, column_count: int) -> bytes:
+def serialize_forest(forest: Forest, column_count: int) -> bytes:
     """Serializes a forest with ``column_count`` inputs as ``trees.safetensors``.
 
     The parity check must compare its scores with the library's own before it is used.
@@ -78,7 +78,9 @@ def _build_category_tables(
         start = 2 * column_count + 1 + sum(array.shape[1] for array in arrays.values())
         indexes |= {node: start + int(k) for node, k in zip(nodes, inverse.ravel(), strict=True)}
         # The safetensors library would write the memory of a transposed array as it is.
-        arrays[f"{CHOICES}{column}"] = np.ascontiguousarray(unique_tables, dtype=np.uint8)
+        arrays[f"{CATEGORY_TABLE_PREFIX}{column}"] = np.ascontiguousarray(
+            unique_tables, dtype=np.uint8
+        )
     return arrays, indexes
 
 

@@ -35,12 +35,14 @@ class Int8Linear(torch.nn.Module):  # type: ignore[misc]
         """Applies the layer to a tensor of shape (…, inputs), preserving its dtype."""
         flat_rows = rows.reshape(-1, rows.shape[-1]).float()
         scales = _row_scales(flat_rows)
-        outputs = self._sums((flat_rows / scales).round_()) * scales * self.scale.float()
+        outputs = (
+            self._quantized_matmul((flat_rows / scales).round_()) * scales * self.scale.float()
+        )
         return (
             (outputs + self.bias.float()).reshape(*rows.shape[:-1], len(self.weight)).to(rows.dtype)
         )
 
-    def _sums(self, quantized_inputs: torch.Tensor) -> torch.Tensor:
+    def _quantized_matmul(self, quantized_inputs: torch.Tensor) -> torch.Tensor:
         """Multiplies quantized inputs by the weights, and rounds the result to bfloat16."""
         if (
             len(quantized_inputs) <= _MAX_KERNEL_ROWS

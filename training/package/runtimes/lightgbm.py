@@ -9,7 +9,7 @@ import lightgbm
 import numpy as np
 
 from tondo.training.package.arrays import Floats, Matrix
-from tondo.training.package.runtimes.lightgbm_trees import TRANSFORM_OF
+from tondo.training.package.runtimes.lightgbm_trees import TRANSFORM_BY_OBJECTIVE
 from tondo.training.package.runtimes.port import Runtime
 
 
@@ -38,7 +38,7 @@ def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> F
 def transform_of(path: Path) -> str:
     """Returns the name of the transform that converts the trees' sum to a score."""
     objective = path.read_text().partition("\nobjective=")[2].split(maxsplit=1)[0]
-    return TRANSFORM_OF.get(objective, "none")
+    return TRANSFORM_BY_OBJECTIVE.get(objective, "none")
 
 
 def gains_of(path: Path, inputs: int) -> Floats:

@@ -12,7 +12,7 @@ from tondo.training.package.arrays import Bools, Floats, Floats32, Ints
 from tondo.training.package.runtimes.flattening import Forest
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
-TRANSFORM_OF = {
+TRANSFORM_BY_OBJECTIVE = {
     "binary": "logistic",
     "cross_entropy": "logistic",
     "multiclass": "softmax",
@@ -27,9 +27,9 @@ TRANSFORM_OF = {
     ),
 }
 """The transform that converts the trees' sum to a score, by objective."""
-_BY_CATEGORY, _MISSING_LEFT = 1, 2
+_CATEGORICAL_FLAG, _DEFAULT_LEFT_FLAG = 1, 2
 _ZERO_IS_MISSING, _NAN_IS_MISSING = 1, 2
-_ZERO = np.float32(1e-35)
+_ZERO_THRESHOLD = np.float32(1e-35)
 """LightGBM's zero threshold: values up to this magnitude are treated as 0."""
 _WORD_BITS = 32
 """The word size of a category bitset."""
@@ -50,7 +50,7 @@ class _Tree:
     """The categories that go left, for each categorical split."""
 
 
-def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest:
+def parse_forest(content: bytes, categories: Sequence[int] | None = None) -> Forest:
     """Parses a model file. ``categories`` holds each column's category count, 0 for numbers.
 
     Without ``categories``, only the structure is read. Raises DamagedData if the file is corrupt
@@ -60,7 +60,7 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
     objective, *options = header["objective"].split()
     trees_per_iteration = int(header["num_tree_per_iteration"])
     for_serving = categories is not None
-    if for_serving and (objective not in TRANSFORM_OF or "average_output" in header):
+    if for_serving and (objective not in TRANSFORM_BY_OBJECTIVE or "average_output" in header):
         raise DamagedData(f"the scores of {objective} are not a plain sum of trees")
     sigmoid_options = [option for option in options if option.startswith("sigmoid:")]
     if for_serving and sigmoid_options not in ([], ["sigmoid:1"]):
@@ -83,14 +83,14 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
         score=np.concatenate([tree.score for tree in trees]),
         roots=starts.reshape(-1, trees_per_iteration).T.ravel(),
         base=np.zeros(trees_per_iteration, dtype=np.float32),
-        transform=TRANSFORM_OF.get(objective, "none"),
+        transform=TRANSFORM_BY_OBJECTIVE.get(objective, "none"),
         choices={} if categories is None else _categorical_splits(trees, starts, categories),
     )
 
 
 def check_lightgbm(content: bytes, columns: int) -> None:
     """Raises DamagedData unless a model consists of valid trees over ``columns`` inputs."""
-    forest = forest_of(content)
+    forest = parse_forest(content)
     if count_reachable(forest.left, forest.right, forest.roots) != len(forest.left):
         raise DamagedData("its trees have unreachable nodes")
     check_splits(forest.left, forest.column, columns)
@@ -122,11 +122,11 @@ def _parse_tree(section: Section, for_serving: bool) -> _Tree:
     )
     threshold = np.array(section["threshold"].split(), dtype=np.float64)
     missing_type = decision_type >> 2
-    is_categorical = (decision_type & _BY_CATEGORY) > 0
+    is_categorical = (decision_type & _CATEGORICAL_FLAG) > 0
     if for_serving and ((missing_type == _ZERO_IS_MISSING) & ~is_categorical).any():
         raise DamagedData("it takes zero for a missing value")
     missing_goes_left = np.where(
-        missing_type == _NAN_IS_MISSING, (decision_type & _MISSING_LEFT) > 0, threshold >= 0
+        missing_type == _NAN_IS_MISSING, (decision_type & _DEFAULT_LEFT_FLAG) > 0, threshold >= 0
     )
     no_children, zeros = np.full(leaf_count, LEAF), np.zeros(leaf_count, dtype=np.float32)
     return _Tree(
@@ -156,7 +156,7 @@ def _to_strict_thresholds(threshold: Floats) -> Floats32:
     """Converts ``x <= threshold`` splits to equivalent float32 ``x < split`` values."""
     with np.errstate(over="ignore"):  # a split of missing values from all others is at 1e300
         split = threshold.astype(np.float32)
-        is_above = (split > threshold) | (split == -_ZERO)
+        is_above = (split > threshold) | (split == -_ZERO_THRESHOLD)
         return np.where(is_above, split, np.nextafter(split, np.float32(np.inf)))
 
 

@@ -15,7 +15,7 @@ from tondo.training.package.runtimes.network import Network
 
 MAX_Z_SCORE = 10.0
 """Inputs are clipped to this many standard deviations from the mean."""
-_MAX_PRECOMPUTED = 100_000_000
+_MAX_PRECOMPUTED_VALUES = 100_000_000
 """The maximum number of input values to precompute; each takes 8 bytes."""
 _INIT_STD = 0.01
 _INITIAL_SCALE = 5.0
@@ -41,7 +41,7 @@ class Mlp(Network):
         super().__init__(is_probability, outputs)
         self.register_buffer("center", torch.zeros(columns))
         self.register_buffer("spread", torch.ones(columns))
-        self._embedded = [column for column, _, _ in embeddings]
+        self._embedded_columns = [column for column, _, _ in embeddings]
         self.embeddings = torch.nn.ModuleList(
             torch.nn.Embedding(size + 1, width) for _, size, width in embeddings
         )
@@ -60,17 +60,21 @@ class Mlp(Network):
 
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the last layer's output: logits or standardized predictions."""
-        return self._output(self.inputs(rows))
+        return self._apply_layers(self.inputs(rows))
 
-    def ahead(self, rows: torch.Tensor) -> torch.Tensor:
+    def precompute_inputs(self, rows: torch.Tensor) -> torch.Tensor:
         """Precomputes the first layer's inputs, unless they use embeddings or are too large."""
-        return rows if self._embedded or rows.numel() > _MAX_PRECOMPUTED else self.inputs(rows)
+        return (
+            rows
+            if self._embedded_columns or rows.numel() > _MAX_PRECOMPUTED_VALUES
+            else self.inputs(rows)
+        )
 
-    def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:
+    def raw_from_precomputed(self, ahead: torch.Tensor) -> torch.Tensor:
         """Returns the raw output for inputs precomputed by ``ahead``."""
-        return self.raw(ahead) if ahead.shape[1] == len(self.center) else self._output(ahead)
+        return self.raw(ahead) if ahead.shape[1] == len(self.center) else self._apply_layers(ahead)
 
-    def _output(self, inputs: torch.Tensor) -> torch.Tensor:
+    def _apply_layers(self, inputs: torch.Tensor) -> torch.Tensor:
         outputs = self.layers(inputs)
         return outputs.squeeze(1) if outputs.shape[1] == 1 else outputs
 
@@ -80,12 +84,12 @@ class Mlp(Network):
         z_scores = ((rows - self.center) / self.spread).clamp(-MAX_Z_SCORE, MAX_Z_SCORE)
         imputed_values = torch.where(is_missing, torch.zeros_like(z_scores), z_scores)
         vectors = [
-            self._vectors(rows[:, column], table)
-            for column, table in zip(self._embedded, self.embeddings, strict=True)
+            self._embed(rows[:, column], table)
+            for column, table in zip(self._embedded_columns, self.embeddings, strict=True)
         ]
         return torch.cat([imputed_values, is_missing.to(rows.dtype), *vectors], 1)
 
-    def _vectors(self, codes: torch.Tensor, table: torch.nn.Embedding) -> torch.Tensor:
+    def _embed(self, codes: torch.Tensor, table: torch.nn.Embedding) -> torch.Tensor:
         unknown_code = table.num_embeddings - 1
         is_known = (codes >= 0) & (codes < unknown_code)
         if self.training:

@@ -34,7 +34,7 @@ class Int8Network(torch.nn.Module):  # type: ignore[misc]
         return self.network(rows)
 
 
-_BUILT_IN = {
+_BUILT_IN_MODULES = {
     "int8": Int8Network,
     "mlp": Mlp,
     "text": TextNetwork,
@@ -48,10 +48,10 @@ def module_class(name: str) -> type[torch.nn.Module]:
     plugins = {
         entry_point.name: entry_point for entry_point in entry_points(group=ENTRY_POINT_GROUP)
     }
-    if name in _BUILT_IN:
-        return _BUILT_IN[name]
+    if name in _BUILT_IN_MODULES:
+        return _BUILT_IN_MODULES[name]
     if name in plugins:
         module: type[torch.nn.Module] = plugins[name].load()
         return module
-    hint = did_you_mean(name, [*_BUILT_IN, *plugins], "modules")
+    hint = did_you_mean(name, [*_BUILT_IN_MODULES, *plugins], "modules")
     raise DamagedData(f"PyTorch module class {name!r} is not installed", hint)

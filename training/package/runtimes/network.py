@@ -30,10 +30,10 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         """Returns the last layer's output: logits or standardized predictions."""
         raise NotImplementedError
 
-    def ahead(self, rows: torch.Tensor) -> torch.Tensor:
+    def precompute_inputs(self, rows: torch.Tensor) -> torch.Tensor:
         """Precomputes the non-trainable part of the forward pass, as input for ``raw_of``."""
         return rows
 
-    def raw_of(self, ahead: torch.Tensor) -> torch.Tensor:
+    def raw_from_precomputed(self, ahead: torch.Tensor) -> torch.Tensor:
         """Returns the raw output for inputs precomputed by ``ahead``."""
         return self.raw(ahead)

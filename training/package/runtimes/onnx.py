@@ -11,7 +11,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
 
-_FATAL_ONLY = 4
+_LOG_LEVEL_FATAL = 4
 
 
 class OnnxRuntime(Runtime):
@@ -22,17 +22,17 @@ class OnnxRuntime(Runtime):
         options.intra_op_num_threads = 1
         options.inter_op_num_threads = 1
         options.execution_mode = onnxruntime.ExecutionMode.ORT_SEQUENTIAL
-        options.log_severity_level = _FATAL_ONLY
+        options.log_severity_level = _LOG_LEVEL_FATAL
         self._session = onnxruntime.InferenceSession(
             path.read_bytes(), options, providers=["CPUExecutionProvider"]
         )
-        self._input = self._session.get_inputs()[0].name
+        self._input_name = self._session.get_inputs()[0].name
         # A classifier returns labels and probabilities, a regressor only values.
         self._outputs = [self._session.get_outputs()[-1].name]
         self._is_single = answer.is_single
 
     def predict(self, matrix: Matrix) -> Floats:
-        scores = self._session.run(self._outputs, {self._input: matrix})[0]
+        scores = self._session.run(self._outputs, {self._input_name: matrix})[0]
         if self._is_single and scores.ndim > 1:
             scores = scores[:, -1]  # the second of two classes is the positive class
         return np.asarray(scores, dtype=np.float64)

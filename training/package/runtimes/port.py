@@ -25,11 +25,11 @@ class Runtime(Protocol):
         self.predict(matrix)
         return perf_counter() - start_time
 
-    def own_bytes(self) -> int:
+    def process_memory_bytes(self) -> int:
         """Returns the memory used by the model's dedicated process, or 0 if it has none."""
         return 0
 
-    def trouble(self) -> str:
+    def health_warning(self) -> str:
         """Describes a non-fatal problem with the model, or returns "" if it is healthy."""
         return ""
 
@@ -38,7 +38,7 @@ class Runtime(Protocol):
         self.__dict__.clear()
 
 
-class OrderedRuntime(Runtime):
+class SortedQuantilesRuntime(Runtime):
     """Wraps a runtime and sorts its predicted quantiles so that they do not cross."""
 
     def __init__(self, runtime: Runtime, answer: Answer) -> None:
@@ -52,8 +52,8 @@ class OrderedRuntime(Runtime):
     def check(self, matrix: Matrix) -> float:
         return self.unordered.check(matrix)
 
-    def own_bytes(self) -> int:
-        return self.unordered.own_bytes()
+    def process_memory_bytes(self) -> int:
+        return self.unordered.process_memory_bytes()
 
-    def trouble(self) -> str:
-        return self.unordered.trouble()
+    def health_warning(self) -> str:
+        return self.unordered.health_warning()

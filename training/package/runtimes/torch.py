@@ -54,7 +54,7 @@ def load_module(path: Path) -> torch.nn.Module:
         with torch.device("meta"):
             module = module_type(**architecture.arguments)
         tensors = load_file(path)
-        _check_names(set(tensors), set(module.state_dict()), architecture.module)
+        _check_tensor_names(set(tensors), set(module.state_dict()), architecture.module)
         module.load_state_dict(tensors, assign=True)
     except (TypeError, ValueError, RuntimeError) as error:
         reason = " ".join(str(error).split())
@@ -62,7 +62,7 @@ def load_module(path: Path) -> torch.nn.Module:
     return module.eval().requires_grad_(False)
 
 
-def _check_names(tensor_names: set[str], expected_names: set[str], module: str) -> None:
+def _check_tensor_names(tensor_names: set[str], expected_names: set[str], module: str) -> None:
     if tensor_names != expected_names:
         raise DamagedData(
             f"the saved tensors do not match the module: found {join_names(sorted(tensor_names))}, "

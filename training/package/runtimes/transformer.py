@@ -49,7 +49,7 @@ class TextNetwork(Network):
     def raw(self, rows: torch.Tensor) -> torch.Tensor:
         """Returns the last layer's output for token IDs, or for vectors from ``read``."""
         order = torch.argsort(_token_mask(rows).sum(1), stable=True)
-        batch_outputs = [self._raw(batch) for batch in rows[order].split(_BATCH_SIZE)]
+        batch_outputs = [self._forward_batch(batch) for batch in rows[order].split(_BATCH_SIZE)]
         return torch.cat(batch_outputs)[torch.argsort(order)]
 
     def read(self, tokens: torch.Tensor) -> torch.Tensor:
@@ -69,7 +69,7 @@ class TextNetwork(Network):
             vectors = layer(vectors, src_key_padding_mask=~mask)
         return torch.where(mask[..., None], vectors, torch.nan)
 
-    def _raw(self, rows: torch.Tensor) -> torch.Tensor:
+    def _forward_batch(self, rows: torch.Tensor) -> torch.Tensor:
         vectors = _trim_padding(rows if rows.dim() > 2 else self.read(rows))
         mask = _token_mask(vectors)
         vectors = torch.where(mask[..., None], vectors, 0.0)

@@ -20,7 +20,7 @@ from tondo.training.package.runtimes.port import Runtime
 
 TRANSFORMS = ("none", "logistic", "softmax", "exp")
 """The transforms from the trees' sum to a score. Files store an index into this tuple."""
-CHOICES = "choices_"
+CATEGORY_TABLE_PREFIX = "choices_"
 """The name prefix of categorical lookup tables, followed by the column index."""
 _INF, _ONE = np.float32(np.inf), np.float32(1)
 _BATCH_SIZE = 1 << 16
@@ -78,7 +78,7 @@ class TreesRuntime(Runtime):
 
     def predict(self, matrix: Floats32) -> Floats:
         if len(matrix) == 1:
-            return self._scores(expand_inputs(matrix, self._choices)[0], self._roots)[None]
+            return self._sum_leaf_scores(expand_inputs(matrix, self._choices)[0], self._roots)[None]
         rows = max(_BATCH_SIZE // len(self._roots), 1)
         batch_scores = [
             self._predict_batch(matrix[start : start + rows])
@@ -90,9 +90,13 @@ class TreesRuntime(Runtime):
         values = expand_inputs(matrix, self._choices)
         rows, width = values.shape
         start = np.broadcast_to(self._roots, (rows, len(self._roots)))
-        return self._scores(values.ravel(), start, np.arange(0, rows * width, width)[:, None])
+        return self._sum_leaf_scores(
+            values.ravel(), start, np.arange(0, rows * width, width)[:, None]
+        )
 
-    def _scores(self, values: Floats32, nodes: Ints, row_offsets: Ints | None = None) -> Floats:
+    def _sum_leaf_scores(
+        self, values: Floats32, nodes: Ints, row_offsets: Ints | None = None
+    ) -> Floats:
         """Traverses the trees from ``nodes`` to the leaves and sums the leaf scores.
 
         For a batch, ``row_offsets`` contains each row's start offset in ``values``.
@@ -117,8 +121,8 @@ class TreesRuntime(Runtime):
 
 def _category_tables(arrays: dict[str, Any]) -> list[tuple[int, npt.NDArray[np.uint8]]]:
     """Returns each categorical column's index and its lookup table of split directions."""
-    names = (name for name in arrays if name.startswith(CHOICES))
-    return sorted((int(name.removeprefix(CHOICES)), arrays[name]) for name in names)
+    names = (name for name in arrays if name.startswith(CATEGORY_TABLE_PREFIX))
+    return sorted((int(name.removeprefix(CATEGORY_TABLE_PREFIX)), arrays[name]) for name in names)
 
 
 def expand_inputs(

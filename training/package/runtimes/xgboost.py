@@ -14,7 +14,7 @@ from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
 from tondo.training.package.structure.ubjson import read_ubjson
-from tondo.training.package.xgboost_files import select_classes, trees_of
+from tondo.training.package.xgboost_files import select_classes, tree_section
 
 
 class XGBoostRuntime(Runtime):
@@ -55,9 +55,13 @@ def convert_booster(
         booster.set_attr(best_iteration=None)
     learner = read_ubjson(bytes(booster.save_raw("ubj")))["learner"]
     is_reordered = list(classes) not in ([], [1], [*range(max(len(classes), 2))])
-    if is_reordered or len(trees_of(learner).get("cats", {}).get("enc", ())):
+    if is_reordered or len(tree_section(learner).get("cats", {}).get("enc", ())):
         data = json.loads(booster.save_raw("json"))  # may contain NaN, which orjson rejects
-        trees_of(data["learner"])["cats"] = {"enc": [], "feature_segments": [], "sorted_idx": []}
+        tree_section(data["learner"])["cats"] = {
+            "enc": [],
+            "feature_segments": [],
+            "sorted_idx": [],
+        }
         if is_reordered:
             select_classes(data["learner"], classes)
         booster = xgboost.Booster(model_file=bytearray(json.dumps(data).encode()))

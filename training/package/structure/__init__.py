@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.training.package.reasons import reason
+from tondo.training.package.reasons import summarize_error
 from tondo.training.package.structure.booster import check_booster
 from tondo.training.package.structure.ubjson import read_ubjson
 
@@ -43,7 +43,7 @@ def check_structure(kind: str, path: Path, column_count: int) -> None:
         else:
             check_booster(read_booster(path), column_count)
     except (KeyError, TypeError, ValueError, IndexError, OverflowError) as error:
-        problem = f"{error} is missing" if isinstance(error, KeyError) else reason(error)
+        problem = f"{error} is missing" if isinstance(error, KeyError) else summarize_error(error)
         raise DamagedData(f"{path.name} is not a complete {kind} model: {problem}") from error
 
 

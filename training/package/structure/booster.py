@@ -16,7 +16,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
-_SCORES = re.compile(r"\[?[-+.0-9eE]{1,40}(,[-+.0-9eE]{1,40})*\]?")
+_BASE_SCORE_PATTERN = re.compile(r"\[?[-+.0-9eE]{1,40}(,[-+.0-9eE]{1,40})*\]?")
 _NODE_FIELDS = (
     *("left_children", "right_children", "parents", "split_indices", "split_conditions"),
     *("default_left", "base_weights", "loss_changes", "sum_hessian", "split_type"),
@@ -44,7 +44,7 @@ def check_booster(model: Mapping[str, Any], column_count: int) -> None:
 def _validate_learner(learner: Mapping[str, Any], column_count: int) -> int:
     """Validates the learner parameters and returns the number of scores per row."""
     _check_equal("num_feature", int(learner["num_feature"]), column_count)
-    if not _SCORES.fullmatch(learner["base_score"]):
+    if not _BASE_SCORE_PATTERN.fullmatch(learner["base_score"]):
         raise DamagedData("the model's base_score is not a number")
     output_count = max(int(learner["num_class"]), int(learner.get("num_target", 1)), 1)
     if learner["base_score"].count(",") + 1 not in (1, output_count):

@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
-from tondo.training.package.reasons import reason
+from tondo.training.package.reasons import summarize_error
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 _STANDARD_OPS = """
@@ -51,7 +51,7 @@ def check_onnx(content: bytes, columns: int) -> None:
     if model.functions or model.training_info or not model.graph.node:
         raise DamagedData("the model must contain operators and no functions or training graph")
     _check_input(model.graph, columns)
-    for tensor in _tensors(model.graph):
+    for tensor in _iter_tensors(model.graph):
         _check_tensor(tensor)
     widths = _infer_widths(model, columns)
     for node in model.graph.node:
@@ -68,7 +68,7 @@ def _infer_widths(model: Any, columns: int) -> dict[str, int]:
     try:
         inferred_model = onnx.shape_inference.infer_shapes(model_copy, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
-        raise DamagedData(f"shape inference failed: {reason(error)}") from error
+        raise DamagedData(f"shape inference failed: {summarize_error(error)}") from error
     values = (*inferred_model.graph.input, *inferred_model.graph.value_info)
     shapes = ((info.name, info.type.tensor_type.shape.dim) for info in values)
     return {
@@ -91,7 +91,7 @@ def _check_input(graph: Any, columns: int) -> None:
         )
 
 
-def _tensors(graph: Any) -> Iterator[Any]:
+def _iter_tensors(graph: Any) -> Iterator[Any]:
     yield from graph.initializer
     for sparse_tensor in graph.sparse_initializer:
         raise DamagedData(f"tensor {sparse_tensor.values.name!r} is sparse, which is not supported")

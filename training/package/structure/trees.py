@@ -12,7 +12,7 @@ from safetensors.numpy import load
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Ints
-from tondo.training.package.runtimes.trees import CHOICES, TRANSFORMS
+from tondo.training.package.runtimes.trees import CATEGORY_TABLE_PREFIX, TRANSFORMS
 from tondo.training.package.structure.forest import LEAF, check_splits, count_reachable
 
 _NODE_FIELDS = ("column", "left", "split", "score")
@@ -40,7 +40,7 @@ def check_trees(path: Path, columns: int) -> None:
         raise DamagedData("the tree count must be between 1 and the node count")
     if count_reachable(left_children, right_children, np.arange(tree_count)) != len(left):
         raise DamagedData("the model's trees have unreachable nodes")
-    if _depth(left_children, tree_count) != depth:
+    if _max_depth(left_children, tree_count) != depth:
         raise DamagedData("the model's trees do not have the declared depth")
     check_splits(left_children, column, values)
     if (column[~is_leaf] == 2 * columns).any():
@@ -53,14 +53,14 @@ def _validate_category_tables(arrays: dict[str, npt.NDArray[Any]], columns: int)
     """Validates the category tables and returns the width of the expanded input matrix."""
     width = 2 * columns + 1
     for name, table in arrays.items():
-        if name.startswith(CHOICES):
-            if not 0 <= int(name.removeprefix(CHOICES)) < columns or table.ndim != 2:
+        if name.startswith(CATEGORY_TABLE_PREFIX):
+            if not 0 <= int(name.removeprefix(CATEGORY_TABLE_PREFIX)) < columns or table.ndim != 2:
                 raise DamagedData("a category table does not match the model's columns")
             width += table.shape[1]
     return width
 
 
-def _depth(left_children: Ints, tree_count: int) -> int:
+def _max_depth(left_children: Ints, tree_count: int) -> int:
     """Returns the maximum tree depth. The trees must be acyclic."""
     level, depth = np.arange(tree_count), 0
     while (split_nodes := level[left_children[level] != LEAF]).size:

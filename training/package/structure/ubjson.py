@@ -9,7 +9,7 @@ import numpy as np
 
 from tondo.features.errors import DamagedData
 
-_NUMBERS = {b"i": "b", b"U": "B", b"I": "h", b"l": "i", b"L": "q", b"d": "f", b"D": "d"}
+_NUMBER_FORMATS = {b"i": "b", b"U": "B", b"I": "h", b"l": "i", b"L": "q", b"d": "f", b"D": "d"}
 """Maps numeric type markers to ``struct`` format codes. All values are big-endian."""
 _LITERALS = {b"Z": None, b"T": True, b"F": False}
 _MAX_DEPTH = 32
@@ -21,7 +21,7 @@ def read_ubjson(content: bytes) -> Any:
     Raises DamagedData if the content is truncated, invalid or nested too deeply.
     """
     parser = _UbjsonParser(content)
-    value = parser.value(parser.marker(), 0)
+    value = parser.value(parser.read_marker(), 0)
     if parser.left:
         raise DamagedData(f"{parser.left} unexpected bytes follow the end of the model")
     return value
@@ -36,13 +36,13 @@ class _UbjsonParser:
     def left(self) -> int:
         return len(self._content) - self._offset
 
-    def marker(self) -> bytes:
-        return self._take(1)
+    def read_marker(self) -> bytes:
+        return self._read_bytes(1)
 
     def value(self, marker: bytes, depth: int) -> Any:
         if depth > _MAX_DEPTH:
             raise DamagedData(f"the data is nested deeper than {_MAX_DEPTH} levels")
-        if marker in _NUMBERS:
+        if marker in _NUMBER_FORMATS:
             return self._read_number(marker)
         if marker in _LITERALS:
             return _LITERALS[marker]
@@ -54,24 +54,24 @@ class _UbjsonParser:
             return self._read_array(depth)
         raise DamagedData(f"invalid type marker {marker!r} at byte {self._offset - 1}")
 
-    def _take(self, size: int) -> bytes:
+    def _read_bytes(self, size: int) -> bytes:
         if not 0 <= size <= self.left:
             raise DamagedData(f"the file is truncated: {size} bytes needed, {self.left} left")
         self._offset += size
         return self._content[self._offset - size : self._offset]
 
     def _read_number(self, marker: bytes) -> Any:
-        struct_format = f">{_NUMBERS[marker]}"
-        return struct.unpack(struct_format, self._take(struct.calcsize(struct_format)))[0]
+        struct_format = f">{_NUMBER_FORMATS[marker]}"
+        return struct.unpack(struct_format, self._read_bytes(struct.calcsize(struct_format)))[0]
 
     def _read_size(self) -> int:
-        marker = self.marker()
-        if marker not in _NUMBERS or marker in b"dD":
+        marker = self.read_marker()
+        if marker not in _NUMBER_FORMATS or marker in b"dD":
             raise DamagedData(f"{marker!r} is not a valid size type")
         return int(self._read_number(marker))
 
     def _read_string(self) -> str:
-        return self._take(self._read_size()).decode()
+        return self._read_bytes(self._read_size()).decode()
 
     def _read_object(self, depth: int) -> dict[str, Any]:
         values: dict[str, Any] = {}
@@ -79,30 +79,30 @@ class _UbjsonParser:
             name = self._read_string()
             if name in values:
                 raise DamagedData(f"duplicate key {name!r}")
-            values[name] = self.value(self.marker(), depth + 1)
+            values[name] = self.value(self.read_marker(), depth + 1)
         self._offset += 1
         return values
 
     def _read_array(self, depth: int) -> Any:
-        marker = self.marker()
+        marker = self.read_marker()
         if marker == b"$":
             return self._read_typed_array()
         if marker == b"#":
             size = self._read_size()
             if not 0 <= size <= self.left:
                 raise DamagedData(f"invalid array length {size}: only {self.left} bytes remain")
-            return [self.value(self.marker(), depth + 1) for _ in range(size)]
+            return [self.value(self.read_marker(), depth + 1) for _ in range(size)]
         values = []
         while marker != b"]":
             values.append(self.value(marker, depth + 1))
-            marker = self.marker()
+            marker = self.read_marker()
         return values
 
     def _read_typed_array(self) -> Any:
-        kind = self.marker()
-        if kind not in _NUMBERS or self.marker() != b"#":
+        kind = self.read_marker()
+        if kind not in _NUMBER_FORMATS or self.read_marker() != b"#":
             raise DamagedData(
                 f"invalid typed array of {kind!r}: expected a numeric type and a count"
             )
-        dtype = np.dtype(f">{_NUMBERS[kind]}")
-        return np.frombuffer(self._take(self._read_size() * dtype.itemsize), dtype)
+        dtype = np.dtype(f">{_NUMBER_FORMATS[kind]}")
+        return np.frombuffer(self._read_bytes(self._read_size() * dtype.itemsize), dtype)

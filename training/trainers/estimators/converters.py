@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from tondo.features.system.extras import is_missing
+from tondo.features.system.extras import is_module_missing
 
 _BOOSTERS = (
     ("xgboost", "XGBClassifier", "XGBRegressor"),
@@ -18,7 +18,7 @@ _BOOSTERS = (
 def register_boosters() -> None:
     """Registers ONNX converters for XGBoost and LightGBM, if they are installed."""
     _patch_histogram_converter()
-    if is_missing("onnxmltools"):
+    if is_module_missing("onnxmltools"):
         return
     from skl2onnx import update_registered_converter
     from skl2onnx.common.shape_calculator import (
@@ -27,7 +27,7 @@ def register_boosters() -> None:
     )
 
     for library, classifier, regressor in _BOOSTERS:
-        if is_missing(library):
+        if is_module_missing(library):
             continue
         module = import_module(library)
         package = f"onnxmltools.convert.{library}.operator_converters"

@@ -11,8 +11,8 @@ from pickle import PicklingError
 from types import ModuleType
 from typing import Any
 
-from tondo.features.system.project_folders import import_folders
-from tondo.training.package.mlflow import CODE
+from tondo.features.system.project_folders import find_import_roots
+from tondo.training.package.mlflow import MLFLOW_CODE_FOLDER
 from tondo.training.trainers.estimators.opaque import find_custom_code
 
 
@@ -46,13 +46,15 @@ def _is_installed(name: str) -> bool:
     if file is None or name == "__main__":
         return name in sys.stdlib_module_names
     is_stdlib = Path(file).is_relative_to(sysconfig.get_path("stdlib"))
-    return is_stdlib or not {"site-packages", "dist-packages", CODE}.isdisjoint(Path(file).parts)
+    return is_stdlib or not {"site-packages", "dist-packages", MLFLOW_CODE_FOLDER}.isdisjoint(
+        Path(file).parts
+    )
 
 
 def _project_modules(names: Sequence[str]) -> list[ModuleType]:
     """Returns all imported modules that belong to the same projects as the named modules."""
     files = {name: getattr(module, "__file__", None) for name, module in [*sys.modules.items()]}
-    projects = {import_folders(Path(file))[1] for name in names if (file := files.get(name))}
+    projects = {find_import_roots(Path(file))[1] for name in names if (file := files.get(name))}
     return [
         sys.modules[name]
         for name, file in files.items()

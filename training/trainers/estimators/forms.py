@@ -12,19 +12,19 @@ import numpy as np
 
 from tondo.features.errors import BadInput
 from tondo.training.package import lightgbm_files, xgboost_files
-from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
+from tondo.training.package.columns import NUMERIC_DTYPES, STRING_DTYPE, MatrixColumn
 from tondo.training.package.fitted_types import (
     FamilyRows,
     as_categories,
     as_numbers,
-    as_texts,
+    as_strings,
     as_type,
 )
 from tondo.training.package.input_remarks import unknown_categories_warning
 from tondo.training.package.structure.ubjson import read_ubjson
-from tondo.training.trainers.estimators.readers import InputStep, downstream_readers
+from tondo.training.trainers.estimators.readers import InputStep, downstream_steps
 
-Form = dict[str, Any]
+InputForm = dict[str, Any]
 """A column's input type, in the format that ``own_code.estimator`` expects."""
 
 
@@ -33,7 +33,7 @@ class InputForms:
     """An imported estimator's input columns, their type overrides and any import warnings."""
 
     columns: tuple[MatrixColumn, ...]
-    by_name: Mapping[str, Form]
+    by_name: Mapping[str, InputForm]
     remarks: Sequence[str] = ()
 
 
@@ -57,7 +57,7 @@ def infer_input_forms(
     pandas_categories = dict(
         pair for step in steps for pair in _pandas_categories(step, columns_by_name, rows)
     )
-    form: Form | None
+    form: InputForm | None
     for name, column in columns_by_name.items():
         column_steps = [step for step in steps if name in step.names]
         if name in pandas_categories:
@@ -84,9 +84,9 @@ def infer_input_forms(
             if signature.get(name) in ("integer", "long", "float", "double"):
                 column = as_numbers(column, rows)
             elif signature.get(name) == "string" and not all(map(_reads_numbers, column_steps)):
-                column = as_texts(column, rows)
+                column = as_strings(column, rows)
             column, form = _convert_plain_input(column, column_steps, rows)
-            if name in signature and rows.dtype(column) in NUMERIC:
+            if name in signature and rows.dtype(column) in NUMERIC_DTYPES:
                 dtype = "int" if column.conversion else rows.dtype(column)  # codes as text
                 form = _signature_form(signature[name], dtype, column_steps) or form
             if form and form["dtype"] == "int64":
@@ -149,7 +149,7 @@ def quantile_levels(estimator: Any) -> list[float]:
             return quantile_levels(getattr(estimator, attribute))
     library = InputStep(estimator, ()).library
     if library == "lightgbm":
-        return lightgbm_files.quantile_levels(lightgbm_text(estimator))
+        return lightgbm_files.quantile_levels(serialize_lightgbm(estimator))
     if library == "xgboost":
         return xgboost_files.quantile_levels(_xgboost_learner(estimator))
     if type(estimator).__module__.startswith("catboost."):
@@ -172,10 +172,10 @@ def _catboost_levels(loss: str) -> list[float]:
 def _tree_splits(input_step: InputStep) -> Iterator[tuple[int, float]]:
     step = input_step.step
     if input_step.library == "lightgbm":
-        for index, values in lightgbm_files.split_thresholds(lightgbm_text(step)).items():
+        for index, values in lightgbm_files.split_thresholds(serialize_lightgbm(step)).items():
             yield from ((index, value) for value in values.tolist())
     elif input_step.library == "xgboost":
-        for tree in xgboost_files.trees_of(_xgboost_learner(step)).get("trees", ()):
+        for tree in xgboost_files.tree_section(_xgboost_learner(step)).get("trees", ()):
             is_numeric_split = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
             yield from _split_pairs(
                 tree["split_indices"][is_numeric_split], tree["split_conditions"][is_numeric_split]
@@ -197,7 +197,7 @@ def _split_pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
     return zip(indexes.tolist(), thresholds.tolist(), strict=True)
 
 
-def lightgbm_text(model: Any) -> str:
+def serialize_lightgbm(model: Any) -> str:
     """Serializes a LightGBM estimator or booster to a string, truncated at its best round."""
     return str(getattr(model, "booster_", model).model_to_string())
 
@@ -237,19 +237,19 @@ def _pandas_categories(
 
     def distinct_values(index: int) -> list[Any]:
         input_column = get_column(index)
-        return [] if input_column is None else rows.distinct(input_column)
+        return [] if input_column is None else rows.distinct_values(input_column)
 
     categories_by_index: Mapping[int, list[Any]] = {}
     if input_step.library == "lightgbm":
-        text = lightgbm_text(input_step.step)
-        count = len(lightgbm_files.field(text, "feature_names"))
+        text = serialize_lightgbm(input_step.step)
+        count = len(lightgbm_files.read_field(text, "feature_names"))
         categories_by_index = lightgbm_files.stored_categories(
             text, [*map(get_column, range(count))], rows
         )
     elif input_step.library == "xgboost":
         learner = _xgboost_learner(input_step.step)
         categories_by_index = xgboost_files.stored_categories(learner, distinct_values)
-        for index in xgboost_files.category_splits(learner) - categories_by_index.keys():
+        for index in xgboost_files.categorical_input_indexes(learner) - categories_by_index.keys():
             if (name := _input_name(input_step, index)) and learner.get("feature_names"):
                 raise BadInput(
                     f"the model treats column {name} as categorical, but does not store the "
@@ -264,12 +264,12 @@ def _pandas_categories(
     )
 
 
-def _category_options(input_steps: Sequence[InputStep], name: str) -> Form:
+def _category_options(input_steps: Sequence[InputStep], name: str) -> InputForm:
     """Returns the ``ordered`` flag and category dtype that a booster expects for a column."""
-    options: Form = {"ordered": False, "category_dtype": None}
+    options: InputForm = {"ordered": False, "category_dtype": None}
     for input_step in input_steps:
         if input_step.library == "lightgbm":  # it splits ordered categories as numbers
-            ranges = lightgbm_files.field(lightgbm_text(input_step.step), "feature_infos")
+            ranges = lightgbm_files.read_field(serialize_lightgbm(input_step.step), "feature_infos")
             options["ordered"] = ranges[input_step.names.index(name)].startswith("[")
         elif input_step.library == "xgboost":
             learner, index = _xgboost_learner(input_step.step), input_step.names.index(name)
@@ -277,23 +277,23 @@ def _category_options(input_steps: Sequence[InputStep], name: str) -> Form:
     return options
 
 
-def _categorical_form(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> Form:
+def _categorical_form(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> InputForm:
     return {"dtype": dtype, "texts": list(column.categories or ()), "categories": list(categories)}
 
 
 def _convert_encoder_input(
     column: MatrixColumn, categories: Any, steps: Sequence[InputStep], rows: FamilyRows
-) -> tuple[MatrixColumn, Form | None]:
+) -> tuple[MatrixColumn, InputForm | None]:
     """Converts an encoder's input column. Encoders compare types as well as values."""
     values = categories.tolist()
     non_null_values = [value for value in values if not _is_missing(value)]
     has_nan = any(value != value for value in values)
     missing_as_none = _imputes_none(steps) or (None in values and not has_nan)
     if any(isinstance(value, str) for value in non_null_values) or (
-        rows.dtype(column) == TEXT and not non_null_values
+        rows.dtype(column) == STRING_DTYPE and not non_null_values
     ):
         non_null_values = [value for value in non_null_values if isinstance(value, str)]
-        if rows.dtype(column) == TEXT:
+        if rows.dtype(column) == STRING_DTYPE:
             return column, {"dtype": "object", "none": missing_as_none}
         column = as_categories(column, non_null_values, rows)
         return column, {
@@ -314,17 +314,19 @@ def _convert_encoder_input(
 
 def _convert_plain_input(
     column: MatrixColumn, input_steps: Sequence[InputStep], rows: FamilyRows
-) -> tuple[MatrixColumn, Form | None]:
+) -> tuple[MatrixColumn, InputForm | None]:
     """Converts a non-categorical column to the type that the estimator expects."""
     dtype = rows.dtype(column)
-    if dtype == TEXT and input_steps and all(map(_reads_numbers, input_steps)):
+    if dtype == STRING_DTYPE and input_steps and all(map(_reads_numbers, input_steps)):
         return as_numbers(column, rows), None
-    if dtype == TEXT:
+    if dtype == STRING_DTYPE:
         missing_as_none = _imputes_none(input_steps) or _passes_none_downstream(
             column, input_steps, rows
         )
         return column, {"dtype": "object", "none": True} if missing_as_none else None
-    if dtype not in NUMERIC or not any(input_step.runs_user_code for input_step in input_steps):
+    if dtype not in NUMERIC_DTYPES or not any(
+        input_step.runs_user_code for input_step in input_steps
+    ):
         return column, None
     # pandas reads integers and bools as such unless some are missing.
     is_imputed = any(hasattr(input_step.step, "statistics_") for input_step in input_steps)
@@ -333,7 +335,7 @@ def _convert_plain_input(
     return column, {"dtype": "int64" if dtype == "int" else "bool"}
 
 
-def _signature_form(kind: str, dtype: str, steps: Sequence[InputStep]) -> Form | None:
+def _signature_form(kind: str, dtype: str, steps: Sequence[InputStep]) -> InputForm | None:
     """Maps MLflow type ``kind`` to an input type. Returns None if a cast is needless or lossy."""
     if kind == "float":
         return {"dtype": "float32"}
@@ -359,10 +361,12 @@ def _passes_none_downstream(
     column: MatrixColumn, steps: Sequence[InputStep], rows: FamilyRows
 ) -> bool:
     """Whether a step after custom code was fitted on None or "None" in this column."""
-    later_steps = [step for step in downstream_readers(steps) if column.name in step.names]
+    later_steps = [step for step in downstream_steps(steps) if column.name in step.names]
     categories = {str(value) for value in encoder_categories(later_steps).get(column.name, ())}
     is_category = (
-        "None" in categories and "nan" not in categories and "None" not in rows.distinct(column)
+        "None" in categories
+        and "nan" not in categories
+        and "None" not in rows.distinct_values(column)
     )
     return is_category or _imputes_none(later_steps)
 

@@ -18,16 +18,16 @@ from onnx import TensorProto, compose, helper, numpy_helper
 
 from tondo.features.errors import BadInput
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import OTHER
-from tondo.training.trainers.estimators.readers import selected_names
+from tondo.training.package.columns import OTHER_CATEGORY
+from tondo.training.trainers.estimators.readers import resolve_selector
 
 OPSET = {"": 18, "ai.onnx.ml": 3}
 FrameConverter = Callable[[Any], Any]
 """Converts a data frame to the types that an estimator was fitted on."""
-_MATRIX = "matrix"
+_INPUT_NAME = "matrix"
 _MAX_CELLS = 5_000_000
 """The maximum number of cells in a lookup table."""
-_PROBE_STRINGS = 20
+_PROBE_STRING_COUNT = 20
 
 
 class NotConvertible(BadInput):
@@ -74,14 +74,14 @@ def pipeline_to_graph(
     return OnnxGraph(builder.joined(body), {name: vocabularies.get(name) for name in columns})
 
 
-def text_steps(pipeline: Any, text_columns: Container[str]) -> dict[str, tuple[Any, int]]:
+def find_lookup_steps(pipeline: Any, text_columns: Container[str]) -> dict[str, tuple[Any, int]]:
     """Returns the transformers that become lookup tables, with their input column counts."""
     first_step = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
     all_names, steps = list(getattr(first_step, "feature_names_in_", ())), {}
     for name, transformer, selector in (
         getattr(first_step, "transformers_", ()) if all_names else ()
     ):
-        names = selected_names(selector, all_names)
+        names = resolve_selector(selector, all_names)
         if any(column in text_columns for column in names):
             steps[name] = transformer, len(names)
     return steps
@@ -117,7 +117,7 @@ def _transformer_parts(
 ) -> Iterator[_TransformerPart]:
     weights = column_transformer.transformer_weights or {}
     for name, transformer, selector in column_transformer.transformers_:
-        names = selected_names(selector, list(column_transformer.feature_names_in_))
+        names = resolve_selector(selector, list(column_transformer.feature_names_in_))
         if not names or (isinstance(transformer, str) and transformer == "drop"):
             continue
         if name in weights:
@@ -156,7 +156,7 @@ def _lookup_tables(
     base_row, tables = frame[list(names)].iloc[:1], list[Floats]()
     for column in names:
         probes = _unseen_variants(vocabularies[column])
-        values = [*probes, *vocabularies[column], OTHER, np.nan]
+        values = [*probes, *vocabularies[column], OTHER_CATEGORY, np.nan]
         rows = base_row.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
@@ -178,7 +178,10 @@ def _lookup_tables(
 
 def _unseen_variants(categories: Sequence[str]) -> list[str]:
     """Returns variants of the known strings, to detect steps that normalize or tokenize text."""
-    vocabulary, sample = {*categories}, categories[:: max(1, len(categories) // _PROBE_STRINGS)]
+    vocabulary, sample = (
+        {*categories},
+        categories[:: max(1, len(categories) // _PROBE_STRING_COUNT)],
+    )
     variants = [f"{a} {b}" for a, b in pairwise(sample)]
     for text in sample:
         variants += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
@@ -210,7 +213,7 @@ class _GraphBuilder:
             self._add_lookups(part.tables, places)
             return
         inputs = self._add_node(
-            "Gather", _MATRIX, self._add_constant(np.array(places, np.int64)), axis=1
+            "Gather", _INPUT_NAME, self._add_constant(np.array(places, np.int64)), axis=1
         )
         values = self._add_node("Cast", inputs, to=TensorProto.DOUBLE)  # as scikit-learn computes
         steps = [step for _, step in getattr(part.transformer, "steps", [("", part.transformer)])]
@@ -240,10 +243,12 @@ class _GraphBuilder:
             helper.make_node("Concat", self._outputs, ["joined"], axis=1),
             helper.make_node("Cast", ["joined"], [body.graph.input[0].name], to=TensorProto.FLOAT),
         ]
-        matrix = helper.make_tensor_value_info(_MATRIX, TensorProto.FLOAT, [None, self._columns])
+        matrix = helper.make_tensor_value_info(
+            _INPUT_NAME, TensorProto.FLOAT, [None, self._columns]
+        )
         nodes = [*self._nodes, *(n for graph in self._graphs for n in graph.node), *concat_nodes]
         graph = helper.make_graph(
-            _topological_sort([*nodes, *body.graph.node], _MATRIX),
+            _topological_sort([*nodes, *body.graph.node], _INPUT_NAME),
             "pipeline",
             [matrix],
             list(body.graph.output),
@@ -263,7 +268,7 @@ class _GraphBuilder:
             if table.size > _MAX_CELLS:
                 raise NotConvertible(f"it makes {table.size:,} numbers of texts")
             code = self._add_node(
-                "Gather", _MATRIX, self._add_constant(np.array(position, np.int64)), axis=1
+                "Gather", _INPUT_NAME, self._add_constant(np.array(position, np.int64)), axis=1
             )
             missing_code = self._add_constant(np.array(len(table) - 1, np.float32))
             filled_code = self._add_node("Where", self._add_node("IsNaN", code), missing_code, code)

@@ -15,35 +15,40 @@ from tondo.features.errors import BadInput
 from tondo.training.package import lightgbm_files
 from tondo.training.package.class_matching import confirm_match, match_classes
 from tondo.training.package.columns import MatrixColumn, compile_table
-from tondo.training.package.file_columns import has_names, match_columns
+from tondo.training.package.file_columns import has_meaningful_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.input_remarks import position_warning
-from tondo.training.package.intake import KINDS, ExternalModel, ImportSpec, verify_model_file
+from tondo.training.package.intake import (
+    FRAMEWORK_BY_SUFFIX,
+    ExternalModel,
+    ImportSpec,
+    verify_model_file,
+)
 from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.mlflow import MlflowSettings
-from tondo.training.package.output_matching import levels_warning, outputs_remark
-from tondo.training.package.own_code.values import kinds_of
-from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
+from tondo.training.package.output_matching import describe_served_outputs, levels_warning
+from tondo.training.package.own_code.values import column_kinds
+from tondo.training.package.parity import FLOAT32_TOLERANCE, max_score_difference
 from tondo.training.trainers.estimators.forms import (
     encoder_categories,
     infer_input_forms,
-    lightgbm_text,
     quantile_levels,
+    serialize_lightgbm,
     xgboost_booster,
 )
 from tondo.training.trainers.estimators.opaque import conversion_blocker, find_custom_code
 from tondo.training.trainers.estimators.readers import (
     InputStep,
+    estimator_feature_names,
     find_input_steps,
-    input_names_of,
-    used_names,
+    used_column_names,
 )
 from tondo.training.trainers.estimators.reference import ReferenceEstimator
-from tondo.training.trainers.estimators.spellings import input_format_remarks
-from tondo.training.trainers.given import (
+from tondo.training.trainers.estimators.value_formats import input_format_remarks
+from tondo.training.trainers.native_import import (
     MEDIAN,
     ImportOptions,
-    check_levels,
+    check_quantile_levels,
     family_rows,
     import_native_model,
 )
@@ -59,10 +64,10 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
     library, is_booster = InputStep(estimator, ()).library, type(estimator).__name__ == "Booster"
     _check_method(options.logged.method, dataset)
     levels = quantile_levels(estimator) if dataset.answer.kind == "quantiles" else []
-    check_levels(levels, dataset.answer)
-    names = input_names_of(estimator)
-    names = names if has_names(names, dataset.inputs) else []
-    used_columns = used_names(estimator, names) if names else []
+    check_quantile_levels(levels, dataset.answer)
+    names = estimator_feature_names(estimator)
+    names = names if has_meaningful_names(names, dataset.inputs) else []
+    used_columns = used_column_names(estimator, names) if names else []
     is_array = not names and _expects_object_array(estimator, dataset)
     if is_array:
         names = used_columns = [column.name for column in dataset.columns]
@@ -109,7 +114,7 @@ def import_estimator(estimator: Any, dataset: Dataset, options: ImportOptions) -
         confirm_match(class_match, dataset.answer, fitted_model.expected, dataset.validate.label)
     )
     if not options.logged.outputs:  # signature outputs are matched later
-        remarks.append(outputs_remark((), dataset.answer))
+        remarks.append(describe_served_outputs((), dataset.answer))
     if not levels:
         remarks.append(levels_warning(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
@@ -143,7 +148,7 @@ def _check_integers(
         return
     reference = _reference_estimator(estimator, usage)
     expected_scores = reference.answers(rows.astype(dict.fromkeys(float_columns, "int64")))
-    if difference(expected_scores, reference.answers(rows)) > FLOAT32_TOLERANCE:
+    if max_score_difference(expected_scores, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
             f"the model's signature declares {', '.join(float_columns)} as integers, and its "
             "predictions change when the family passes floats",
@@ -171,7 +176,7 @@ def _select_by_name(dataset: Dataset, names: Sequence[str]) -> Dataset:
 
 def _select_numeric(dataset: Dataset, count: int | None) -> Dataset:
     """Selects the numeric columns, for a model that reads its inputs by position."""
-    kinds = kinds_of(dataset.plan, dataset.columns)
+    kinds = column_kinds(dataset.plan, dataset.columns)
     columns = tuple(c for c in dataset.columns if kinds[c.name] == "number")
     if count == len(kinds) != len(columns) and "list" not in kinds.values():
         columns = tuple(as_numbers(column, family_rows(dataset)) for column in dataset.columns)
@@ -203,7 +208,11 @@ def _input_count(estimator: Any) -> int | None:
         if hasattr(estimator, method):
             return int(getattr(estimator, method)())
     # CatBoost reports 0 after unpickling.
-    return getattr(estimator, "n_features_in_", None) or len(input_names_of(estimator)) or None
+    return (
+        getattr(estimator, "n_features_in_", None)
+        or len(estimator_feature_names(estimator))
+        or None
+    )
 
 
 def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:
@@ -211,8 +220,8 @@ def _estimator_classes(estimator: Any, dataset: Dataset, *, is_booster: bool) ->
     if dataset.answer.kind not in ("probability", "classes"):
         return []
     if is_booster:
-        text = lightgbm_text(estimator)
-        if not lightgbm_files.field(text, "objective"):
+        text = serialize_lightgbm(estimator)
+        if not lightgbm_files.read_field(text, "objective"):
             raise BadInput(
                 "the model has a custom objective, so its scores are not probabilities",
                 "Convert the scores to probabilities in a custom class (see custom_model).",
@@ -235,7 +244,7 @@ def _to_native_model(
     with TemporaryDirectory() as folder:
         if library == "lightgbm":
             file = Path(folder, "model.txt")
-            file.write_text(lightgbm_text(model), "utf-8")
+            file.write_text(serialize_lightgbm(model), "utf-8")
         else:
             file, booster = Path(folder, "model.ubj"), xgboost_booster(model).copy()
             booster.set_attr(scikit_learn="{}")
@@ -248,4 +257,4 @@ def _to_native_model(
 
 def load_in_process(file: Path, spec: ImportSpec) -> ExternalModel:
     """Loads and checks a model file in this process, which must already be a child process."""
-    return ExternalModel(KINDS[file.suffix], verify_model_file(file, spec))
+    return ExternalModel(FRAMEWORK_BY_SUFFIX[file.suffix], verify_model_file(file, spec))

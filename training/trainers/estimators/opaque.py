@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 
-_LIBRARIES = ("lightgbm", "sklearn", "xgboost")
+_TRUSTED_LIBRARIES = ("lightgbm", "sklearn", "xgboost")
 _FIT_ONLY_ATTRIBUTES = frozenset({
     "_class_weight", "_fobj", "_objective", "_scorer", "callbacks", "cv", "eval_metric",
     "feature_name_combiner", "objective", "param_distributions", "param_grid", "cv_results_",
@@ -21,6 +21,7 @@ _FIT_ONLY_ATTRIBUTES = frozenset({
 })  # fmt: skip
 """Attributes that prediction does not use. A ColumnTransformer predicts with ``transformers_``."""
 _TRUSTS_PROBES = ContextVar("trusts_probes", default=False)
+_RECORDED_REASON = ContextVar("recorded_reason", default="")
 
 
 @contextmanager
@@ -31,6 +32,24 @@ def trust_probes(is_enabled: bool) -> Iterator[None]:
         yield
     finally:
         _TRUSTS_PROBES.reset(token)
+
+
+@contextmanager
+def reuse_fallback_reason(reason: str) -> Iterator[None]:
+    """Temporarily stores ``reason`` for an estimator that cannot be converted.
+
+    The reason is part of the package digest, and its wording may differ between releases.
+    """
+    token = _RECORDED_REASON.set(reason)
+    try:
+        yield
+    finally:
+        _RECORDED_REASON.reset(token)
+
+
+def reason_to_store(reason: str) -> str:
+    """Returns ``reason``, or the original version's wording during a rebuild."""
+    return _RECORDED_REASON.get() or reason
 
 
 def conversion_blocker(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str:
@@ -68,9 +87,9 @@ def find_custom_code(estimator: Any) -> Iterator[Any]:
             stack += value.ravel().tolist() if value.dtype == object else ()
         elif package == "pandas" and not callable(value):  # data frames also have transform()
             continue
-        elif is_code and package not in _LIBRARIES:
+        elif is_code and package not in _TRUSTED_LIBRARIES:
             yield value
-        elif package in _LIBRARIES:
+        elif package in _TRUSTED_LIBRARIES:
             attributes = getattr(value, "__dict__", {})
             stack += [v for name, v in attributes.items() if name not in _FIT_ONLY_ATTRIBUTES]
 

@@ -15,30 +15,30 @@ import orjson
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
 from tondo.features.system.child_failure import ChildFailure
 from tondo.training.caching.values import ValueWriter, read_value
-from tondo.training.package.child import MAX_CHILD_BYTES, StepTimedOut, ask_child
-from tondo.training.package.mlflow import ARCHIVE, CODE
+from tondo.training.package.child import MAX_CHILD_BYTES, StepTimedOut, run_in_subprocess
+from tondo.training.package.mlflow import ARCHIVE_SUFFIX, MLFLOW_CODE_FOLDER
 from tondo.training.package.own_code.archive import with_modules
-from tondo.training.package.reasons import reason
-from tondo.training.packed_files import files_in
-from tondo.training.trainers.given import ImportOptions
+from tondo.training.package.reasons import summarize_error
+from tondo.training.packed_files import files_by_name
+from tondo.training.trainers.native_import import ImportOptions
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
-_SKOPS = ".skops"
-SUFFIXES = (".joblib", ".pickle", ".pkl", _SKOPS, ARCHIVE)
-LOAD_SECONDS, CONVERSION_SECONDS = 60, 900
+_SKOPS_SUFFIX = ".skops"
+PICKLE_SUFFIXES = (".joblib", ".pickle", ".pkl", _SKOPS_SUFFIX, ARCHIVE_SUFFIX)
+LOAD_SECONDS, CONVERSION_TIMEOUT_S = 60, 900
 """The timeouts for loading a pickle of up to a gigabyte, and for the whole conversion."""
 _MEMORY_FACTOR = 20
 """Extra memory allowed for a conversion, as a multiple of the file and dataset size."""
-_ROWS, _MODEL = "rows", "model"
+_ROWS_FOLDER, _MODEL_FOLDER = "rows", "model"
 _DEFAULT_HINT = "Check that joblib.load returns a model that can predict. Nothing was registered."
 
 
 def is_pickle(file: Path) -> bool:
     """Whether loading the file can execute arbitrary code."""
-    return file.suffix.lower() in SUFFIXES
+    return file.suffix.lower() in PICKLE_SUFFIXES
 
 
 def import_pickle(
@@ -55,7 +55,7 @@ def import_pickle(
     )
     with TemporaryDirectory(prefix="tondo-pickle-") as work_dir:
         folder = Path(work_dir)
-        _save_value(folder / _ROWS, (dataset, options or ImportOptions()))
+        _save_value(folder / _ROWS_FOLDER, (dataset, options or ImportOptions()))
         arguments = (
             str(file.absolute()),
             work_dir,
@@ -63,8 +63,8 @@ def import_pickle(
             f"{memory_limit / 1e9:.1f} GB",
         )
         try:
-            report = ask_child(
-                f"{__name__}:convert", *arguments, timeout=CONVERSION_SECONDS, memory=memory_limit
+            report = run_in_subprocess(
+                f"{__name__}:convert", *arguments, timeout=CONVERSION_TIMEOUT_S, memory=memory_limit
             )
         except StepTimedOut:
             message = f"{file.name} did not load within the time limit of {load_seconds} s"
@@ -77,9 +77,9 @@ def import_pickle(
         if report:
             failure = ChildFailure.decode(report)
             raise BadInput(failure.what, failure.hint)
-        if not (folder / _MODEL).exists():
+        if not (folder / _MODEL_FOLDER).exists():
             raise BadInput(f"{file.name} terminated the process that was loading it", _DEFAULT_HINT)
-        fitted_model: FittedModel = _load_value(folder / _MODEL)
+        fitted_model: FittedModel = _load_value(folder / _MODEL_FOLDER)
         return fitted_model
 
 
@@ -90,10 +90,11 @@ def convert(path: str, work_dir: str, load_seconds: str, memory_limit: str) -> b
     """
     del sys.modules["sklearn"]  # unblock the import, which other child processes do not need
     file, folder = Path(path), Path(work_dir)
-    dataset, options = _load_value(folder / _ROWS)
+    dataset, options = _load_value(folder / _ROWS_FOLDER)
     try:
         _save_value(
-            folder / _MODEL, import_pickle_in_process(file, dataset, options, int(load_seconds))
+            folder / _MODEL_FOLDER,
+            import_pickle_in_process(file, dataset, options, int(load_seconds)),
         )
     except TondoError as error:
         return ChildFailure(error.what, error.hint or _DEFAULT_HINT).encode()
@@ -113,16 +114,18 @@ def import_pickle_in_process(
     from tondo.training.trainers.estimators.imported import import_estimator, select_inputs
     from tondo.training.trainers.estimators.saved import import_mlflow_archive
 
-    if file.suffix == ARCHIVE:
+    if file.suffix == ARCHIVE_SUFFIX:
         return import_mlflow_archive(file, dataset, select_inputs)
     if options.logged.has_code:
-        sys.path.insert(0, str(file.with_name(CODE)))
+        sys.path.insert(0, str(file.with_name(MLFLOW_CODE_FOLDER)))
     with warnings.catch_warnings(record=True, action="always") as caught_warnings:
         estimator = _load_estimator(file, timeout_s)
     fitted_model = import_estimator(estimator, dataset, options)
     if options.logged.has_code and fitted_model.framework == "python":
-        modules = files_in(file.with_name(CODE))
-        fitted_model = replace(fitted_model, model=with_modules(fitted_model.model, CODE, modules))
+        modules = files_by_name(file.with_name(MLFLOW_CODE_FOLDER))
+        fitted_model = replace(
+            fitted_model, model=with_modules(fitted_model.model, MLFLOW_CODE_FOLDER, modules)
+        )
     versions = {
         getattr(warning.message, "original_sklearn_version", "") for warning in caught_warnings
     } - {""}
@@ -142,12 +145,12 @@ def _load_estimator(file: Path, timeout_s: int) -> Any:
         raise
     except (ImportError, AttributeError) as error:
         raise BadInput(
-            f"{file.name} cannot be read: {reason(error)}",
+            f"{file.name} cannot be read: {summarize_error(error)}",
             "Install its dependencies, or add its classes to the project (see custom_model).",
         ) from error
     except Exception as error:  # a pickle can raise anything
         raise BadInput(
-            f"{file.name} is damaged, or is not a {file.suffix[1:]} file: {reason(error)}",
+            f"{file.name} is damaged, or is not a {file.suffix[1:]} file: {summarize_error(error)}",
             "Save the fitted model again with joblib.dump.",
         ) from error
     finally:
@@ -162,7 +165,7 @@ def _load_estimator(file: Path, timeout_s: int) -> Any:
 
 
 def _unpickle(file: Path) -> Any:
-    if file.suffix.lower() == _SKOPS:
+    if file.suffix.lower() == _SKOPS_SUFFIX:
         from skops.io import get_untrusted_types, load
 
         return load(file, trusted=get_untrusted_types(file=file))  # trusted like a pickle

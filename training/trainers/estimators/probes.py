@@ -9,9 +9,9 @@ from typing import Any
 import numpy as np
 
 from tondo.features.values.dtypes import DType
-from tondo.training.package.columns import NUMERIC, TEXT
+from tondo.training.package.columns import NUMERIC_DTYPES, STRING_DTYPE
 
-UNSEEN = "a text that the model has not seen"
+UNSEEN_STRING = "a text that the model has not seen"
 _ROWS_PER_PROBE = 64
 """The approximate number of rows per probe. Values are repeated across rows to reach it."""
 _MAX_THRESHOLDS = 128
@@ -49,18 +49,18 @@ def generate_probes(frame: Any, columns: Mapping[str, ProbedColumn]) -> Iterator
         repeated_values = [*values] * max(1, _ROWS_PER_PROBE // len(values))
         rows = frame.iloc[rng.integers(0, len(frame), len(repeated_values))].reset_index(drop=True)
         rows[name] = np.array(
-            repeated_values, np.float64 if columns[name].dtype in NUMERIC else object
+            repeated_values, np.float64 if columns[name].dtype in NUMERIC_DTYPES else object
         )
         return rows
 
     for name, column in columns.items():
         if not column.is_filled:
             yield Probe(f"a missing {name}", vary_column(name, [np.nan]))
-        if column.dtype == TEXT:
+        if column.dtype == STRING_DTYPE:
             if categories := [value for value in column.known if isinstance(value, str)]:
                 yield Probe(f"the categories of {name}", vary_column(name, categories))
-            yield Probe(f"an unseen {name}", vary_column(name, [UNSEEN, ""]))
-        elif column.dtype in NUMERIC:
+            yield Probe(f"an unseen {name}", vary_column(name, [UNSEEN_STRING, ""]))
+        elif column.dtype in NUMERIC_DTYPES:
             yield Probe(
                 f"other values of {name}", vary_column(name, _in_range_values(column, frame[name]))
             )
@@ -99,7 +99,7 @@ def _in_range_values(column: ProbedColumn, values: Any) -> list[float]:
             *(np.nextafter(float32_splits, np.float32(end)) for end in (-np.inf, np.inf)),
         ]
         boundary_values.append(_midpoints(values))
-    return [*known_values, *np.concatenate(boundary_values).tolist(), *_bounds(values)]
+    return [*known_values, *np.concatenate(boundary_values).tolist(), *_finite_range(values)]
 
 
 def _midpoints(values: Any) -> Any:
@@ -111,7 +111,7 @@ def _midpoints(values: Any) -> Any:
 
 def _extreme_values(values: Any) -> list[float]:
     """Returns 0, 1, -1 and integers far outside the column's range that fit in float32."""
-    low, high = _bounds(values)
+    low, high = _finite_range(values)
     spread = max(high - low, 1.0)
     outliers = [
         end for factor in (1, 100) for end in (low - factor * spread, high + factor * spread)
@@ -124,7 +124,7 @@ def _extreme_values(values: Any) -> list[float]:
     ]
 
 
-def _bounds(values: Any) -> tuple[float, float]:
+def _finite_range(values: Any) -> tuple[float, float]:
     finite_values = np.asarray(values, np.float64)
     finite_values = finite_values[np.isfinite(finite_values)]
     return (

@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy as np
 
-Names = Sequence[str | None]
-_LIBRARIES = ("lightgbm", "sklearn", "xgboost")
+InputNames = Sequence[str | None]
+_KNOWN_LIBRARIES = ("lightgbm", "sklearn", "xgboost")
 _WRAPPER_ATTRIBUTES = ("best_estimator_", "regressor_", "estimator_")
 
 _FORMULA_COLUMN = re.compile(r"""Q\(["'](.+?)["']\)|`(.+?)`|(?<![."'])\b(\w+)\b(?!\s*\()""")
@@ -22,7 +22,7 @@ class InputStep:
     """A transformer or model with the column name of each input (None for a derived input)."""
 
     step: Any
-    names: Names
+    names: InputNames
     later_steps: Sequence[Any] = ()
     """The following pipeline steps. Set only if this step runs custom code."""
 
@@ -35,10 +35,10 @@ class InputStep:
     @property
     def runs_user_code(self) -> bool:
         """Whether the step passes its inputs to custom code, which may depend on their types."""
-        return self.library not in _LIBRARIES or getattr(self.step, "func", None) is not None
+        return self.library not in _KNOWN_LIBRARIES or getattr(self.step, "func", None) is not None
 
 
-def input_names_of(estimator: Any) -> list[str]:
+def estimator_feature_names(estimator: Any) -> list[str]:
     """Returns an estimator's feature names, or an empty list if it was fitted without names."""
     if type(estimator).__name__ == "Booster":
         names = getattr(estimator, "feature_name", lambda: estimator.feature_names)()
@@ -52,7 +52,7 @@ def input_names_of(estimator: Any) -> list[str]:
         return _statsmodels_names(getattr(estimator, "model", estimator))
     for step in _pipeline_steps(estimator) or _inner_estimators(estimator)[:1]:
         # A first step like "passthrough" does not record its inputs, but the next one does.
-        if (names := input_names_of(step)) or hasattr(step, "n_features_in_"):
+        if (names := estimator_feature_names(step)) or hasattr(step, "n_features_in_"):
             return names
     return []
 
@@ -70,52 +70,52 @@ def _statsmodels_names(model: Any) -> list[str]:
     return [str(name) for name in model.exog_names or () if not (formula and name == "Intercept")]
 
 
-def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
+def used_column_names(estimator: Any, names: Sequence[str]) -> list[str]:
     """Returns the columns that the estimator uses, often a subset of its training columns."""
     inner_estimator = getattr(estimator, "best_estimator_", None) or next(
         iter(_pipeline_steps(estimator)), None
     )
     if inner_estimator is not None:
-        return used_names(inner_estimator, names)
+        return used_column_names(inner_estimator, names)
     if not hasattr(estimator, "transformers_"):
         return list(names)
     selectors = [
         columns for _, step, columns in estimator.transformers_ if not _is_keyword(step, "drop")
     ]
-    selection = {name for columns in selectors for name in selected_names(columns, names)}
+    selection = {name for columns in selectors for name in resolve_selector(columns, names)}
     return [name for name in names if name in selection]
 
 
-def selected_names(selector: Any, all_names: Sequence[str]) -> list[str]:
+def resolve_selector(selector: Any, all_names: Sequence[str]) -> list[str]:
     """Resolves a column selector (names, indexes, a mask or a slice) to column names."""
     return [all_names[index] for index in _selector_indexes(selector, all_names, len(all_names))]
 
 
-def find_input_steps(estimator: Any, names: Names) -> list[InputStep]:
+def find_input_steps(estimator: Any, names: InputNames) -> list[InputStep]:
     """Returns the steps that read any of the named columns, in pipeline order."""
     input_steps: list[InputStep] = []
-    _visit(estimator, names, input_steps)
+    _visit_step(estimator, names, input_steps)
     return input_steps
 
 
-def downstream_readers(input_steps: Sequence[InputStep]) -> list[InputStep]:
+def downstream_steps(input_steps: Sequence[InputStep]) -> list[InputStep]:
     """Returns the steps downstream of custom code, which may have changed the column values.
 
     Custom code is assumed to preserve column names, or else column order.
     """
     later_steps: list[InputStep] = []
     for input_step in input_steps:
-        names: Names = input_step.names
+        names: InputNames = input_step.names
         if input_step.later_steps:
             next_step = input_step.later_steps[0]
-            if step_inputs := input_names_of(next_step):
+            if step_inputs := estimator_feature_names(next_step):
                 names = [name if name in input_step.names else None for name in step_inputs]
             if getattr(next_step, "n_features_in_", len(names)) == len(names):
                 _visit_steps(input_step.later_steps, names, later_steps)
-    return [*later_steps, *downstream_readers(later_steps)] if later_steps else []
+    return [*later_steps, *downstream_steps(later_steps)] if later_steps else []
 
 
-def _visit(step: Any, names: Names, input_steps: list[InputStep]) -> Names:
+def _visit_step(step: Any, names: InputNames, input_steps: list[InputStep]) -> InputNames:
     """Appends every nested step that reads a raw column to ``input_steps``.
 
     Returns the names of the columns that ``step`` passes through to the next step.
@@ -130,7 +130,7 @@ def _visit(step: Any, names: Names, input_steps: list[InputStep]) -> Names:
         return [*_visit_columns(step, names, input_steps)]
     input_steps.append(InputStep(step, names))
     for inner_estimator in _inner_estimators(step):
-        _visit(inner_estimator, names, input_steps)
+        _visit_step(inner_estimator, names, input_steps)
     kind = type(step).__name__
     if kind == "SimpleImputer":  # it drops the columns that were always empty
         values = step.statistics_
@@ -139,21 +139,25 @@ def _visit(step: Any, names: Names, input_steps: list[InputStep]) -> Names:
     return names if kind == "FunctionTransformer" and step.func is None else []
 
 
-def _visit_steps(steps: Sequence[Any], names: Names, input_steps: list[InputStep]) -> Names:
+def _visit_steps(
+    steps: Sequence[Any], names: InputNames, input_steps: list[InputStep]
+) -> InputNames:
     for index, step in enumerate(steps):
-        names = _visit(step, names, input_steps)
+        names = _visit_step(step, names, input_steps)
         if input_steps and input_steps[-1].step is step and input_steps[-1].runs_user_code:
             input_steps[-1] = replace(input_steps[-1], later_steps=steps[index + 1 :])
     return names
 
 
 def _visit_columns(
-    transformer: Any, names: Names, input_steps: list[InputStep]
+    transformer: Any, names: InputNames, input_steps: list[InputStep]
 ) -> Iterator[str | None]:
     all_names = [str(name) for name in getattr(transformer, "feature_names_in_", ())]
     for label, step, selector in transformer.transformers_:
         indexes = _selector_indexes(selector, all_names, transformer.n_features_in_)
-        outputs = _visit(step, [names[i] if i < len(names) else None for i in indexes], input_steps)
+        outputs = _visit_step(
+            step, [names[i] if i < len(names) else None for i in indexes], input_steps
+        )
         span = transformer.output_indices_[label]
         yield from [*outputs, *[None] * (span.stop - span.start)][: span.stop - span.start]
 

@@ -19,12 +19,12 @@ from tondo.training.package.columns import (
     MatrixColumn,
     compile_table,
     input_names,
-    matrix_of_columns,
+    matrix_from_columns,
     narrowed,
 )
 from tondo.training.package.own_code.estimator import answers
-from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
-from tondo.training.package.reasons import reason
+from tondo.training.package.parity import FLOAT32_TOLERANCE, max_score_difference
+from tondo.training.package.reasons import summarize_error
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure
 from tondo.training.trainers.estimators.graph import NotConvertible
@@ -52,7 +52,7 @@ class ReferenceEstimator:
             with warnings.catch_warnings(action="ignore"):  # unusual probe values cause warnings
                 return np.asarray(answers(self.estimator, self.about, rows), np.float64)
         except Exception as error:  # an estimator can raise anything
-            raise NoAnswer(reason(error)) from error
+            raise NoAnswer(summarize_error(error)) from error
 
 
 def verify_conversion(
@@ -77,7 +77,7 @@ def verify_conversion(
 
     def compare(matrix: Any, baseline: Floats, description: str) -> None:
         if len(matrix):
-            _compare(
+            _check_predictions_match(
                 runtime,
                 matrix,
                 dataset.answer.sort_quantiles(baseline),
@@ -118,7 +118,7 @@ def _predict_probe(reference: ReferenceEstimator, probe: Probe) -> Floats | None
         raise NotConvertible(f"it raises an error for {probe.about}: {error.what}") from error
 
 
-def _compare(
+def _check_predictions_match(
     runtime: Runtime,
     matrix: Any,
     expected_scores: Floats,
@@ -128,10 +128,10 @@ def _compare(
 ) -> None:
     format_name = "in ONNX" if fitted_model.framework == "onnx" else "as a model file"
     try:
-        max_error = difference(expected_scores / scale, runtime.predict(matrix) / scale)
+        max_error = max_score_difference(expected_scores / scale, runtime.predict(matrix) / scale)
     except Exception as error:  # each runtime raises different errors
         raise NotConvertible(
-            f"{format_name}, it fails for {description}: {reason(error)}"
+            f"{format_name}, it fails for {description}: {summarize_error(error)}"
         ) from error
     if max_error > FLOAT32_TOLERANCE:
         raise NotConvertible(
@@ -141,7 +141,7 @@ def _compare(
 
 def _to_matrix(columns: Sequence[MatrixColumn], rows: Any) -> Any:
     values = [pa.array(rows[c.name].to_numpy(), _arrow_type(c), from_pandas=True) for c in columns]
-    return narrowed(matrix_of_columns(columns, values))
+    return narrowed(matrix_from_columns(columns, values))
 
 
 def _arrow_type(column: MatrixColumn) -> pa.DataType:

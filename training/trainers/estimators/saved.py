@@ -17,13 +17,13 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import tensor_columns
-from tondo.training.package.fitted_types import FamilyRows, as_texts, as_type
+from tondo.training.package.fitted_types import FamilyRows, as_strings, as_type
 from tondo.training.package.input_remarks import position_warning
 from tondo.training.package.own_code import saved as served
 from tondo.training.package.own_code.rounding import lossy_sample_columns, rounding_warning
-from tondo.training.package.own_code.values import kinds_of
-from tondo.training.packed_files import files_in
-from tondo.training.trainers.given import family_rows
+from tondo.training.package.own_code.values import column_kinds
+from tondo.training.packed_files import files_by_name
+from tondo.training.trainers.native_import import family_rows
 from tondo.training.trainers.own_code import pack_code
 from tondo.training.trainers.port import FittedModel
 
@@ -65,7 +65,9 @@ def import_mlflow_archive(archive: Path, dataset: Dataset, select: InputSelector
             "why": f"only MLflow can load {' and '.join(mlmodel['flavors'])}",
         }
         code_files = {"saved.py": Path(served.__file__)}
-        return replace(pack_code(spec, model_dataset, code_files, files_in(folder)), remark=remark)
+        return replace(
+            pack_code(spec, model_dataset, code_files, files_by_name(folder)), remark=remark
+        )
 
 
 def lacks_signature(archive: Path) -> bool:
@@ -81,7 +83,7 @@ def _input_specs(mlmodel: Mapping[str, Any]) -> list[Any]:
 
 def _select_text_column(dataset: Dataset) -> Dataset:
     """Selects the dataset's only text column, for a text classification pipeline."""
-    kinds = kinds_of(dataset.plan, dataset.inputs)
+    kinds = column_kinds(dataset.plan, dataset.inputs)
     text_columns = tuple(column for column in dataset.inputs if kinds[column.name] == "text")
     if len(text_columns) != 1:
         names = ", ".join(column.name for column in text_columns) or "none"
@@ -120,7 +122,7 @@ def _convert_column(
     """Casts a column to its MLflow signature type. Raises BadInput if that is not possible."""
     kind = spec["type"]
     if kind == "string":
-        return as_texts(column, rows)
+        return as_strings(column, rows)
     item_type = spec["items"]["type"] if kind == "array" else kind
     dtype = spec["tensor-spec"]["dtype"] if kind == "tensor" else _DTYPES.get(item_type, "")
     if not re.fullmatch(r"bool|(u?int|float)\d+", dtype):

@@ -15,11 +15,11 @@ from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, TrialSch
 from tondo.features.system.clock import Clock
 from tondo.training.errors import TrainingError
 from tondo.training.metrics import HIGHER_IS_BETTER
-from tondo.training.progress import Report
+from tondo.training.progress import ProgressReporter
 from tondo.training.trainers.port import Trainer, TrainingJob
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.journal import Journal
-from tondo.training.tuning.on_ray.population import evolve
+from tondo.training.tuning.on_ray.population import run_generations
 from tondo.training.tuning.on_ray.trials import MEASURED, JournaledSearch
 from tondo.training.tuning.on_ray.workers import Workers, run_on_cluster, to_tune_result
 from tondo.training.tuning.search import SearchPlan
@@ -38,7 +38,7 @@ class Ports:
 
     trainer: Trainer
     clock: Clock
-    report: Report
+    report: ProgressReporter
     workers: Callable[[float], Workers | None] = lambda seconds: None
 
 
@@ -69,8 +69,8 @@ def search(
     scheduler = _asha_scheduler(job, journal.trials) if plan.halving else FIFOScheduler()
     task = SearchTask(job, ports.trainer, plan.metric, folder / "folds")
     if plan.method == "pbt":
-        evolve(searcher, task, folder, ports.workers(math.inf))
-    while not searcher.is_over():
+        run_generations(searcher, task, folder, ports.workers(math.inf))
+    while not searcher.is_exhausted():
         if workers := ports.workers(searcher.expected_seconds()):
             run_on_cluster(searcher, scheduler, task, folder, workers)
         else:

@@ -21,18 +21,18 @@ from ray import tune
 from ray.tune.schedulers import PopulationBasedTraining
 
 from tondo.training.metrics import HIGHER_IS_BETTER
-from tondo.training.trainers.settings import parameters_at
+from tondo.training.trainers.settings import parameters_at_round
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
-from tondo.training.tuning.on_ray.workers import Workers, new_meter, run
+from tondo.training.tuning.on_ray.workers import Workers, run_tuner, start_meter
 from tondo.training.tuning.search import generation_ends
 from tondo.training.tuning.trial import DONE, Trial
 
-_TRIAL = "trial.json"
+_TRIAL_FILE = "trial.json"
 
 
-def evolve(
+def run_generations(
     searcher: JournaledSearch, task: SearchTask, folder: Path, workers: Workers | None
 ) -> None:
     """Trains all remaining generations, storing the models in ``folder``."""
@@ -51,14 +51,16 @@ def evolve(
         search_member, task=task, ends=end_rounds, models=folder / "models"
     )
     population_size = searcher.plan.trials // len(end_rounds)
-    run(searcher, trainable, folder, workers, scheduler=scheduler, num_samples=population_size)
+    run_tuner(
+        searcher, trainable, folder, workers, scheduler=scheduler, num_samples=population_size
+    )
 
 
 def search_member(
     config: Mapping[str, Any], task: SearchTask, ends: Sequence[int], models: Path
 ) -> None:
     """Trains a population member for one generation, or reuses its saved result."""
-    meter, parent = new_meter(), tune.get_checkpoint()
+    meter, parent = start_meter(), tune.get_checkpoint()
     parent_trial = _read_trial(Path(parent.path)) if parent else None
     generation = ends.index(parent_trial.parameters["rounds"]) + 1 if parent_trial else 0
     parameters = {**_extend_schedule(parent_trial, config), "rounds": ends[generation]}
@@ -70,7 +72,7 @@ def search_member(
         trainer = LocalTrainer(start, staging_dir)
         trial = run_trial(replace(task, trainer=trainer), Trial(0, parameters), lambda trial: None)
         staging_dir.mkdir(parents=True, exist_ok=True)
-        (staging_dir / _TRIAL).write_bytes(orjson.dumps(asdict(trial)))
+        (staging_dir / _TRIAL_FILE).write_bytes(orjson.dumps(asdict(trial)))
         with suppress(OSError):  # another member with the same parameters was first
             staging_dir.rename(model)
     trial = _read_trial(model)
@@ -86,7 +88,7 @@ def search_member(
 
 
 def _read_trial(model_dir: Path) -> Trial:
-    return Trial(**orjson.loads((model_dir / _TRIAL).read_bytes()))
+    return Trial(**orjson.loads((model_dir / _TRIAL_FILE).read_bytes()))
 
 
 def _extend_schedule(parent_trial: Trial | None, config: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -94,6 +96,6 @@ def _extend_schedule(parent_trial: Trial | None, config: Mapping[str, Any]) -> M
     if parent_trial is None:
         return config
     parameters, rounds = parent_trial.parameters, parent_trial.parameters["rounds"]
-    if parameters_at(parameters, rounds).items() >= config.items():
+    if parameters_at_round(parameters, rounds).items() >= config.items():
         return parameters
     return {**parameters, "schedule": [*parameters.get("schedule", []), [rounds, config]]}

@@ -18,7 +18,7 @@ class TpeSearch(OptunaSearch):  # type: ignore[misc]
     def __init__(self, space: Space, mode: str, finished_trials: Iterable[Trial]) -> None:
         optuna.logging.set_verbosity(optuna.logging.WARNING)
         warnings.filterwarnings("ignore", "Choices for a categorical distribution", UserWarning)
-        distributions = {name: _distribution(option) for name, option in space.items()}
+        distributions = {name: _to_distribution(option) for name, option in space.items()}
         self._tpe = optuna.samplers.TPESampler()
         super().__init__(distributions, metric="value", mode=mode, sampler=self._tpe)
         for trial in finished_trials:
@@ -31,9 +31,9 @@ class TpeSearch(OptunaSearch):  # type: ignore[misc]
         optuna.samplers.TPESampler.__init__(self._tpe, seed=seed)
 
 
-def _distribution(option: Option) -> optuna.distributions.BaseDistribution:
+def _to_distribution(option: Option) -> optuna.distributions.BaseDistribution:
     if isinstance(option, Choice):
         return optuna.distributions.CategoricalDistribution(option.values)
-    if option.is_whole:
+    if option.is_integer:
         return optuna.distributions.IntDistribution(int(option.low), int(option.high), option.log)
     return optuna.distributions.FloatDistribution(option.low, option.high, option.log)

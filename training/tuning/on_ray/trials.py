@@ -13,11 +13,11 @@ from ray.tune.search import Searcher
 
 from tondo.features.system.compute_time import ComputeTime, count
 from tondo.training.metrics import HIGHER_IS_BETTER
-from tondo.training.progress import Progress, Report
+from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.tuning.journal import Journal
 from tondo.training.tuning.search import SearchPlan
-from tondo.training.tuning.trial import FAILED, FOLDS, Trial, rank_trials
+from tondo.training.tuning.trial import FAILED, FOLD_COUNT, Trial, rank_trials
 
 MEASURED = 3
 """The number of top trials that are rerun on folds to estimate their noise."""
@@ -32,7 +32,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
     """
 
     def __init__(
-        self, plan: SearchPlan, job: TrainingJob, journal: Journal, report: Report
+        self, plan: SearchPlan, job: TrainingJob, journal: Journal, report: ProgressReporter
     ) -> None:
         super().__init__(metric="value", mode="max" if plan.metric in HIGHER_IS_BETTER else "min")
         self.plan, self.job, self.journal, self._report = plan, job, journal, report
@@ -42,7 +42,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         if plan.method == "tpe":
             from tondo.training.tuning.on_ray.tpe import TpeSearch
 
-            self._tpe = TpeSearch(plan.space, self.mode, journal.whole())
+            self._tpe = TpeSearch(plan.space, self.mode, journal.full_data_trials())
 
     def __getstate__(self) -> dict[str, Any]:
         """Returns an empty state, because a search resumes from its journal instead."""
@@ -55,9 +55,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
             self._running[trial_id] = trial
             return {"number": trial.number, "parameters": trial.parameters, "fold": trial.fold}
         self._is_finished = not self._running
-        return Searcher.FINISHED if self.is_over() else None
+        return Searcher.FINISHED if self.is_exhausted() else None
 
-    def is_over(self) -> bool:
+    def is_exhausted(self) -> bool:
         """Whether all trials that will run have been started."""
         return self._is_finished or self.stop_all()
 
@@ -84,7 +84,9 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         self.journal.write(trial)
         best_trials = rank_trials(self.journal.trials, self.plan.metric)[:1]
         metrics = {f"best {self.plan.metric}": trial.value or 0.0 for trial in best_trials}
-        self._report(Progress("trials", len(self.journal.whole()), self.plan.trials, metrics))
+        self._report(
+            Progress("trials", len(self.journal.full_data_trials()), self.plan.trials, metrics)
+        )
 
     def __call__(self, trial_id: str, result: Mapping[str, Any]) -> bool:
         """Records the results of population based training, which has no searcher.
@@ -94,7 +96,7 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         if "generation" in result:
             random.seed(self.job.seed + result["generation"])  # seeds Ray's next generation
             count(result["compute_time"])
-            finished_trials = self.journal.whole()
+            finished_trials = self.journal.full_data_trials()
             if result["trial"].parameters not in [trial.parameters for trial in finished_trials]:
                 self.keep(replace(result["trial"], number=len(finished_trials)))
         return False
@@ -111,21 +113,21 @@ class JournaledSearch(Searcher, Stopper):  # type: ignore[misc]
         """Estimates how long the remaining trials would take if run sequentially."""
         durations = [trial.seconds for trial in self.journal.trials.values()]
         mean_seconds = np.mean(durations or [self.job.train.stat().st_size / _BYTES_PER_SECOND])
-        return float(mean_seconds) * (self.plan.trials + FOLDS * MEASURED - len(durations))
+        return float(mean_seconds) * (self.plan.trials + FOLD_COUNT * MEASURED - len(durations))
 
     def _pending_trials(self) -> Iterator[Trial | None]:
         for number in range(self.plan.trials if self.plan.method != "pbt" else 0):
             if (number, 0) not in self.journal.trials:
-                yield Trial(number, self._parameters(number))
+                yield Trial(number, self._sample_parameters(number))
         while self._running:
             yield None
         best_trials = rank_trials(self.journal.trials, self.plan.metric)[:MEASURED]
-        for fold in range(1, FOLDS + 1):
+        for fold in range(1, FOLD_COUNT + 1):
             for trial in best_trials:
                 if (trial.number, fold) not in self.journal.trials:
                     yield Trial(trial.number, trial.parameters, fold=fold)
 
-    def _parameters(self, number: int) -> dict[str, Any]:
+    def _sample_parameters(self, number: int) -> dict[str, Any]:
         rng = np.random.default_rng([self.job.seed, number])
         if self.plan.method == "tpe":
             self._tpe.reseed(int(rng.integers(1 << 32)))

@@ -15,12 +15,12 @@ from ray import tune
 from ray.tune.schedulers import TrialScheduler
 
 from tondo.features.system.compute_time import ComputeMeter
-from tondo.training.on_ray.carried import SharedFile, share_file, with_files
+from tondo.training.on_ray.shared_files import SharedFile, share_file, with_local_files
 from tondo.training.tuning.fitting import SearchTask, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch
 from tondo.training.tuning.trial import STOPPED, Trial
 
-_RETRIES = 3
+_MAX_RETRIES = 3
 """The number of retries for a trial whose process died."""
 
 
@@ -58,7 +58,7 @@ def run_on_cluster(
     trainable = tune.with_parameters(
         search_trial, task=task, files=[share_file(path) for path in paths]
     )
-    run(
+    run_tuner(
         searcher,
         trainable,
         folder,
@@ -69,7 +69,7 @@ def run_on_cluster(
     )
 
 
-def run(
+def run_tuner(
     searcher: JournaledSearch, trial: Any, folder: Path, workers: Workers | None, **options: Any
 ) -> None:
     """Runs Ray Tune in a thread, so that it cannot replace the cancellation signal handlers."""
@@ -83,7 +83,7 @@ def run(
             name="tune",
             storage_path=str(folder.absolute()),
             stop=searcher,
-            failure_config=tune.FailureConfig(max_failures=_RETRIES),
+            failure_config=tune.FailureConfig(max_failures=_MAX_RETRIES),
             verbose=0,
         ),
     )
@@ -98,18 +98,18 @@ def run(
 def search_trial(config: Mapping[str, Any], task: SearchTask, files: Sequence[SharedFile]) -> None:
     """Runs one trial on a worker."""
     if files:
-        job = with_files(task.job, files)
+        job = with_local_files(task.job, files)
         task = replace(task, job=job, folds=job.train.parent)
-    meter = new_meter()
+    meter = start_meter()
 
     def report(trial: Trial) -> None:
         nonlocal meter
-        usage, meter = meter.elapsed(), new_meter()
+        usage, meter = meter.elapsed(), start_meter()
         tune.report({**to_tune_result(trial), "compute_time": usage})
 
     report(run_trial(task, Trial(**config), report))
 
 
-def new_meter() -> ComputeMeter:
+def start_meter() -> ComputeMeter:
     """Starts measuring the current trial's compute time."""
     return ComputeMeter(tune.get_context().get_trial_resources().required_resources.get("GPU", 0))

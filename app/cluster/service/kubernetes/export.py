@@ -14,18 +14,18 @@ import yaml
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tondo.app.cluster.service.kubernetes.pod_settings import (
-    HOME,
-    SECRETS,
-    WEBHOOK,
+    POD_HOME_DIR,
+    POD_SECRETS_DIR,
+    WEBHOOK_ENV_VAR,
     build_pod_settings,
 )
 from tondo.app.installation.libraries import required_extras
 from tondo.app.installation.node_environment import LOCAL, node_environment
-from tondo.app.installation.settings import CONFIG_VARIABLE, CONFIGS, Settings
-from tondo.features.system.extras import EXTRAS, is_missing
+from tondo.app.installation.settings import CONFIG_DIR, CONFIG_VARIABLE, Settings
+from tondo.features.system.extras import EXTRA_BY_MODULE, is_module_missing
 
-_TEMPLATES = CONFIGS / "kubernetes"
-_MANIFESTS, _DOCKERFILE, _CONSTRAINTS = "tondo.yaml", "Dockerfile", "constraints.txt"
+_TEMPLATE_DIR = CONFIG_DIR / "kubernetes"
+_MANIFESTS_FILE, _DOCKERFILE, _CONSTRAINTS_FILE = "tondo.yaml", "Dockerfile", "constraints.txt"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,29 +43,31 @@ def export(settings: Settings, folder: Path, image: str = "tondo") -> Kubernetes
     """
     pod_settings = build_pod_settings(settings)
     templates = Environment(
-        loader=FileSystemLoader(_TEMPLATES), undefined=StrictUndefined, keep_trailing_newline=True
+        loader=FileSystemLoader(_TEMPLATE_DIR),
+        undefined=StrictUndefined,
+        keep_trailing_newline=True,
     )
     templates.filters["json"] = json.dumps
-    manifests = templates.get_template(f"{_MANIFESTS}.j2").render(
+    manifests = templates.get_template(f"{_MANIFESTS_FILE}.j2").render(
         image=json.dumps(image),
         settings=pod_settings.settings,
         settings_text=yaml.safe_dump(dict(pod_settings.changed), sort_keys=False).rstrip(),
         environment=_pod_environment(pod_settings.settings),
         redis=head_redis(pod_settings.settings),
         ray=importlib.metadata.version("ray"),
-        home=HOME, local=LOCAL, secrets=SECRETS, webhook=WEBHOOK,
+        home=POD_HOME_DIR, local=LOCAL, secrets=POD_SECRETS_DIR, webhook=WEBHOOK_ENV_VAR,
     )  # fmt: skip
     # Models of this installation may use any package that is installed here.
-    extras = {extra for module, extra in EXTRAS.items() if not is_missing(module)}
+    extras = {extra for module, extra in EXTRA_BY_MODULE.items() if not is_module_missing(module)}
     dockerfile = templates.get_template(f"{_DOCKERFILE}.j2").render(
         python=".".join(map(str, sys.version_info[:2])),
         extras=",".join(sorted(required_extras(pod_settings.settings) | extras)),
-        home=HOME, local=LOCAL,
+        home=POD_HOME_DIR, local=LOCAL,
     )  # fmt: skip
     contents = {
-        _MANIFESTS: manifests,
+        _MANIFESTS_FILE: manifests,
         _DOCKERFILE: dockerfile,
-        _CONSTRAINTS: "".join(_version_pins()),
+        _CONSTRAINTS_FILE: "".join(_version_pins()),
     }
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in contents.items():
@@ -124,7 +126,7 @@ def head_redis(settings: Settings) -> HeadRedis | None:
 
 def _pod_environment(settings: Settings) -> dict[str, str]:
     """Returns a pod's environment: the node variables plus the home and settings paths."""
-    files = {"TONDO_HOME": HOME, CONFIG_VARIABLE: "/etc/tondo/settings/settings.yaml"}
+    files = {"TONDO_HOME": POD_HOME_DIR, CONFIG_VARIABLE: "/etc/tondo/settings/settings.yaml"}
     return files | node_environment(settings)
 
 

@@ -7,20 +7,20 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from tondo.app.access.private_urls import LOOPBACK
+from tondo.app.access.private_urls import LOOPBACK_HOSTS
 from tondo.app.errors import SettingsError
 from tondo.app.installation.node_environment import LOCAL
 from tondo.app.installation.settings import (
     Settings,
-    deprecations,
+    deprecation_warnings,
     load_settings,
     single_node_settings,
     validate_settings,
 )
 
-HOME, SECRETS = "/var/lib/tondo", "/etc/tondo/secrets"
+POD_HOME_DIR, POD_SECRETS_DIR = "/var/lib/tondo", "/etc/tondo/secrets"
 """Mount paths for the shared home and the secret files."""
-WEBHOOK = "TONDO_ALERTS_WEBHOOK_URL"
+WEBHOOK_ENV_VAR = "TONDO_ALERTS_WEBHOOK_URL"
 """The variable for the alert webhook URL, which is a credential and so is stored as a secret."""
 _EXCLUDED_GROUPS = ("home", "bench")
 
@@ -45,7 +45,7 @@ def build_pod_settings(settings: Settings) -> PodSettings:
 
     Raises SettingsError if they use local-disk state, a loopback server or an inline password.
     """
-    for problem, hint in deprecations(settings):
+    for problem, hint in deprecation_warnings(settings):
         raise SettingsError(problem, hint)
     data = settings.model_dump(mode="json")
     data["http"]["host"] = "0.0.0.0"
@@ -53,7 +53,7 @@ def build_pod_settings(settings: Settings) -> PodSettings:
     secrets = dict(_secret_files(data))
     for name in secrets:
         group, key = name.split(".")
-        data[group][key] = f"{SECRETS}/{name}"
+        data[group][key] = f"{POD_SECRETS_DIR}/{name}"
     pod_settings = validate_settings(data)
     _validate_for_pods(pod_settings)
     return PodSettings(pod_settings, _non_default_settings(data), secrets)
@@ -73,7 +73,7 @@ def _validate_for_pods(settings: Settings) -> None:
             "Set online.store and stream.log to a server backend, such as redis.",
         )
     for name, address in _server_addresses(settings):
-        if _host(address) in LOOPBACK:
+        if _parse_host(address) in LOOPBACK_HOSTS:
             message = f"{name} is {address}, which pods cannot reach"
             raise SettingsError(message, "Use the server's in-cluster address.")
 
@@ -97,7 +97,7 @@ def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     yield "traces.url", settings.traces.url
 
 
-def _host(address: str) -> str:
+def _parse_host(address: str) -> str:
     return urlsplit(address if "://" in address else f"//{address}").hostname or ""
 
 

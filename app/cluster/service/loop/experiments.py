@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tondo.app.catalog.deployment_status import (
-    Candidate,
-    Replica,
+    ReplicaReports,
     RolloutProgress,
     ValidationVerdict,
+    VersionCandidate,
     progress_from_status,
 )
 from tondo.app.catalog.experiment_status import (
@@ -43,7 +43,7 @@ from tondo.features.system.clock import Clock
 from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.training.gallery import Gallery
 
-VersionValidator = Callable[[StoredResource, Candidate], ValidationVerdict]
+VersionValidator = Callable[[StoredResource, VersionCandidate], ValidationVerdict]
 """A callback that validates a model version for a deployment."""
 
 
@@ -71,7 +71,7 @@ class _ActiveDeployment:
     stored: StoredResource
     spec: DeploymentSpec
     progress: RolloutProgress
-    serving: Candidate
+    serving: VersionCandidate
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ class ExperimentReconciler:
     judge: VersionValidator
     clock: Clock
 
-    def running(self) -> Mapping[str, ServedArms]:
+    def running_arms(self) -> Mapping[str, ServedArms]:
         """Returns the arms of running experiments, keyed by model."""
         running_experiments = [
             _parse_experiment(stored_resource)
@@ -126,7 +126,7 @@ class ExperimentReconciler:
         self,
         experiment: _StoredExperiment,
         running_experiments: list[_StoredExperiment],
-        replicas: Sequence[Replica],
+        replicas: Sequence[ReplicaReports],
         now: int,
     ) -> ExperimentState:
         spec, state = experiment.spec, experiment.course
@@ -182,7 +182,7 @@ class ExperimentReconciler:
             )
         return _ActiveDeployment(stored_resource, spec, progress, progress.serving)
 
-    def _resolve_version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> Candidate:
+    def _resolve_version(self, arm: ArmSpec, deployment: _ActiveDeployment) -> VersionCandidate:
         """Resolves an arm's model version.
 
         Raises NotFound if it does not exist, and Conflict if the deployment is switching versions.
@@ -196,7 +196,7 @@ class ExperimentReconciler:
                 raise Conflict(f"{address} is switching versions", hint)
             return deployment.serving
         version = self.gallery.get(deployment.spec.family, parse_version_reference(arm.version))
-        return Candidate(version.version, version.package(deployment.spec.part))
+        return VersionCandidate(version.version, version.package(deployment.spec.part))
 
 
 def _parse_experiment(stored_resource: StoredResource) -> _StoredExperiment:
@@ -218,7 +218,9 @@ def _superseded_reason(
     return ""
 
 
-def _arm_tallies(experiment: _StoredExperiment, replicas: Sequence[Replica]) -> Mapping[str, Tally]:
+def _arm_tallies(
+    experiment: _StoredExperiment, replicas: Sequence[ReplicaReports]
+) -> Mapping[str, Tally]:
     """Returns an experiment's request statistics per arm, merged across replicas."""
     run_id = experiment_run_id(experiment.name, experiment.course)
     reports = [
@@ -263,7 +265,7 @@ def _status_message(
         return f"paused while {deployment.stored.resource.address} rolls out another version"
     if spec.shadow:
         return f"version {state.versions[1].version} is scoring requests in shadow mode"
-    arms = zip(spec.arms, state.versions, state.shares(spec)[-1][1], strict=True)
+    arms = zip(spec.arms, state.versions, state.split_history(spec)[-1][1], strict=True)
     return ", ".join(
         f"{a.name}: version {v.version} for {fraction:.3g} of all units" for a, v, fraction in arms
     )

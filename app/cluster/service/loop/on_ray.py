@@ -15,45 +15,54 @@ import ray
 from ray import serve
 from ray.exceptions import RayActorError
 
-from tondo.actors.control.loop import NAME as CONTROL
+from tondo.actors.control.loop import ACTOR_NAME as CONTROL
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.actors.online.prediction_writer import start_prediction_writer
 from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
-from tondo.app.automation.service.chores import (
+from tondo.app.automation.service.periodic_tasks import (
     AdaptationScheduler,
     MonitorScheduler,
     PeriodicTasks,
     RolloutCheckScheduler,
     close_lost_runs,
 )
-from tondo.app.automation.service.happenings import AuditedRegistry
+from tondo.app.automation.service.rule_events import AuditedRegistry
 from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewScheduler
-from tondo.app.backup.service.standby import Standby, is_standby_enabled, open_primary_platform
-from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
+from tondo.app.backup.service.standby import (
+    StandbyReplicator,
+    is_standby_enabled,
+    open_primary_platform,
+)
+from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.data.service.published_tables import PublishedTables
+from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
 from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
-from tondo.app.installation.actor_names import CACHE, EVENTS, PREDICTIONS, STREAM
+from tondo.app.installation.actor_names import (
+    CACHE_ACTOR_PREFIX,
+    EVENT_WRITER_NAME,
+    PREDICTION_WRITER_NAME,
+    STREAM_ACTOR_PREFIX,
+)
 from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, haproxy_binary
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.app.installation.entry_point import BACKGROUND
+from tondo.app.installation.entry_point import BACKGROUND_FLAG
 from tondo.app.installation.home import Home
-from tondo.app.installation.jobs.outcomes import JobOutcome, outcome
-from tondo.app.installation.jobs.ray_jobs import CHORES, delete_job, submit, unfinished_jobs
+from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
+from tondo.app.installation.jobs.ray_jobs import CHORE_KINDS, delete_job, submit, unfinished_jobs
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.installation.other_nodes import (
     HomeFollower,
@@ -65,13 +74,13 @@ from tondo.app.installation.other_nodes import (
 from tondo.app.installation.settings import Settings
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
-from tondo.app.monitoring.service.served_rows import keep_inputs
-from tondo.app.runs.service.training import start, start_once
-from tondo.app.slo.policy.service_levels import WINDOW, is_budget_exhausted
-from tondo.app.slo.service.front_doors import ProxySync, publish_saved_state, uses_proxy_counts
+from tondo.app.monitoring.service.served_rows import collect_input_histograms
+from tondo.app.runs.service.training import start, submit_unless_active
+from tondo.app.slo.policy.service_levels import SLO_WINDOW, is_budget_exhausted
 from tondo.app.slo.service.ledger import SloLedger
+from tondo.app.slo.service.proxy_sync import ProxySync, publish_saved_state, uses_proxy_counts
 from tondo.app.streams.service.event_intake import EventWriter
-from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, hand_over
+from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, release_partitions
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
@@ -91,10 +100,10 @@ from tondo.serving.logs import log_as_json
 from tondo.serving.models.desired import DesiredState, load_state
 
 _log = logging.getLogger("tondo.control")
-_STATUS_SECONDS = 5.0
-_FLUSH_SECONDS = 15.0
-_STANDBY_S = _PUBLISH_S = 60.0
-_PROXY_POLL_S = 3.0
+_STATUS_TIMEOUT_S = 5.0
+_FLUSH_TIMEOUT_S = 15.0
+_STANDBY_INTERVAL_S = _PUBLISH_INTERVAL_S = 60.0
+_PROXY_POLL_INTERVAL_S = 3.0
 _CHORE_INTERVAL = 20 * SECOND
 T = TypeVar("T")
 
@@ -106,14 +115,16 @@ def build_plane(home: str) -> ControlPlane:
     catalog = platform.catalog_writer("the control actor")
     registry = platform.gallery_writer("the control actor")
     if is_standby_enabled(platform.settings):  # and no other machine can have the home now
-        run_periodically(Standby(platform).update, _STANDBY_S)
-    tables = PublishedTables(platform) if platform.settings.lake.catalog else None
+        run_periodically(StandbyReplicator(platform).update, _STANDBY_INTERVAL_S)
+    tables = ExternalCatalogSync(platform) if platform.settings.lake.catalog else None
     if tables is not None:
-        run_periodically(tables.update, _PUBLISH_S, "cannot publish tables")
+        run_periodically(tables.update, _PUBLISH_INTERVAL_S, "cannot publish tables")
     ledger = SloLedger(platform.home.levels)
     if uses_proxy_counts():  # in a thread, because the loop is slow while replicas are missing
-        run_periodically(ProxySync(platform, ledger).follow, _PROXY_POLL_S, "cannot count requests")
-    chores = _chores(platform, catalog, registry, OutageDetector(platform, tables), ledger)
+        run_periodically(
+            ProxySync(platform, ledger).follow, _PROXY_POLL_INTERVAL_S, "cannot count requests"
+        )
+    chores = _build_chores(platform, catalog, registry, OutageDetector(platform, tables), ledger)
     return ControlPlane(
         catalog,
         registry,
@@ -136,12 +147,12 @@ def build_plane(home: str) -> ControlPlane:
         report=partial(chores.report, "Reconcile"),
         caches=platform.settings.online.cache_actors,
         gate=partial(consistency_gate, platform.home, platform.clock),
-        spent=partial(budget_is_spent, platform.home, platform.clock),
+        spent=partial(is_error_budget_exhausted, platform.home, platform.clock),
         own=RayDedicatedReplicas(platform),
     )
 
 
-def _chores(
+def _build_chores(
     platform: Platform,
     catalog: Catalog,
     registry: AuditedRegistry,
@@ -155,10 +166,12 @@ def _chores(
     )
     ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
     jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
-    monitor_scheduler = MonitorScheduler(catalog, clock, partial(check_monitors, platform))
+    monitor_scheduler = MonitorScheduler(catalog, clock, partial(submit_monitor_check, platform))
     adaptation_scheduler = AdaptationScheduler(catalog, clock, partial(jobs.start, "experiment"))
     training_scheduler = TrainingScheduler(platform, catalog, partial(start, platform))
-    rule_engine = create_rule_engine(platform, catalog, registry, partial(start_once, platform))
+    rule_engine = create_rule_engine(
+        platform, catalog, registry, partial(submit_unless_active, platform)
+    )
     return PeriodicTasks(
         clock,
         {
@@ -168,7 +181,7 @@ def _chores(
             "CheckMonitor": (_CHORE_INTERVAL, monitor_scheduler),
             "CheckServed": (
                 MINUTE,
-                PeriodicChecks(platform, catalog, partial(check_served, platform)),
+                PeriodicChecks(platform, catalog, partial(submit_consistency_check, platform)),
             ),
             "AdaptExperiment": (_CHORE_INTERVAL, adaptation_scheduler),
             "CheckRollout": (
@@ -180,7 +193,7 @@ def _chores(
             "BeginRun": (_CHORE_INTERVAL, training_scheduler),
             "RetryRun": (
                 _CHORE_INTERVAL,
-                TrainingRetries(platform, catalog, partial(start_once, platform)),
+                TrainingRetries(platform, catalog, partial(submit_unless_active, platform)),
             ),
             "Materialize": (
                 _CHORE_INTERVAL,
@@ -188,9 +201,9 @@ def _chores(
             ),
             "ReadOutcomes": (
                 _CHORE_INTERVAL,
-                partial(read_outcomes, platform.clock, platform.settings, ledger),
+                partial(poll_replica_counts, platform.clock, platform.settings, ledger),
             ),
-            "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
+            "KeepInputs": (5 * MINUTE, partial(collect_input_histograms, platform)),
             "RemoveOldWork": (HOUR, OperationStore(platform.home.work).remove_expired),
             "NoteOutages": (3 * SECOND, partial(alerting.record_outages, outage_detector)),
             "NoteAlerts": (_CHORE_INTERVAL, alerting),
@@ -205,7 +218,7 @@ def _needs_snapshot(platform: Platform) -> bool:
     return platform.cluster() is not None and is_snapshot_due(platform, platform.library())
 
 
-def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
+def submit_monitor_check(platform: Platform, monitors: Sequence[str]) -> bool:
     """Submits a job to check the given monitors. Returns False if one is already running."""
     first_monitor, *other_monitors = monitors
     extra_flags = [f"--also={name}" for name in other_monitors]
@@ -214,7 +227,7 @@ def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
     )
 
 
-def check_served(platform: Platform, service: str) -> bool:
+def submit_consistency_check(platform: Platform, service: str) -> bool:
     """Submits a job to check a service's served features. Returns False if one is running."""
     return RayJobs(platform).start("check", service, ["features", "check", service])
 
@@ -231,7 +244,7 @@ class RayJobs:
         Returns False if the platform is down or a job of the same kind is already running.
         """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
-        assert kind in CHORES, "job kind must be reserved in CHORES"
+        assert kind in CHORE_KINDS, "job kind must be reserved in CHORES"
         if cluster is None:
             return False
         # Ignore team jobs, whose ids may have the same prefix.
@@ -241,13 +254,13 @@ class RayJobs:
         ):
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
-        submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
+        submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=10)
         return True
 
     def outcome(self, kind: str, subject: str) -> JobOutcome | None:
         """Returns the outcome of the latest job for a kind and subject, or None if unfinished."""
         cluster = self.platform.cluster()
-        return None if cluster is None else outcome(cluster, f"{kind}-{subject}")
+        return None if cluster is None else get_job_outcome(cluster, f"{kind}-{subject}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,7 +278,7 @@ class RayMaterializations:
         return self.jobs.outcome("materialize", view)
 
 
-def read_outcomes(clock: Clock, settings: Settings, ledger: SloLedger) -> None:
+def poll_replica_counts(clock: Clock, settings: Settings, ledger: SloLedger) -> None:
     """Polls the replicas' request counts into the SLO ledger. A failed poll loses no counts."""
     add_replica_counts(clock, settings, ledger, uses_proxy_counts())
 
@@ -279,7 +292,7 @@ def add_replica_counts(
     if the replicas did not respond.
     """
     pools = settings.serving.places
-    reports = _try_serve_call(predictors.outcomes, pools, _STATUS_SECONDS, has_proxy)
+    reports = _try_serve_call(predictors.collect_outcomes, pools, _STATUS_TIMEOUT_S, has_proxy)
     if reports is None:
         return False
     if has_proxy:
@@ -298,9 +311,9 @@ def _try_serve_call(function: Callable[..., T], *arguments: Any) -> T | None:
         return None
 
 
-def budget_is_spent(home: Home, clock: Clock, model: str, availability: float) -> bool:
+def is_error_budget_exhausted(home: Home, clock: Clock, model: str, availability: float) -> bool:
     """Returns whether a model's error budget is exhausted."""
-    monthly_counts = SloLedger(home.levels).of(model, clock.now() - WINDOW)
+    monthly_counts = SloLedger(home.levels).model_counts(model, clock.now() - SLO_WINDOW)
     return is_budget_exhausted(monthly_counts, availability)
 
 
@@ -310,14 +323,14 @@ class RayClusterRuntime:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._workers = StreamWorkers(platform)
-        self._places = platform.settings.serving.places
+        self._pools = platform.settings.serving.places
         self._publish_home = HomePublisher(platform.home).tell
         run_periodically(self._publish_home)
 
-    def replicas(self) -> Sequence[Replica] | None:
+    def replicas(self) -> Sequence[ReplicaReports] | None:
         """Returns each replica's model statuses, or None if Serve is not responding."""
         replicas: Any = (
-            _try_serve_call(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
+            _try_serve_call(predictors.replica_statuses, self._pools, _STATUS_TIMEOUT_S) or ()
         )
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
 
@@ -335,7 +348,7 @@ class RayClusterRuntime:
         try:
             self._publish_home()  # for replicas that start meanwhile
             publish_deployed(latency_slos(state))
-            predictors.set_models(self._places, state)
+            predictors.set_models(self._pools, state)
         except Exception as error:
             raise Unavailable(
                 f"Serve is not responding: {type(error).__name__}: {error}"
@@ -345,37 +358,37 @@ class RayClusterRuntime:
         """Returns the names of the running actors that the control loop manages."""
         return frozenset(name for name in actor_names(ray) if _is_managed_actor(name))
 
-    def crowded(self) -> frozenset[str]:
+    def actors_to_relocate(self) -> frozenset[str]:
         """Returns the names of the actors that should move to another node."""
-        return self._workers.crowded(self.actors())
+        return self._workers.find_misplaced(self.actors())
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
         """Makes the stream workers reload any sources that have changed."""
         self._workers.refresh(sources)
 
-    def apart(self) -> frozenset[str]:
+    def remote_nodes(self) -> frozenset[str]:
         """Returns the addresses of nodes without access to the home directory."""
         return frozenset(nodes_without_home(self._platform.home))
 
     def start(self, name: str) -> None:
         """Starts a named actor: a prediction writer, event writer, cache or stream worker."""
         root = str(self._platform.home.root)
-        if name.startswith(PREDICTIONS):
+        if name.startswith(PREDICTION_WRITER_NAME):
             open_log = partial(open_predictions, root)
-            address = name.removeprefix(PREDICTIONS).removeprefix(":")
+            address = name.removeprefix(PREDICTION_WRITER_NAME).removeprefix(":")
             node = nodes_without_home(self._platform.home).get(address, "")
             if node or not address:  # otherwise the node has just left
                 start_prediction_writer(self._platform.home.spool, open_log, name=name, node=node)
-        elif name.startswith(f"{CACHE}:"):
+        elif name.startswith(f"{CACHE_ACTOR_PREFIX}:"):
             start_feature_cache(name, partial(build_cache, root))
-        elif name == EVENTS:
+        elif name == EVENT_WRITER_NAME:
             start_event_writer(EventWriter, root, eligible_nodes()[0])
         else:
             self._workers.start(name)
 
     def stop(self, name: str) -> None:
         """Stops a named actor permanently. Stream workers hand off their partition first."""
-        if name.startswith(f"{STREAM}:"):
+        if name.startswith(f"{STREAM_ACTOR_PREFIX}:"):
             self._workers.stop(name)
         else:
             _kill_actor(ray, name)
@@ -387,17 +400,19 @@ class RayDedicatedReplicas:
 
     platform: Platform
 
-    def there(self) -> Mapping[str, DedicatedAppStatus] | None:
+    def list_replicas(self) -> Mapping[str, DedicatedAppStatus] | None:
         """Returns the dedicated replicas, or None if Serve or HAProxy is unavailable."""
-        return None if haproxy_binary() is None else _try_serve_call(predictors.own_replicas)
+        return (
+            None if haproxy_binary() is None else _try_serve_call(predictors.dedicated_app_statuses)
+        )
 
     def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
         """Starts or stops a model's dedicated replicas, or switches their traffic on or off."""
         if to == ReplicaStage.NONE:
-            predictors.end_own(model)
+            predictors.remove_dedicated_replicas(model)
             return
         home = str(self.platform.home.root)
-        _deploy(
+        _deploy_predictors(
             self.platform,
             home,
             (model,),
@@ -408,7 +423,9 @@ class RayDedicatedReplicas:
     def work(self) -> LoadSample | None:
         """Returns each model's load across replicas, or None if Serve is not responding."""
         settings = self.platform.settings
-        replicas = _try_serve_call(predictors.busy, settings.serving.places, _STATUS_SECONDS)
+        replicas = _try_serve_call(
+            predictors.collect_busy_times, settings.serving.places, _STATUS_TIMEOUT_S
+        )
         if replicas is None:
             return None
         load_by_model = Counter[str]()
@@ -425,7 +442,7 @@ def open_predictions(home: str) -> LakePredictions:
     log_as_json(logging.getLogger("tondo"))
     platform = platform_at(Path(home))
     if platform.home.copied.exists():
-        run_periodically(HomeFollower(platform.home).look)
+        run_periodically(HomeFollower(platform.home).poll)
     return LakePredictions(platform.lake())
 
 
@@ -447,20 +464,24 @@ def start_serve(home: Home, settings: Settings) -> None:
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
     """Deploys or updates the predictor application behind HAProxy."""
     start_serve(platform.home, platform.settings)
-    _deploy(platform, cluster.home, platform.settings.serving.places)
+    _deploy_predictors(platform, cluster.home, platform.settings.serving.places)
 
 
 def spread_replicas(platform: Platform) -> bool:
     """Redistributes replicas after a second node joins. Returns True if it redeployed them."""
     settings = platform.settings.serving
     is_fixed_size = platform.settings.min_replicas == settings.replica_limit > 1
-    if not is_fixed_size or len(eligible_nodes()) < 2 or predictors.are_spread(settings.places):
+    if (
+        not is_fixed_size
+        or len(eligible_nodes()) < 2
+        or predictors.are_replicas_spread(settings.places)
+    ):
         return False
-    _deploy(platform, str(platform.home.root), settings.places, wait=False)
+    _deploy_predictors(platform, str(platform.home.root), settings.places, wait=False)
     return True
 
 
-def _deploy(
+def _deploy_predictors(
     platform: Platform,
     home: str,
     pools: Iterable[ReplicaGroup],
@@ -501,7 +522,7 @@ def _min_replicas(home: Home, settings: Settings) -> int:
     return settings.min_replicas
 
 
-def serving_is_up(pools: Iterable[int]) -> bool:
+def is_serving_up(pools: Iterable[int]) -> bool:
     """Returns whether all predictor applications are running."""
     status, names = _try_serve_call(serve.status), [predictors.app_name(pool) for pool in pools]
     applications = {} if status is None else status.applications
@@ -515,7 +536,7 @@ def flush_and_stop(ray_client: Any, pools: Iterable[int], *, remove: bool) -> bo
     the replicas flushed their prediction logs. Other failures are ignored, because those steps
     recover from disk on the next start.
     """
-    is_flushed = _try_serve_call(predictors.flush_predictions, pools, _FLUSH_SECONDS) is not None
+    is_flushed = _try_serve_call(predictors.flush_predictions, pools, _FLUSH_TIMEOUT_S) is not None
     for name in prediction_writers(ray_client):
         with suppress(Exception):
             writer = ray_client.get_actor(name, namespace=NAMESPACE)
@@ -524,9 +545,11 @@ def flush_and_stop(ray_client: Any, pools: Iterable[int], *, remove: bool) -> bo
         control_actor = ray_client.get_actor(CONTROL, namespace=NAMESPACE)
         ray_client.get(control_actor.stop.remote(), timeout=10.0)
     with suppress(Exception):
-        hand_over([name for name in actor_names(ray_client) if name.startswith(f"{STREAM}:")])
+        release_partitions(
+            [name for name in actor_names(ray_client) if name.startswith(f"{STREAM_ACTOR_PREFIX}:")]
+        )
     if remove:
-        _remove(ray_client)
+        _remove_apps_and_actors(ray_client)
         with suppress(Exception):
             withdraw_cluster()
     return is_flushed
@@ -540,19 +563,19 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
     flush_and_stop(ray_client, platform.settings.serving.places, remove=False)
     _kill_actors(ray_client)
     replicas = RayDedicatedReplicas(platform)
-    for model in replicas.there() or ():
+    for model in replicas.list_replicas() or ():
         replicas.move(model, ReplicaStage.THERE)
         replicas.move(model, ReplicaStage.NONE)
 
 
-def _remove(ray_client: Any) -> None:
+def _remove_apps_and_actors(ray_client: Any) -> None:
     from tondo.genai_gateway import on_ray as gateway
 
     with suppress(Exception):
-        for name in filter(predictors.is_ours, serve.status().applications):
+        for name in filter(predictors.is_platform_app, serve.status().applications):
             with suppress(Exception):
                 # Do not wait for LLM streams, which can last an hour.
-                gateway.undeploy() if name == gateway.APP else serve.delete(name)
+                gateway.undeploy() if name == gateway.APP_NAME else serve.delete(name)
     _kill_actors(ray_client)
 
 
@@ -568,4 +591,6 @@ def _kill_actor(ray_client: Any, name: str) -> None:
 
 
 def _is_managed_actor(name: str) -> bool:
-    return name == EVENTS or name.startswith((PREDICTIONS, f"{STREAM}:", f"{CACHE}:"))
+    return name == EVENT_WRITER_NAME or name.startswith(
+        (PREDICTION_WRITER_NAME, f"{STREAM_ACTOR_PREFIX}:", f"{CACHE_ACTOR_PREFIX}:")
+    )

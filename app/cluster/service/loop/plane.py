@@ -15,8 +15,8 @@ from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.deployment_status import (
     PENDING,
     VALIDATING,
-    Candidate,
     ValidationVerdict,
+    VersionCandidate,
     progress_from_status,
     status_from_progress,
 )
@@ -28,11 +28,11 @@ from tondo.app.catalog.served_models import project_specs, served_models, servin
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.policy.reconcile import (
-    Action,
     DesiredCluster,
     MoveOwn,
     ObservedCluster,
     Push,
+    ReconcileAction,
     Remember,
     ServedModelVersion,
     StartActor,
@@ -42,20 +42,25 @@ from tondo.app.cluster.policy.reconcile import (
 )
 from tondo.app.cluster.service.loop.experiments import ExperimentReconciler
 from tondo.app.cluster.service.loop.world import (
+    CandidateValidator,
     ClusterRuntime,
     DedicatedReplicaManager,
     MemoryDedicatedReplicas,
-    Validator,
 )
 from tondo.app.control.service import ControlService
 from tondo.app.deployments.policy.dedicated_replicas import LoadTracker
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
-from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, cache_actors, stream_actors
+from tondo.app.installation.actor_names import (
+    EVENT_WRITER_NAME,
+    PREDICTION_WRITER_NAME,
+    cache_actor_names,
+    stream_actor_names,
+)
 from tondo.app.installation.table_size import TableSize
-from tondo.app.slo.policy.service_levels import FROZEN_TIERS
+from tondo.app.slo.policy.service_levels import ROLLOUT_FREEZE_TIERS
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.definitions.serial import canonical, to_data
+from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.durations import MILLISECOND
 from tondo.features.system.clock import Clock
 from tondo.serving.capacity.dedicated_replicas import ReplicaResources
@@ -68,19 +73,19 @@ from tondo.serving.models.desired import (
     save_state,
 )
 from tondo.training.artifacts import ArtifactStore
-from tondo.training.gallery import Gallery, SqliteGallery, check_whole, having
+from tondo.training.gallery import Gallery, SqliteGallery, check_not_pruned, having
 
 _MAX_ROUNDS = 12
 _log = logging.getLogger("tondo.control")
 
 ServicePlans = tuple[dict[str, Any], ...]
-Chores = Callable[[], Mapping[str, int]]
+ChoreRunner = Callable[[], Mapping[str, int]]
 """A callback that runs the periodic background tasks and returns a count for each."""
 ConsistencyGate = Callable[[str, int], ValidationVerdict]
 """The consistency gate. Takes a feature service and the maximum age of its last check in µs."""
 BudgetCheck = Callable[[str, float], bool]
 """Checks whether a model's error budget is exhausted, given its availability SLO."""
-FillSchemas = Callable[[Library], Library]
+SchemaResolver = Callable[[Library], Library]
 
 
 @dataclass
@@ -96,15 +101,15 @@ class ControlPlane:
     gallery: SqliteGallery | Gallery
     artifacts: ArtifactStore
     world: ClusterRuntime
-    validate: Validator
+    validate: CandidateValidator
     _: KW_ONLY
     fetched: bool = False
     clock: Clock
     state_file: Path
-    fill_schemas: FillSchemas = lambda library: library
+    fill_schemas: SchemaResolver = lambda library: library
     sizes: Callable[[], Mapping[str, TableSize]] = dict
     staging_timeout_us: int = 60_000_000
-    chores: Chores = dict
+    chores: ChoreRunner = dict
     caches: int = 0
     gate: ConsistencyGate = lambda service, within: ValidationVerdict()
     spent: BudgetCheck = lambda model, availability: False
@@ -113,7 +118,7 @@ class ControlPlane:
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
-        self._scales = LoadTracker()
+        self._load_tracker = LoadTracker()
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
@@ -137,7 +142,7 @@ class ControlPlane:
         """
         counts: Counter[str] = Counter()
         try:
-            self._scales.sample_load(self.own.work, self.clock.now())
+            self._load_tracker.sample_load(self.own.work, self.clock.now())
             for _ in range(_MAX_ROUNDS):
                 actions = self._plan_actions()
                 failures = self._execute_all(actions, counts)
@@ -156,7 +161,9 @@ class ControlPlane:
             counts.update(self.chores())
         return counts
 
-    def _execute_all(self, actions: Sequence[Action], counts: Counter[str]) -> list[Exception]:
+    def _execute_all(
+        self, actions: Sequence[ReconcileAction], counts: Counter[str]
+    ) -> list[Exception]:
         """Runs all actions and returns the failures.
 
         Progress updates run first, in one transaction, because restarting all replicas can update
@@ -164,11 +171,13 @@ class ControlPlane:
         """
         updates = [action for action in actions if isinstance(action, Remember)]
         other_actions = (action for action in actions if not isinstance(action, Remember))
-        with self.catalog.together():
+        with self.catalog.transaction():
             failures = self._execute_each(updates, counts)
         return failures + self._execute_each(other_actions, counts)
 
-    def _execute_each(self, actions: Iterable[Action], counts: Counter[str]) -> list[Exception]:
+    def _execute_each(
+        self, actions: Iterable[ReconcileAction], counts: Counter[str]
+    ) -> list[Exception]:
         failures: list[Exception] = []
         for action in actions:
             try:
@@ -179,7 +188,7 @@ class ControlPlane:
                 failures.append(error)
         return failures
 
-    def _plan_actions(self) -> tuple[Action, ...]:
+    def _plan_actions(self) -> tuple[ReconcileAction, ...]:
         stored_deployments = self.catalog.list("Deployment")
         library, services = self._definitions()
         self.world.refresh_streams(library.sources())
@@ -191,14 +200,14 @@ class ControlPlane:
         desired_cluster = DesiredCluster(
             deployments,
             services=services_digest(
-                services, self._policies(observed_cluster.pushed), self._projects()
+                services, self._serving_policies(observed_cluster.pushed), self._projects()
             ),
-            actors=desired_actors(library, self.caches, self.world.apart()),
+            actors=desired_actors(library, self.caches, self.world.remote_nodes()),
             # If two deployments serve one model, the first by name wins.
-            own=self._scales.own(
+            own=self._load_tracker.dedicated_models(
                 {d.model: d.replicas for d in deployments[::-1]}, observed_cluster.own
             ),
-            arms=self._experiments.running(),
+            arms=self._experiments.running_arms(),
         )
         timeout_us = self.staging_timeout_us
         return reconcile(
@@ -232,17 +241,17 @@ class ControlPlane:
             generation=previous_state.generation,
             replicas=self.world.replicas(),
             actors=self.world.actors(),
-            crowded=self.world.crowded(),
-            own=self.own.there(),
+            crowded=self.world.actors_to_relocate(),
+            own=self.own.list_replicas(),
         )
 
-    def _resolve_target(self, deployment: Deployment) -> Candidate | str:
+    def _resolve_target(self, deployment: Deployment) -> VersionCandidate | str:
         try:
             version = self.gallery.get(deployment.family, deployment.reference)
-            check_whole(version)
+            check_not_pruned(version)
         except (Conflict, NotFound) as error:
             return error.what
-        return Candidate(version.version, version.package(deployment.part))
+        return VersionCandidate(version.version, version.package(deployment.part))
 
     def _definitions(self) -> tuple[Library, ServicePlans]:
         """Returns the feature library and service plans, cached until the catalog changes."""
@@ -260,7 +269,7 @@ class ControlPlane:
             self._definitions_cache = (None if lacks_schema else key, library, plans)
         return self._definitions_cache[1], self._definitions_cache[2]
 
-    def _execute(self, action: Action) -> None:
+    def _execute(self, action: ReconcileAction) -> None:
         if isinstance(action, Remember):
             self._save_progress(action)
         elif isinstance(action, Validate):
@@ -293,7 +302,7 @@ class ControlPlane:
             self._save_progress(Remember(name, replace(progress, verdict=verdict), progress))
 
     def _validate_version(
-        self, deployment: StoredResource, candidate: Candidate
+        self, deployment: StoredResource, candidate: VersionCandidate
     ) -> ValidationVerdict:
         """Runs the gates and package validation for a deployment's candidate version."""
         spec = DeploymentSpec.model_validate(deployment.resource.spec)
@@ -310,7 +319,7 @@ class ControlPlane:
         return verdict
 
     def _check_training_gates(
-        self, spec: DeploymentSpec, candidate: Candidate
+        self, spec: DeploymentSpec, candidate: VersionCandidate
     ) -> ValidationVerdict:
         """Rejects a version that failed its training gates, unless it was force-promoted.
 
@@ -330,7 +339,7 @@ class ControlPlane:
         return ValidationVerdict(f"blocked by a training gate: {reason}", hint)
 
     def _check_consistency(
-        self, spec: DeploymentSpec, current_version: Candidate | None
+        self, spec: DeploymentSpec, current_version: VersionCandidate | None
     ) -> ValidationVerdict:
         """Runs the consistency gate on the feature services used by the current version.
 
@@ -368,7 +377,7 @@ class ControlPlane:
             splits,
             action.services,
         )
-        generation, policies = previous_state.generation + 1, self._policies(action.models)
+        generation, policies = previous_state.generation + 1, self._serving_policies(action.models)
         new_state = DesiredState(models, services, generation, policies, splits, self._projects())
         state = previous_state if is_unchanged else new_state
         # Saved before the push, so that a replica that starts now reads the new state.
@@ -390,7 +399,7 @@ class ControlPlane:
     def _projects(self) -> Mapping[str, str]:
         return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
 
-    def _policies(self, models: Iterable[ServedModelVersion]) -> tuple[ServingPolicy, ...]:
+    def _serving_policies(self, models: Iterable[ServedModelVersion]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
         stored_resources = [each for kind in kinds for each in self.catalog.list(kind)]
         resources = [each.resource for each in stored_resources]
@@ -425,7 +434,7 @@ def services_digest(
 ) -> str:
     """Returns a digest of the feature services, serving policies and project assignments."""
     content = [list(services), [asdict(policy) for policy in policies], dict(projects or {})]
-    return hashlib.sha256(canonical(content)).hexdigest()[:16]
+    return hashlib.sha256(to_canonical_json(content)).hexdigest()[:16]
 
 
 def _is_stalled(stored_resource: StoredResource) -> bool:
@@ -445,10 +454,10 @@ def _parse_deployment(
     spec = DeploymentSpec.model_validate(stored_resource.resource.spec)
     project = projects[stored_resource.resource.project]
     is_waiting = spec.rollout is not None and stored_resource.status.phase == VALIDATING
-    may_freeze = is_waiting and project.tier in FROZEN_TIERS
+    may_freeze = is_waiting and project.tier in ROLLOUT_FREEZE_TIERS
     return Deployment(
         stored_resource.resource.name,
-        spec.served_as,
+        spec.served_name,
         spec.family,
         spec.reference,
         stored_resource.generation,
@@ -458,7 +467,7 @@ def _parse_deployment(
         replicas=spec.replicas,
         needs=ReplicaResources(spec.gpus, spec.gpu_type, spec.memory_gb),
         late_us=int(project.slo.p99_ms * MILLISECOND),
-        frozen=may_freeze and is_budget_spent(spec.served_as, project.slo.availability),
+        frozen=may_freeze and is_budget_spent(spec.served_name, project.slo.availability),
     )
 
 
@@ -469,10 +478,13 @@ def desired_actors(
 
     Each node in ``remote_nodes`` (those without the shared home) gets its own prediction writer.
     """
-    names = [name for source in library.sources() for name in stream_actors(source)]
-    names += [EVENTS] if names else []
-    log_writers = [PREDICTIONS, *(f"{PREDICTIONS}:{node}" for node in remote_nodes)]
-    return frozenset([*log_writers, *names, *cache_actors(cache_count)])
+    names = [name for source in library.sources() for name in stream_actor_names(source)]
+    names += [EVENT_WRITER_NAME] if names else []
+    log_writers = [
+        PREDICTION_WRITER_NAME,
+        *(f"{PREDICTION_WRITER_NAME}:{node}" for node in remote_nodes),
+    ]
+    return frozenset([*log_writers, *names, *cache_actor_names(cache_count)])
 
 
 def _resolve_plans(library: Library) -> list[dict[str, Any]]:

@@ -7,10 +7,10 @@ from dataclasses import asdict, replace
 from typing import Protocol
 
 from tondo.app.catalog.deployment_status import (
-    Candidate,
-    Replica,
     ReplicaModelReport,
+    ReplicaReports,
     ValidationVerdict,
+    VersionCandidate,
 )
 from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
 from tondo.app.errors import Unavailable
@@ -23,14 +23,14 @@ from tondo.serving.capacity.dedicated_replicas import (
 )
 from tondo.serving.models.desired import DesiredState
 
-Validator = Callable[[str, Candidate], ValidationVerdict]
+CandidateValidator = Callable[[str, VersionCandidate], ValidationVerdict]
 """A callback that validates a model family's candidate version before it is served."""
 
 
 class ClusterRuntime(Protocol):
     """Observes and changes the cluster's replicas and actors. Every change is idempotent."""
 
-    def replicas(self) -> Sequence[Replica] | None:
+    def replicas(self) -> Sequence[ReplicaReports] | None:
         """Returns each replica's loaded models, or None if Serve is not responding."""
         ...
 
@@ -42,7 +42,7 @@ class ClusterRuntime(Protocol):
         """Returns the names of the platform's running actors, excluding the control actor."""
         ...
 
-    def crowded(self) -> frozenset[str]:
+    def actors_to_relocate(self) -> frozenset[str]:
         """Returns the names of the actors that should be restarted on another node."""
         ...
 
@@ -50,7 +50,7 @@ class ClusterRuntime(Protocol):
         """Makes stream workers reload any sources that have changed."""
         ...
 
-    def apart(self) -> frozenset[str]:
+    def remote_nodes(self) -> frozenset[str]:
         """Returns the addresses of the nodes that do not share this node's disk."""
         ...
 
@@ -66,7 +66,7 @@ class ClusterRuntime(Protocol):
 class DedicatedReplicaManager(Protocol):
     """Manages replicas that are dedicated to a single model."""
 
-    def there(self) -> Mapping[str, DedicatedAppStatus] | None:
+    def list_replicas(self) -> Mapping[str, DedicatedAppStatus] | None:
         """Returns the dedicated replicas by model, or None if Serve is not responding."""
         ...
 
@@ -88,7 +88,7 @@ class MemoryDedicatedReplicas(DedicatedReplicaManager):
         self.moves: list[tuple[str, ReplicaStage]] = []
         self._stages: dict[str, tuple[ReplicaStage, ReplicaResources]] = {}
 
-    def there(self) -> Mapping[str, DedicatedAppStatus]:
+    def list_replicas(self) -> Mapping[str, DedicatedAppStatus]:
         is_up = self.state == "RUNNING"
         return {
             model: DedicatedAppStatus(
@@ -124,7 +124,7 @@ class MemoryClusterRuntime(ClusterRuntime):
         self.tallies: dict[str, Tally] = {}
         self._held: list[dict[str, ReplicaModelReport]] = [{}, {}]
 
-    def replicas(self) -> Sequence[Replica] | None:
+    def replicas(self) -> Sequence[ReplicaReports] | None:
         if self.count is None:
             return None
         reports = [dict(replica) for replica in self._held]
@@ -151,20 +151,20 @@ class MemoryClusterRuntime(ClusterRuntime):
             replica.clear()
             replica.update(reports)
 
-    def forget(self) -> None:
+    def simulate_restart(self) -> None:
         """Simulates a restart of all replicas by clearing their loaded models."""
         self._held = [{} for _ in self._held]
 
     def actors(self) -> frozenset[str]:
         return frozenset(self.running)
 
-    def crowded(self) -> frozenset[str]:
+    def actors_to_relocate(self) -> frozenset[str]:
         return frozenset(self.misplaced & self.running)
 
     def refresh_streams(self, sources: Sequence[Source]) -> None:
         """Does nothing, because the fake actors have no sources to reload."""
 
-    def apart(self) -> frozenset[str]:
+    def remote_nodes(self) -> frozenset[str]:
         return frozenset(self.others)
 
     def start(self, name: str) -> None:

@@ -9,7 +9,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.source_lines import resource_locations
 from tondo.features.values.naming import did_you_mean
-from tondo.serving.models.chain import FLAGS, is_range
+from tondo.serving.models.chain import BOOLEAN_WORDS, is_range
 
 
 def check_chain(chain: Resource, fields: Mapping[str, Mapping[str, str]]) -> Iterator[str]:
@@ -70,10 +70,14 @@ def _find_mismatch(values: Sequence[Any], dtype: str) -> tuple[str, str]:
     if dtype == "str" and numbers:
         return f"the field is a string, but {numbers[0]:g} is a number", "Put the values in quotes."
     if dtype == "bool" and (
-        any(text.lower() not in FLAGS for text in strings) or not {0, 1} >= set(numbers)
+        any(text.lower() not in BOOLEAN_WORDS for text in strings) or not {0, 1} >= set(numbers)
     ):
         return "the field is a boolean", "Use [true] or [false]."
-    if dtype in ("int", "float") and strings and not all(text.lower() in FLAGS for text in strings):
+    if (
+        dtype in ("int", "float")
+        and strings
+        and not all(text.lower() in BOOLEAN_WORDS for text in strings)
+    ):
         return (
             f"the field is a number, but {strings[0]!r} is a string",
             "Remove any quotes and leading zeros from the numbers.",

@@ -10,14 +10,18 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource
-from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL_HINT, UnappliedResource
+from tondo.app.projects.service.loading.unapplied import (
+    MODEL_FAMILY_KIND,
+    MOVE_MODEL_HINT,
+    UnappliedResource,
+)
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.fingerprint import strip_metadata
 from tondo.features.definitions.serial import to_data
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
 _ASSIGN_HINT = "Assign the definition to its own variable, or append it to a flat list"
-_DEFINITIONS = tuple(DEFINITIONS.values())
+_DEFINITION_TYPES = tuple(DEFINITIONS.values())
 
 
 def is_in_project(creation: Creation, directory: Path) -> bool:
@@ -44,7 +48,7 @@ def unapplied_candidates(
             continue
         if _is_model(definition):
             yield UnappliedResource(
-                creation.file, creation.line, FAMILY, definition.family, MOVE_MODEL_HINT
+                creation.file, creation.line, MODEL_FAMILY_KIND, definition.family, MOVE_MODEL_HINT
             )
         else:
             suffix = (
@@ -115,4 +119,4 @@ def _is_unconsumed(value: Any) -> bool:
 
 
 def _is_model(value: Any) -> bool:
-    return not isinstance(value, _DEFINITIONS)
+    return not isinstance(value, _DEFINITION_TYPES)

@@ -18,11 +18,11 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.errors import DefinitionError, NotFound, TondoError
-from tondo.features.definitions.creations import Creation, recording
+from tondo.features.definitions.creations import Creation, collect_creations
 from tondo.features.system.extras import install_hint
 from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
-    import_folders,
+    find_import_roots,
 )
 from tondo.features.values.frozen import FrozenMap
 from tondo.features.values.naming import did_you_mean
@@ -40,26 +40,26 @@ def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
     is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
     with locate_errors(file):
         try:
-            module, new_creations = _execute(file, is_importable=is_main)
+            module, new_creations = _execute_module(file, is_importable=is_main)
         except (AttributeError, ImportError, NameError) as error:
             if not is_main or _error_location(error, file).startswith(f"{file}:"):
                 raise
             # A circular import may need names defined later in this file. Retry as a script, as
             # earlier releases did, so that the import executes the file a second time.
-            module, new_creations = _execute(file, is_importable=False)
+            module, new_creations = _execute_module(file, is_importable=False)
     if creations is not None:
         creations += new_creations
     return module
 
 
-def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
+def _execute_module(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
     """Executes a file as a module. Set ``is_importable`` to support circular imports."""
     name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
     loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
     assert spec is not None
     module, creations = importlib.util.module_from_spec(spec), list[Creation]()
-    with _prepend_import_paths(import_folders(file)), recording(creations):
+    with _prepend_import_paths(find_import_roots(file)), collect_creations(creations):
         sys.modules[name] = module
         if is_importable:
             sys.modules[file.stem] = module
@@ -110,10 +110,10 @@ def locate_errors(file: Path) -> Iterator[None]:
     except (Exception, SystemExit) as error:
         location = _error_location(error, file)
         message = f"{location}: {type(error).__name__}: {error}"
-        raise DefinitionError(message, _fix_hint(error)) from error
+        raise DefinitionError(message, _suggest_fix(error)) from error
 
 
-def _fix_hint(error: BaseException) -> str:
+def _suggest_fix(error: BaseException) -> str:
     if isinstance(error, SystemExit):
         return 'Guard the call with: if __name__ == "__main__":'
     if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
@@ -170,7 +170,7 @@ def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
 def _error_location(error: BaseException, file: Path) -> str:
     """Returns ``file:line`` for the innermost traceback frame in project code."""
     frames = reversed(traceback.extract_tb(error.__traceback__))
-    project = import_folders(file)[1]
+    project = find_import_roots(file)[1]
     project_frames = (
         frame
         for frame in frames

@@ -11,19 +11,19 @@ from typing import Any
 
 from tondo.app.catalog.bare_numbers import bare_number_warnings
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.specs import SPECS, readable_spec
+from tondo.app.catalog.specs import SPEC_TYPES, readable_spec
 from tondo.app.catalog.validation import FieldPath, find_suspicious_values
-from tondo.app.catalog.yaml_places import YamlDocument, read_documents
-from tondo.app.projects.service.loading.source_lines import YAML
+from tondo.app.catalog.yaml_locations import YamlDocument, read_documents
+from tondo.app.projects.service.loading.source_lines import YAML_SUFFIXES
 
-_EFFECTS_OF_BLANK = {
+_BLANK_FIELD_EFFECTS = {
     "only_if": "the rule has no condition",
     "dry_run": "the rule's actions are executed",
     "rollout": "a new version gets all traffic immediately",
 }
 _LONG_DURATION_FIELDS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
 """Duration fields where users may write ``6m`` to mean months rather than minutes."""
-_CRON_SIZES = (60, 24, 31, 12, 7)
+_CRON_FIELD_SIZES = (60, 24, 31, 12, 7)
 _FIELD_DEPENDENCIES: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
     ("Rule", "timezone"): ("cron", lambda spec: spec["cron"]),
@@ -42,7 +42,7 @@ def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
         files = Path(project.origin).glob("*")
         resources_by_origin |= {(str(file), project.address): project for file in files}
     for file in sorted(
-        {origin for origin, _ in resources_by_origin if origin.lower().endswith(YAML)}
+        {origin for origin, _ in resources_by_origin if origin.lower().endswith(YAML_SUFFIXES)}
     ):
         if not Path(file).is_file():  # a project's directory can have any name
             continue
@@ -62,10 +62,10 @@ def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple
                 f"is {str(raw_value).lower()}, which is read as {parsed_value:g}. Use a number.",
             )
         elif parsed_value is not None or document.is_blank("spec", *path):
-            effect = _effect_of_blank(resource, path)
+            effect = _blank_field_effect(resource, path)
             yield path, f"is blank, so {effect}. Set a value, or remove the field."
     if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields
-        yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
+        yield ("only_if",), f"is blank, so {_BLANK_FIELD_EFFECTS['only_if']}. Remove the field."
     yield from _find_ambiguous_durations(spec)
     if match := re.fullmatch(r"(\d+) ?m", str(spec.get("deadline"))):
         yield ("deadline",), f"is read as minutes. Specify {match[1]}min or {match[1]}ms."
@@ -73,7 +73,7 @@ def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple
         alias = str(spec.get(name)).removeprefix("@")
         if alias != "champion" and get_close_matches(alias.lower(), ["champion"], cutoff=0.87):
             yield (name,), f"refers to alias {alias!r}. Did you mean champion?"
-    for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
+    for part, size in zip(str(spec.get("cron")).split(), _CRON_FIELD_SIZES, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
             yield ("cron",), f"step {part} is out of range and acts like */{size}."
     steps = (resource.spec.get("rollout") or {}).get("steps")
@@ -88,7 +88,7 @@ def _find_problems(document: YamlDocument, resource: Resource) -> Iterator[tuple
     yield from bare_number_warnings(spec, readable_spec(resource.kind, resource.spec))
     for (kind, name), (dependency, has_effect) in _FIELD_DEPENDENCIES.items():
         if kind == resource.kind and not has_effect(resource.spec):
-            is_default = resource.spec[name] == SPECS[kind].model_fields[name].default
+            is_default = resource.spec[name] == SPEC_TYPES[kind].model_fields[name].default
             if not is_default:
                 yield (name,), f"has no effect without {dependency}."
 
@@ -101,9 +101,9 @@ def _find_ambiguous_durations(value: Any, path: FieldPath = ()) -> Iterator[tupl
         yield path, f"is read as minutes. Use {match[1]}min, or {30 * int(match[1])}d for months."
 
 
-def _effect_of_blank(resource: Resource, path: FieldPath) -> str:
-    if path[0] in _EFFECTS_OF_BLANK and len(path) == 1:
-        return _EFFECTS_OF_BLANK[str(path[0])]
+def _blank_field_effect(resource: Resource, path: FieldPath) -> str:
+    if path[0] in _BLANK_FIELD_EFFECTS and len(path) == 1:
+        return _BLANK_FIELD_EFFECTS[str(path[0])]
     default: Any = readable_spec(resource.kind, resource.spec)
     for part in path:
         default = default.get(str(part)) if isinstance(default, dict) else default[part]

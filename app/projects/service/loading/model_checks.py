@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.version_facts import FRACTION_METRICS
 from tondo.app.control.warnings.features import feature_problems
-from tondo.app.control.warnings.units import UnitCheck
+from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.source_lines import location_prefix
-from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, duration, is_duration
-from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
+from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
 from tondo.features.values.checks import duration_hint, is_round_in_another_unit
 
 if TYPE_CHECKING:
@@ -31,7 +31,9 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
 
     prefix = f"{location_prefix(schedule, 'spec', 'settings')}{schedule.address}"
     try:
-        settings = read_settings({name: str(v) for name, v in schedule.spec["settings"].items()})
+        settings = parse_training_settings(
+            {name: str(v) for name, v in schedule.spec["settings"].items()}
+        )
         if model is not None:
             check_parameters(model.with_settings(settings))
             return []
@@ -47,7 +49,7 @@ def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource])
     """Yields warnings about the models' labels, row filters, columns and options."""
     if not models:
         return
-    unit_checker = UnitCheck((), resources)
+    unit_checker = UnitChecker((), resources)
     sources = [each.definition for each in resources if each.kind == "Source"]
     schemas = {each.table: each.schema for each in sources if isinstance(each, Source)}
     for model in models:
@@ -72,9 +74,11 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
     if kind != "probability" and gates.max_calibration_error is not None:
         yield f"max_calibration_error= requires probabilities, but the model predicts {kind}."
     bounds = (
-        bound for name in ("train", "validate", "test") for bound in _period(model.split, name)
+        bound
+        for name in ("train", "validate", "test")
+        for bound in _period_bounds(model.split, name)
     )
-    earliest, latest = PLAUSIBLE_TIMES
+    earliest, latest = PLAUSIBLE_TIME_RANGE
     for bound in dict.fromkeys(bound for bound in bounds if type(bound) is int):
         if bound % SECOND and earliest < bound * SECOND < latest:
             yield f"split bound {bound} is read as microseconds (a date in 1970). Use a datetime."
@@ -86,7 +90,7 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
             yield f"{name}= must be a fraction. For {limit:g}%, use {limit / 100:g}."
 
 
-def _period(split: object, name: str) -> Sequence[object]:
+def _period_bounds(split: object, name: str) -> Sequence[object]:
     period = getattr(split, name, ())
     return period if isinstance(period, tuple | list) else ()
 

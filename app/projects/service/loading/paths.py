@@ -24,14 +24,14 @@ from tondo.app.projects.service.loading.field_warnings import field_warnings
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.model_names import model_name_warnings
 from tondo.app.projects.service.loading.source_lines import (
-    YAML,
+    YAML_SUFFIXES,
     locate_definition_errors,
     resource_locations,
 )
 from tondo.app.projects.service.loading.stale_modules import stale_module_warnings
 from tondo.app.projects.service.loading.unapplied import (
     BIND_DEFINITION_HINT,
-    FAMILY,
+    MODEL_FAMILY_KIND,
     MOVE_MODEL_HINT,
     UnappliedResource,
 )
@@ -43,7 +43,7 @@ from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     PROJECT_FILE,
     PROJECT_FILES,
-    import_folders,
+    find_import_roots,
 )
 from tondo.features.values.naming import did_you_mean
 
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
 
 MODEL_FILE = "model.py"
-_KINDS = (Entity, FeatureService, FeatureView, RequestView, Source)
+_DEFINITION_TYPES = (Entity, FeatureService, FeatureView, RequestView, Source)
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +116,7 @@ def _scheduled_model(
         if model.family == family:
             return model
     try:
-        return load_model(find_model(family, import_folders(Path(schedule.origin))))
+        return load_model(find_model(family, find_import_roots(Path(schedule.origin))))
     except (NotFound, DefinitionError):  # an error in another file must not block this one
         return None
 
@@ -133,7 +133,7 @@ def load_path(path: Path, previous_views: Sequence[FeatureView] = ()) -> LoadedP
         raise NotFound(f"{path} does not exist", "Pass a project directory or file.")
     if path.suffix.lower() == ".py":
         return _load_python(path.resolve(), previous_views)
-    if path.suffix.lower() in YAML:
+    if path.suffix.lower() in YAML_SUFFIXES:
         return _load_file(path.resolve(), _read_yaml(path.resolve()))
     raise BadInput(
         f"{path} is not a Python or YAML file", "Pass a directory, or a .py or .yaml file."
@@ -186,7 +186,7 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
 
 
 def _load_directory(directory: Path, previous_views: Sequence[FeatureView]) -> LoadedPath:
-    files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
+    files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML_SUFFIXES)
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
     creations: list[Creation] = []
@@ -261,7 +261,7 @@ def _code_warnings(
             *unapplied.ineffective_code_warnings(file),
             *dropped.unused_generator_warnings(file, module),
         ]
-        warnings += unapplied.unused_variants(file, vars(module))
+        warnings += unapplied.unused_variant_warnings(file, vars(module))
         warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
     files = {*modules, *(creation.file for creation in creations)}
     warnings += stale_module_warnings(set().union(*map(unapplied.imported_packages, files)))
@@ -285,7 +285,7 @@ def _deduplicate(candidates: Iterable[UnappliedResource]) -> tuple[UnappliedReso
 def _nested_definitions(file: Path, module: ModuleType) -> Iterator[UnappliedResource]:
     """Yields all definitions reachable from a module, including those with computed names."""
     for value in _walk_values(vars(module).values(), set(), in_modules=True):
-        if isinstance(value, _KINDS):
+        if isinstance(value, _DEFINITION_TYPES):
             yield UnappliedResource(file, 0, type(value).__name__, value.name, BIND_DEFINITION_HINT)
 
 
@@ -293,7 +293,7 @@ def _other_models(file: Path, module: ModuleType) -> Iterator[UnappliedResource]
     canvas = sys.modules.get("tondo.training.canvas")  # no model can exist unless it is imported
     for value in _walk_values(vars(module).values(), set(), in_modules=False) if canvas else ():
         if canvas and isinstance(value, canvas.CanvasModel):
-            yield UnappliedResource(file, 0, FAMILY, value.family, MOVE_MODEL_HINT)
+            yield UnappliedResource(file, 0, MODEL_FAMILY_KIND, value.family, MOVE_MODEL_HINT)
 
 
 def _walk_values(values: Collection[Any], seen_ids: set[int], *, in_modules: bool) -> Iterator[Any]:
@@ -400,7 +400,9 @@ def _module_definitions(module: ModuleType) -> list[Any]:
     for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value
         items = items if isinstance(value, dict | list | tuple) else (value,)
-        definitions += [v for v in items if isinstance(v, _KINDS) and v not in definitions]
+        definitions += [
+            v for v in items if isinstance(v, _DEFINITION_TYPES) and v not in definitions
+        ]
     return definitions
 
 

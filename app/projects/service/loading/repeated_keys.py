@@ -6,12 +6,12 @@ import ast
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-_Entry = tuple[ast.Constant, ast.expr]
+_DictEntry = tuple[ast.Constant, ast.expr]
 
 
 def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
     """Returns a warning for each duplicate dict key that can be detected statically."""
-    variables: dict[str, list[_Entry]] = {}
+    variables: dict[str, list[_DictEntry]] = {}
     warnings: list[str] = []
     for statement in tree.body:
         for node in ast.walk(statement):
@@ -37,13 +37,13 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
     return list(dict.fromkeys(warnings))
 
 
-def _dict_entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Entry]:
+def _dict_entries(node: ast.expr, variables: Mapping[str, list[_DictEntry]]) -> list[_DictEntry]:
     """Returns a dict's constant-key entries, including those merged from other dicts."""
     if isinstance(node, ast.Name):
         return variables.get(node.id, [])
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.BitOr):
         return [*_dict_entries(node.left, variables), *_dict_entries(node.right, variables)]
-    entries: list[_Entry] = []
+    entries: list[_DictEntry] = []
     if isinstance(node, ast.Dict):
         for key, value in zip(node.keys, node.values, strict=True):
             if key is None:
@@ -53,7 +53,7 @@ def _dict_entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list
     return entries
 
 
-def _collision_warnings(file: Path, entries: list[_Entry]) -> Iterator[str]:
+def _collision_warnings(file: Path, entries: list[_DictEntry]) -> Iterator[str]:
     values_by_key: dict[object, ast.expr] = {}
     for key, value in entries:
         previous_value, values_by_key[key.value] = values_by_key.get(key.value, value), value
@@ -89,7 +89,7 @@ def _loop_warnings(file: Path, loop: ast.For) -> Iterator[str]:
                 if (
                     value_variables
                     and not loop_variables & _variable_names(target)
-                    and not _is_read(name, loop)
+                    and not _is_read_in_loop(name, loop)
                 ):
                     yield _same_key_warning(file, key, min(value_variables))
             case ast.Assign(targets):
@@ -104,7 +104,7 @@ def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
             yield from _loop_body(statement)
 
 
-def _is_read(name: str, loop: ast.For) -> bool:
+def _is_read_in_loop(name: str, loop: ast.For) -> bool:
     """Checks whether a loop uses the named dict for anything other than item assignment."""
     nodes = list(ast.walk(loop))
     assignment_targets = [

@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.catalog.yaml_places import read_documents
+from tondo.app.catalog.yaml_locations import read_documents
 from tondo.app.errors import BadInput, DefinitionError, TondoError
 from tondo.features.definitions.views import Definition
 
-YAML = (".yaml", ".yml")
+YAML_SUFFIXES = (".yaml", ".yml")
 
 
 @contextmanager
@@ -49,7 +49,7 @@ def resource_locations(resource: Resource, *field: str | int) -> list[str]:
     file = Path(resource.origin)
     if resource.definition is not None:
         return [definition_location(file, resource.definition)]
-    if file.suffix.lower() not in YAML:
+    if file.suffix.lower() not in YAML_SUFFIXES:
         return [_last_location(file, _assigns_model)]
     try:
         documents = read_documents(file.read_text(encoding="utf-8"), str(file))

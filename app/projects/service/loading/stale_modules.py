@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from importlib.machinery import ModuleSpec
 
-_first_seen: dict[str, tuple[ModuleSpec, int]] = {}
+_initial_module_states: dict[str, tuple[ModuleSpec, int]] = {}
 """Each module's spec and file modification time at first use. A reload replaces the spec."""
 
 
@@ -25,9 +25,9 @@ def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
             continue
         with suppress(OSError):
             mtime_ns = os.stat(spec.origin).st_mtime_ns
-            if name not in _first_seen or _first_seen[name][0] is not spec:
-                _first_seen[name] = spec, mtime_ns
-            elif _first_seen[name][1] != mtime_ns:
+            if name not in _initial_module_states or _initial_module_states[name][0] is not spec:
+                _initial_module_states[name] = spec, mtime_ns
+            elif _initial_module_states[name][1] != mtime_ns:
                 yield (
                     f"{spec.origin} has changed, but this process still uses the old version. "
                     "Restart Python, or run `tondo apply`."

@@ -17,24 +17,24 @@ from itertools import islice
 from pathlib import Path
 
 from tondo.app.catalog.resources import DEFINITIONS
-from tondo.app.catalog.yaml_places import read_documents
+from tondo.app.catalog.yaml_locations import read_documents
 from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
-from tondo.app.projects.service.loading.source_lines import YAML
+from tondo.app.projects.service.loading.source_lines import YAML_SUFFIXES
 from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
 from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 from tondo.features.values.naming import short_name
 
-FAMILY = "ModelFamily"
+MODEL_FAMILY_KIND = "ModelFamily"
 MOVE_MODEL_HINT = "Define each model as MODEL in its own models/NAME/model.py file."
 BIND_DEFINITION_HINT = "Assign the definition to a variable, or put it in a flat list or dict."
 _CONFLICT_HINT = "Another file has a conflicting definition. Remove one of the two."
-_KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
-_CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
+_KINDS_BY_CONSTRUCTOR = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": MODEL_FAMILY_KIND}
+_CONSTRUCTOR_CALL = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS_BY_CONSTRUCTOR)})\(", re.MULTILINE)
 _INVALID_PYTHON_HINT = "The file is not valid Python. Run it to see the syntax error."
-_PACKAGES = ("tondo", "features", "training", "definitions")
+_DEFINITION_PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
-_RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
+_API_VERSION_PATTERN = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
 _PYTHON_SUFFIXES = (".py", ".py.txt")
 _IGNORED_SUFFIXES = (
     *(".md", ".rst", ".html", ".ipynb", ".sh", ".log"),  # may contain example resources
@@ -102,17 +102,19 @@ def scan_directory(directory: Path, scripts: Collection[Path]) -> Iterator[Unapp
     for file, tree in trees.items():
         is_main = file in scripts and file.parent == directory
         definition_hint = BIND_DEFINITION_HINT if is_main else _import_hint(file, directory)
-        if not tree.body and (constructor := _CONSTRUCTOR.search(_read_text(file))):
-            yield UnappliedResource(file, 0, _KINDS[constructor[1]], "", _INVALID_PYTHON_HINT)
+        if not tree.body and (constructor := _CONSTRUCTOR_CALL.search(_read_text(file))):
+            yield UnappliedResource(
+                file, 0, _KINDS_BY_CONSTRUCTOR[constructor[1]], "", _INVALID_PYTHON_HINT
+            )
         for call, kind, name in _find_definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
                 # The empty name forces a warning even though this address is applied.
                 yield UnappliedResource(file, call.lineno, f"{kind}/{name}", "", _CONFLICT_HINT)
             elif name or file not in imported_files:
-                hint = MOVE_MODEL_HINT if kind == FAMILY else definition_hint
+                hint = MOVE_MODEL_HINT if kind == MODEL_FAMILY_KIND else definition_hint
                 yield UnappliedResource(file, call.lineno, kind, name, hint)
     loaded_files = {
-        file for file in files if file.suffix.lower() in YAML and file.parent == directory
+        file for file in files if file.suffix.lower() in YAML_SUFFIXES and file.parent == directory
     }
     for file in files:
         if not (
@@ -125,7 +127,7 @@ def scan_file(file: Path) -> Iterator[UnappliedResource]:
     """Yields the named definitions found by parsing an executed Python file."""
     for call, kind, name in _find_definitions(syntax_tree(file), {}):
         if name:
-            hint = MOVE_MODEL_HINT if kind == FAMILY else BIND_DEFINITION_HINT
+            hint = MOVE_MODEL_HINT if kind == MODEL_FAMILY_KIND else BIND_DEFINITION_HINT
             yield UnappliedResource(file, call.lineno, kind, name, hint)
 
 
@@ -134,14 +136,14 @@ def ineffective_code_warnings(file: Path) -> Iterator[str]:
     tree = syntax_tree(file)
     yield from repeated_key_warnings(file, tree)
     yield from unused_statement_warnings(file, tree)
-    kinds = _constructors(tree)
+    kinds = _constructor_kinds(tree)
     seen_calls: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
         if not (isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call)):
             continue
         call, variable = statement.value, ast.unparse(statement.targets[0])
-        kind, name = kinds.get(_callee(call)), _name_argument(call)
-        if kind == FAMILY and name:
+        kind, name = kinds.get(_callee_name(call)), _name_argument(call)
+        if kind == MODEL_FAMILY_KIND and name:
             previous_call = seen_calls.get((variable, kind, name), call)
             seen_calls[variable, kind, name] = call
             if ast.dump(previous_call) != ast.dump(call):
@@ -151,7 +153,7 @@ def ineffective_code_warnings(file: Path) -> Iterator[str]:
                 )
 
 
-def unused_variants(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
+def unused_variant_warnings(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
     """Yields a warning for each unused model variable in the same family as ``MODEL``."""
     model = variables.get("MODEL")
     if not (family := getattr(model, "family", None)):
@@ -229,7 +231,7 @@ def syntax_tree(file: Path) -> ast.Module:
         return ast.Module([], [])
 
 
-def _imports(tree: ast.Module) -> Iterator[str]:
+def _imported_names(tree: ast.Module) -> Iterator[str]:
     """Yields the dotted name of every import in a module."""
     for node in ast.walk(tree):
         if isinstance(node, ast.Import | ast.ImportFrom):
@@ -239,7 +241,7 @@ def _imports(tree: ast.Module) -> Iterator[str]:
 
 def imported_packages(file: Path) -> set[str]:
     """Returns the top-level packages that a file imports."""
-    return {name.partition(".")[0] for name in _imports(syntax_tree(file))}
+    return {name.partition(".")[0] for name in _imported_names(syntax_tree(file))}
 
 
 def _imported_files(trees: Mapping[Path, ast.Module], scripts: Collection[Path]) -> set[Path]:
@@ -257,43 +259,51 @@ def _imported_files(trees: Mapping[Path, ast.Module], scripts: Collection[Path])
 
 def _import_paths(file: Path, tree: ast.Module) -> Iterator[Path]:
     """Yields candidate paths, without suffixes, for the modules that a file imports."""
-    for parts in (name.split(".") for name in _imports(tree)):
+    for parts in (name.split(".") for name in _imported_names(tree)):
         for length in range(1, len(parts) + 1):
             yield from (folder.joinpath(*parts[:length]) for folder in file.parents)
 
 
-def _constructors(tree: ast.Module) -> dict[str, str]:
+def _constructor_kinds(tree: ast.Module) -> dict[str, str]:
     """Maps the constructor names in a file, including import aliases, to resource kinds."""
-    if not any(name.partition(".")[0] in _PACKAGES for name in _imports(tree)):
+    if not any(name.partition(".")[0] in _DEFINITION_PACKAGES for name in _imported_names(tree)):
         return {}  # other libraries have classes such as Source too
     aliases = (node for node in ast.walk(tree) if isinstance(node, ast.alias))
-    return _KINDS | {a.asname: _KINDS[a.name] for a in aliases if a.asname and a.name in _KINDS}
+    return _KINDS_BY_CONSTRUCTOR | {
+        a.asname: _KINDS_BY_CONSTRUCTOR[a.name]
+        for a in aliases
+        if a.asname and a.name in _KINDS_BY_CONSTRUCTOR
+    }
 
 
 def _find_factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
     """Yields the name and resource kind of each function that returns a definition or model."""
-    kinds = _constructors(tree)
+    kinds = _constructor_kinds(tree)
     for function in (node for node in tree.body if isinstance(node, ast.FunctionDef)):
         for node in ast.walk(function):
             return_value = node.value if isinstance(node, ast.Return) else None
-            if isinstance(return_value, ast.Call) and _callee(return_value) in kinds:
-                yield function.name, kinds[_callee(return_value)]
+            if isinstance(return_value, ast.Call) and _callee_name(return_value) in kinds:
+                yield function.name, kinds[_callee_name(return_value)]
 
 
 def _find_definitions(
     tree: ast.Module, factories: Mapping[str, str]
 ) -> Iterator[tuple[ast.Call, str, str]]:
     """Yields ``(call, kind, name)`` for each definition or model created at import time."""
-    kinds = _constructors(tree)
+    kinds = _constructor_kinds(tree)
     for call in _import_time_calls(tree):
-        callee = _callee(call)
+        callee = _callee_name(call)
         if callee in kinds:
             name = _name_argument(call)
-            yield call, kinds[callee], name if kinds[callee] == FAMILY else short_name(name)
+            yield (
+                call,
+                kinds[callee],
+                name if kinds[callee] == MODEL_FAMILY_KIND else short_name(name),
+            )
         elif callee in factories:
             yield call, factories[callee], ""
         elif callee == "replace" and any(kw.arg == "family" for kw in call.keywords):
-            yield call, FAMILY, _name_argument(call)
+            yield call, MODEL_FAMILY_KIND, _name_argument(call)
         elif callee == "replace" and kinds and any(kw.arg == "name" for kw in call.keywords):
             yield call, "renamed copy", ""
 
@@ -311,7 +321,7 @@ def _import_time_calls(node: ast.AST) -> Iterator[ast.Call]:
         stack += reversed(list(ast.iter_child_nodes(child)))
 
 
-def _callee(call: ast.Call) -> str:
+def _callee_name(call: ast.Call) -> str:
     return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
 
 
@@ -325,7 +335,7 @@ def _scan_resources(
 ) -> Iterator[UnappliedResource]:
     """Yields the resources in a file that apply skips, comparing them with ``yaml_files`` files."""
     text = _read_text(file)
-    if not _RESOURCE.search(text):
+    if not _API_VERSION_PATTERN.search(text):
         return
     stem = file.name.partition(".")[0]
     hint = (

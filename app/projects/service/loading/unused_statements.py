@@ -8,8 +8,10 @@ from pathlib import Path
 
 from tondo.app.catalog.resources import DEFINITIONS
 
-_MODIFIERS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
-_MUTATORS = frozenset({"append", "extend", "insert", "pop", "remove", "setdefault", "update"})
+_MODIFIER_METHODS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
+_MUTATING_METHODS = frozenset(
+    {"append", "extend", "insert", "pop", "remove", "setdefault", "update"}
+)
 _CONSTRUCTORS = frozenset({*DEFINITIONS, "Expect", "is_in"})
 
 
@@ -17,7 +19,9 @@ def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
     """Yields warnings for discarded results and for arguments mutated after their last use."""
     for node in ast.walk(tree):
         match node:
-            case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if name in _MODIFIERS:
+            case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if (
+                name in _MODIFIER_METHODS
+            ):
                 yield (
                     f"{file}:{node.lineno}: {name}() returns a modified copy that is discarded. "
                     "Assign the result."
@@ -55,6 +59,6 @@ def _mutated_variable(node: ast.AST) -> ast.Name | None:
             return name
         case ast.AugAssign(ast.Name() as name):
             return name
-        case ast.Call(ast.Attribute(ast.Name() as name, method)) if method in _MUTATORS:
+        case ast.Call(ast.Attribute(ast.Name() as name, method)) if method in _MUTATING_METHODS:
             return name
     return None

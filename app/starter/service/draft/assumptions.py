@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.starter.service.draft.completions import completion_times
+from tondo.app.starter.service.draft.completions import completion_time_columns
 from tondo.app.starter.service.draft.event_times import find_validity
-from tondo.app.starter.service.draft.horizons import duration_text
-from tondo.app.starter.service.draft.measures import numbers, take
+from tondo.app.starter.service.draft.horizons import format_duration_words
+from tondo.app.starter.service.draft.measures import take_rows, to_floats
 from tondo.app.starter.service.draft.related import LinkedViews
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.trial_model import TrialModel
-from tondo.app.starter.service.draft.views import Facts, History
+from tondo.app.starter.service.draft.views import HistoryView, LookupView
 
-HEADING = "The score relies on these assumptions, which cannot be verified from the data:"
+ASSUMPTIONS_HEADING = (
+    "The score relies on these assumptions, which cannot be verified from the data:"
+)
 
 
 def column_assumptions(
     main_table: Table,
     inputs: Sequence[str],
-    views: Sequence[History | Facts],
+    views: Sequence[HistoryView | LookupView],
     linked_views: LinkedViews,
     screening: Screening,
 ) -> Iterator[str]:
@@ -31,13 +33,15 @@ def column_assumptions(
         names = [name for name in top_columns if name in inputs]
         yield (
             f"All request columns are available before {label} is "
-            f"known{_strongest_clause(names)}. If not, remove the column from definitions.py."
+            f"known{_describe_strongest_columns(names)}. If not, remove the column from "
+            "definitions.py."
         )
     if tables := [*dict.fromkeys(_untimed_tables(views, screening))]:
         names = [name for name in top_columns if name.rpartition(".")[0] in tables]
         yield (
             f"The rows in {_join_names(tables)} were final before each "
-            f"outcome{_strongest_clause(names)}. If not, add a column with each row's write time, "
+            f"outcome{_describe_strongest_columns(names)}. If not, add a column with each "
+            "row's write time, "
             "or remove the table from --data."
         )
     timed_views = {
@@ -46,9 +50,9 @@ def column_assumptions(
     yield from map(_final_values_assumption, timed_views.values())
 
 
-def _final_values_assumption(view: History | Facts) -> str:
+def _final_values_assumption(view: HistoryView | LookupView) -> str:
     validity = find_validity(view.table, view.keys)
-    end_columns = [] if validity else completion_times(view.table, view.time)
+    end_columns = [] if validity else completion_time_columns(view.table, view.time)
     update_clause = f", and not updated at {' or '.join(end_columns)}" if end_columns else ""
     return (
         f"The values that the model reads from {view.table.name} were final as of "
@@ -70,7 +74,8 @@ def label_assumption(
         )
     if gap:
         return (
-            f"The value of {label} is known within {duration_text(gap)} of its {time}. If not, "
+            f"The value of {label} is known within {format_duration_words(gap)} of its "
+            f"{time}. If not, "
             "increase GAP in model.py."
         )
     entity_clause = (
@@ -86,19 +91,21 @@ def _strongest_columns(
     main_table: Table, inputs: Sequence[str], linked_views: LinkedViews, screening: Screening
 ) -> list[str]:
     evidence = screening.evidence
-    columns = {name: take(main_table.columns[name], evidence.rows) for name in inputs}
+    columns = {name: take_rows(main_table.columns[name], evidence.rows) for name in inputs}
     for (index, name), column in linked_views.looked_up.items():
         label = screening.label(linked_views.facts[index].table.name, name)
         if label not in screening.left_out:
             columns.setdefault(label, column)
-    values = {name: numbers(column) for name, column in columns.items()}
+    values = {name: to_floats(column) for name, column in columns.items()}
     return TrialModel(values, evidence.outcomes).top_features()
 
 
-def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> Iterator[str]:
+def _untimed_tables(
+    views: Sequence[HistoryView | LookupView], screening: Screening
+) -> Iterator[str]:
     """Yields the names of tables that are joined without a point-in-time filter."""
     for view in views:
-        names = view.features if isinstance(view, Facts) else [*view.numbers, *view.categories]
+        names = view.features if isinstance(view, LookupView) else [*view.numbers, *view.categories]
         source = screening.origin(view.table.name, view.keys[0])[0]
         if not view.time:
             yield source
@@ -110,7 +117,7 @@ def _untimed_tables(views: Sequence[History | Facts], screening: Screening) -> I
                 yield table
 
 
-def _strongest_clause(names: Sequence[str]) -> str:
+def _describe_strongest_columns(names: Sequence[str]) -> str:
     return f"; the score depends most on {_join_names(names)}" if names else ""
 
 

@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
 from tondo.app.starter.service.draft.measures import count_groups, group_codes
-from tondo.app.starter.service.draft.snapshots import has_some_dates, stamped_period
+from tondo.app.starter.service.draft.snapshots import aligned_period, has_date_only_rows
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 
@@ -20,8 +20,8 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     zone = table.local_zone or table.format.zone or "UTC"
     timestamps = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local_times = np.asarray(pc.local_timestamp(timestamps).cast(pa.int64()))
-    local_times = local_times[is_plausible(local_times)]
-    period = stamped_period(table.columns[time], zone)
+    local_times = local_times[plausible_time_mask(local_times)]
+    period = aligned_period(table.columns[time], zone)
     parts = ["weekday"] if period in ("", "day") else []
     if len(np.unique(local_times // HOUR % 24)) > 1:
         parts.append("hour")
@@ -40,12 +40,15 @@ def duplicates_calendar_feature(table: Table, time: str, part: str) -> bool:
     )
     values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](timestamps)
     column = table.columns[part]
-    return column.is_key and count_groups(group_codes([column.values, values])) <= column.distinct
+    return (
+        column.has_key_type
+        and count_groups(group_codes([column.values, values])) <= column.distinct_count
+    )
 
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:
     """Yields notes on the time zone of calendar features and on missing times of day."""
-    if time and has_some_dates(table.columns[time], table.format.zone or "UTC"):
+    if time and has_date_only_rows(table.columns[time], table.format.zone or "UTC"):
         yield (
             f"Check: many values of {time} are exactly midnight. If their time of day was lost, "
             "their hour feature is wrong and they sort before other rows from the same day."

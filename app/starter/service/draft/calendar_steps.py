@@ -12,41 +12,45 @@ from dataclasses import replace
 
 import numpy as np
 
-from tondo.app.starter.service.draft.future_times import is_plausible
-from tondo.app.starter.service.draft.measures import key_codes, numbers
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
+from tondo.app.starter.service.draft.measures import key_codes, to_floats
 from tondo.app.starter.service.draft.tables import Table
-from tondo.app.starter.service.draft.views import History
+from tondo.app.starter.service.draft.views import HistoryView
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 _MONTH = 365.25 * DAY / 12
-_SLACK, _WEEKDAY_SLACK = 3 * DAY, 7 * DAY
+_FIXED_DATE_TOLERANCE, _WEEKDAY_TOLERANCE = 3 * DAY, 7 * DAY
 """Allowed deviation from the mean month length, for fixed dates and for fixed weekdays."""
 _FEBRUARY_SHORTFALL = 2.5 * DAY
-_NEARLY_ALL = 0.9
+_MIN_WHOLE_MONTH_FRACTION = 0.9
 
 
 def step_lengths(table: Table, key: Sequence[str], time: str) -> Floats:
     """Returns the intervals (µs) between consecutive times in each series."""
-    codes, times = key_codes(table, key), numbers(table.columns[time])
-    rows = np.flatnonzero((codes >= 0) & is_plausible(times))
+    codes, times = key_codes(table, key), to_floats(table.columns[time])
+    rows = np.flatnonzero((codes >= 0) & plausible_time_mask(times))
     rows = rows[np.lexsort((times[rows], codes[rows]))]
     lengths = np.diff(times[rows])[np.diff(codes[rows]) == 0]
     return np.asarray(lengths[lengths > 0])
 
 
-def steady_lag(lengths: Floats, horizon: int) -> int:
+def calendar_aligned_lag(lengths: Floats, horizon: int) -> int:
     """Returns a lag of at least ``horizon`` (µs) that always spans the same number of steps."""
     if not (step := _months_per_step(lengths) * _MONTH):
         return horizon
-    has_fixed_dates = np.quantile(_deviations(lengths), 0.99) <= _FEBRUARY_SHORTFALL
+    has_fixed_dates = np.quantile(_month_deviations(lengths), 0.99) <= _FEBRUARY_SHORTFALL
     steps = round(horizon / step)
-    if not steps or abs(horizon - steps * step) > (_SLACK if has_fixed_dates else _WEEKDAY_SLACK):
+    if not steps or abs(horizon - steps * step) > (
+        _FIXED_DATE_TOLERANCE if has_fixed_dates else _WEEKDAY_TOLERANCE
+    ):
         return horizon
-    return _whole_days((steps + 0.5) * step)
+    return _round_to_days((steps + 0.5) * step)
 
 
-def with_steady_windows(history: History, main_table: Table, time: str, lag: int) -> History:
+def align_windows_to_calendar(
+    history: HistoryView, main_table: Table, time: str, lag: int
+) -> HistoryView:
     """Moves window boundaries midway between rows if both tables use calendar intervals."""
     if not history.windows:
         return history
@@ -62,23 +66,23 @@ def with_steady_windows(history: History, main_table: Table, time: str, lag: int
     midpoint_offset = shared_step / 2 - lag % shared_step
     counts = dict.fromkeys(max(1, round(window / step)) for window in history.windows)
     return replace(
-        history, windows=[_whole_days(count * step + midpoint_offset) for count in counts]
+        history, windows=[_round_to_days(count * step + midpoint_offset) for count in counts]
     )
 
 
 def _months_per_step(lengths: Floats) -> int:
     """Returns the typical row interval in months, or 0 if it is not whole calendar months."""
-    is_whole_months = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
-    if not len(lengths) or is_whole_months.mean() < _NEARLY_ALL:
+    is_whole_months = (lengths > _MONTH / 2) & (_month_deviations(lengths) < _WEEKDAY_TOLERANCE)
+    if not len(lengths) or is_whole_months.mean() < _MIN_WHOLE_MONTH_FRACTION:
         return 0
     if 28 <= np.gcd.reduce(np.rint(lengths / DAY).astype(np.int64)) < 365:
         return 0
     return int(np.bincount(np.rint(lengths[is_whole_months] / _MONTH).astype(np.int64)).argmax())
 
 
-def _deviations(lengths: Floats) -> Floats:
+def _month_deviations(lengths: Floats) -> Floats:
     return np.asarray(np.abs(lengths - np.rint(lengths / _MONTH) * _MONTH))
 
 
-def _whole_days(length: float) -> int:
+def _round_to_days(length: float) -> int:
     return round(length / DAY) * DAY

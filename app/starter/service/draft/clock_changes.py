@@ -6,11 +6,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 
-MARGIN = 2 * HOUR
+DST_MARGIN = 2 * HOUR
 """Offsets lag and window boundaries so that daylight saving never moves a row across one."""
 
 
@@ -19,7 +19,7 @@ def follows_daylight_saving(table: Table, time: str) -> bool:
     if not time:
         return False
     times = np.unique(table.columns[time].times)
-    times = times[is_plausible(times)]
+    times = times[plausible_time_mask(times)]
     gaps = np.diff(times)
     shifts = np.abs((gaps + DAY // 2) % DAY - DAY // 2)
     if not len(gaps) or gaps.min() < DAY - HOUR or shifts.max() > HOUR:

@@ -14,10 +14,10 @@ from tondo.features.reading.names import normalize_name
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
-    from tondo.app.starter.service.draft.tables import Column, Table
+    from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 
-def find_column(tables: Sequence[Table], query: str, option: str) -> tuple[Table, Column]:
+def find_column(tables: Sequence[Table], query: str, option: str) -> tuple[Table, DraftColumn]:
     """Resolves ``COLUMN`` or ``TABLE.COLUMN`` to a table and a column.
 
     A column can be spelled as in the file's header or as in the definitions; case, accents, spaces,
@@ -83,15 +83,15 @@ def _find_matches(tables: Sequence[Table], query: str) -> list[tuple[Table, str]
         (distance, table, name)
         for table in tables
         for name in (*table.columns, *table.left_out)
-        for text in _without_table(table.name, table.path, query)
+        for text in _column_name_variants(table.name, table.path, query)
         if (distance := _match_distance(text, name, table.headers.get(name, name))) is not None
     ]
     # Each table competes with its own best match: that one table writes Amount and another amount
     # does not show which of them is meant.
     min_distances = {t.name: min(d for d, other, _ in matches if other is t) for _, t, _ in matches}
-    if any(distance < _NO_UNIT for distance in min_distances.values()):
+    if any(distance < _UNITLESS_MATCH for distance in min_distances.values()):
         min_distances = {
-            name: distance for name, distance in min_distances.items() if distance < _NO_UNIT
+            name: distance for name, distance in min_distances.items() if distance < _UNITLESS_MATCH
         }
     best_matches = {
         (t.name, name): t for distance, t, name in matches if distance == min_distances.get(t.name)
@@ -102,7 +102,9 @@ def _find_matches(tables: Sequence[Table], query: str) -> list[tuple[Table, str]
 def find_table(tables: Sequence[Table], query: str) -> Table:
     """Finds a table by name or file name. Raises BadInput unless exactly one matches."""
     matches = [table for table in tables if table.name == query]
-    matches = matches or [table for table in tables if _is_named(table.name, table.path, query)]
+    matches = matches or [
+        table for table in tables if _matches_table_name(table.name, table.path, query)
+    ]
     if len(matches) != 1:
         hint = did_you_mean(query, [table.name for table in tables], "tables")
         raise BadInput(f"table {query!r} not found", hint)
@@ -111,38 +113,42 @@ def find_table(tables: Sequence[Table], query: str) -> Table:
 
 def may_refer_to_column(query: str, table: str, path: Path, name: str, header: str) -> bool:
     """Checks whether a user-supplied name matches a column, before its table is loaded."""
-    variants = _without_table(table, path, query) if query else ()
+    variants = _column_name_variants(table, path, query) if query else ()
     return any(_match_distance(text, name, header) is not None for text in variants)
 
 
-def _without_table(table: str, path: Path, query: str) -> Iterator[str]:
+def _column_name_variants(table: str, path: Path, query: str) -> Iterator[str]:
     """Yields a column name with and without its table prefix, allowing for dots in names."""
     yield query
     for dot in re.finditer(r"\.", query):
-        if _is_named(table, path, query[: dot.start()]):
+        if _matches_table_name(table, path, query[: dot.start()]):
             yield query[dot.end() :]
 
 
-def _is_named(table: str, path: Path, query: str) -> bool:
+def _matches_table_name(table: str, path: Path, query: str) -> bool:
     names = (table, path.name, path.name.partition(".")[0])
     return _normalize_name(query) in map(_normalize_name, names)
 
 
-_EXACT, _PLAIN, _FOLDED, _NO_UNIT = range(4)
-_UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
+_EXACT_MATCH, _NORMALIZED_MATCH, _CASEFOLDED_MATCH, _UNITLESS_MATCH = range(4)
+_UNIT_SUFFIX_PATTERN = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
 
 
 def _match_distance(query: str, name: str, header: str) -> int | None:
     """Ranks how closely a name matches a column: 0 is exact, and None is no match."""
     if query.strip() in (name, header):
-        return _EXACT
+        return _EXACT_MATCH
     if not _normalize_name(query):
         return None
     if normalize_name(unicodedata.normalize("NFC", query)) == name:
-        return _PLAIN
+        return _NORMALIZED_MATCH
     if _normalize_name(query) == _normalize_name(header):
-        return _FOLDED
-    return _NO_UNIT if _normalize_name(query) == _normalize_name(_UNIT.sub("", header)) else None
+        return _CASEFOLDED_MATCH
+    return (
+        _UNITLESS_MATCH
+        if _normalize_name(query) == _normalize_name(_UNIT_SUFFIX_PATTERN.sub("", header))
+        else None
+    )
 
 
 def _normalize_name(name: str) -> str:

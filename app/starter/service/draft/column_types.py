@@ -12,39 +12,43 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.file_dates import date_order_notes
 from tondo.app.starter.service.draft.findings import (
-    NO_VALUES,
+    NO_VALUES_REASON,
     RARE_FRACTION,
     InferredType,
     ValueCounts,
 )
-from tondo.app.starter.service.draft.label_columns import as_labels
-from tondo.app.starter.service.draft.number_columns import are_whole, as_numbers, unread_number_note
+from tondo.app.starter.service.draft.label_columns import normalize_labels
+from tondo.app.starter.service.draft.number_columns import (
+    are_integers,
+    infer_numeric_type,
+    unparsed_number_note,
+)
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.app.starter.service.draft.time_columns import (
-    are_placeholders,
     are_years,
-    as_times,
-    date_order,
+    infer_date_order,
+    infer_numeric_time_type,
+    infer_time_type,
     invalid_time_numbers,
     looks_like_dates,
-    numbers_as_times,
+    placeholder_mask,
 )
 from tondo.app.starter.service.draft.unread_times import (
-    UnreadTime,
-    read_short_times,
-    short_time_texts,
-    unrecognized_time,
+    UnparsedTime,
+    detect_unparsed_time,
+    infer_short_date_format,
+    short_date_strings,
 )
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replace_values
-from tondo.features.reading.column import Column
-from tondo.features.reading.format import ORDERS, SERIAL, Format
+from tondo.features.reading.column import ColumnContext
+from tondo.features.reading.format import DATE_ORDERS, SERIAL_DATES, Format
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.natural import TypeInference, natural_type
+from tondo.features.reading.type_inference import TypeInference, to_logical_type
 
 _MIN_EPOCH_SECONDS = 3_000
 """Numbers below this are years, months or days, and not seconds since 1970."""
-IsNamed = Callable[[RawColumn], bool]
+ColumnPredicate = Callable[[RawColumn], bool]
 """A predicate that checks whether a command-line option refers to a column."""
 
 
@@ -58,15 +62,18 @@ class TableTypes:
     findings: dict[str, InferredType]
     format: Format
     notes: list[str]
-    unread_times: list[UnreadTime]
+    unread_times: list[UnparsedTime]
 
 
 def infer_table_types(
-    columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
+    columns: Sequence[RawColumn],
+    format: Format,
+    is_time: ColumnPredicate,
+    is_outcome: ColumnPredicate,
 ) -> TableTypes:
     """Infers column types. Raises BadInput, suggesting an option, for ambiguous values."""
     values = {
-        raw_column.name: ValueCounts.of(raw_column.texts())
+        raw_column.name: ValueCounts.from_strings(raw_column.concat_strings())
         for raw_column in columns
         if raw_column.parts
     }
@@ -78,7 +85,7 @@ def infer_table_types(
     notes = []
     has_explicit_order = format.dates is not None
     if format.dates is None:
-        order, note = date_order(
+        order, note = infer_date_order(
             [
                 (raw_column, _parse_context(raw_column, format), values[raw_column.name])
                 for raw_column in date_columns
@@ -86,7 +93,7 @@ def infer_table_types(
         )
         format = replace(format, dates=order)
         notes += [note] if note else []
-    if format.dates in ORDERS:
+    if format.dates in DATE_ORDERS:
         contexts = [(raw_column, _parse_context(raw_column, format)) for raw_column in date_columns]
         notes += date_order_notes(contexts, format.dates, is_named=has_explicit_order)
     findings: dict[str, InferredType] = {}
@@ -95,7 +102,7 @@ def infer_table_types(
         raw_column.name: strings
         for raw_column in columns
         if not is_outcome(raw_column)
-        and (strings := short_time_texts(raw_column, is_required=is_time(raw_column))) is not None
+        and (strings := short_date_strings(raw_column, is_required=is_time(raw_column))) is not None
     }
     for raw_column in columns:
         # For short times, the other readings are tried below.
@@ -111,7 +118,7 @@ def infer_table_types(
             if times is not None and times.dtype is None:
                 ambiguities += times.notes
                 unparsed_columns.append(
-                    UnreadTime(raw_column.name, f"{raw_column.files[0].name}: {times.why}")
+                    UnparsedTime(raw_column.name, f"{raw_column.files[0].name}: {times.why}")
                 )
             elif times is not None:
                 finding = replace(
@@ -121,19 +128,19 @@ def infer_table_types(
                 )
         if finding.is_serial:
             decimal = "," if raw_column.decimal == "," else format.decimal
-            format = replace(format, dates=SERIAL, decimal=decimal)
+            format = replace(format, dates=SERIAL_DATES, decimal=decimal)
         findings[raw_column.name] = finding
     for raw_column in columns:
         if raw_column.name in short_times and findings[raw_column.name].dtype != "time":
             has_times = any(inferred_type.dtype == "time" for inferred_type in findings.values())
             has_fixed_order = has_times and format.dates is not None
-            parsed_times = read_short_times(
+            parsed_times = infer_short_date_format(
                 raw_column,
                 _parse_context(raw_column, format),
                 short_times[raw_column.name],
                 is_fixed=has_fixed_order,
             )
-            if not isinstance(parsed_times, UnreadTime):
+            if not isinstance(parsed_times, UnparsedTime):
                 format, findings[raw_column.name] = (
                     replace(format, dates=parsed_times[0]),
                     parsed_times[1],
@@ -144,12 +151,12 @@ def infer_table_types(
                 unparsed_columns.insert(0, parsed_times)
                 notes.append(f"Check: {parsed_times.problem}. {parsed_times.remedy}")
         elif (error := findings[raw_column.name].error) is not None:
-            unparsed_columns.insert(0, UnreadTime(raw_column.name, error.what, error.hint))
+            unparsed_columns.insert(0, UnparsedTime(raw_column.name, error.what, error.hint))
         elif all(
             raw_column.name != inferred_type.column for inferred_type in unparsed_columns
         ) and not is_outcome(raw_column):
             dtype = findings[raw_column.name].dtype
-            if dtype in ("str", "int", "float") and (time := unrecognized_time(raw_column)):
+            if dtype in ("str", "int", "float") and (time := detect_unparsed_time(raw_column)):
                 notes.append(f"Check: {time.problem}. {time.remedy}")
                 unparsed_columns += (
                     [time] if dtype == "str" else []
@@ -159,7 +166,7 @@ def infer_table_types(
             notes += filter(
                 None,
                 [
-                    unread_number_note(
+                    unparsed_number_note(
                         raw_column, values[raw_column.name], findings[raw_column.name]
                     )
                 ],
@@ -169,10 +176,10 @@ def infer_table_types(
     return TableTypes(findings, format, notes, unparsed_columns)
 
 
-def _parse_context(raw_column: RawColumn, format: Format) -> Column:
+def _parse_context(raw_column: RawColumn, format: Format) -> ColumnContext:
     """Returns the context for test-parsing a column. The time zone is validated later."""
     format = replace(format, times=format.times or "UTC")
-    return Column(
+    return ColumnContext(
         raw_column.files[0].name, raw_column.name, 1, format, format.decimal or raw_column.decimal
     )
 
@@ -196,7 +203,7 @@ def _infer_type(
             ),
         )
     if not typed_findings:
-        return InferredType(None, NO_VALUES)
+        return InferredType(None, NO_VALUES_REASON)
     types = {finding.dtype for finding in typed_findings}
     if types == {"int", "float"}:
         return replace(typed_findings[0], dtype="float")
@@ -206,7 +213,7 @@ def _infer_type(
 
 
 def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
-    dtype, reason = natural_type(values.type)
+    dtype, reason = to_logical_type(values.type)
     if dtype and dtype.startswith("map"):
         return InferredType(None, "init does not support maps. Give each key its own column.")
     if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
@@ -219,7 +226,7 @@ def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
         return InferredType(
             None, "it contains integers of 2^63 or more. Store them as text or floats."
         )
-    if pa.types.is_float64(values.type) and are_whole(values):
+    if pa.types.is_float64(values.type) and are_integers(values):
         # pandas stores whole numbers as floats as soon as one is missing.
         has_missing = values.null_count or values.is_nan().true_count
         dtype = "int" if has_missing or is_named_like_an_id(raw_column.name) else dtype
@@ -227,38 +234,44 @@ def _infer_from_typed(raw_column: RawColumn, values: pa.Array) -> InferredType:
 
 
 def _infer_from_text(
-    raw_column: RawColumn, column: Column, values: ValueCounts, is_time: bool, is_outcome: bool
+    raw_column: RawColumn,
+    column: ColumnContext,
+    values: ValueCounts,
+    is_time: bool,
+    is_outcome: bool,
 ) -> InferredType:
     if not len(values.texts):
-        return InferredType(None, NO_VALUES)
+        return InferredType(None, NO_VALUES_REASON)
     finding = None
     if looks_like_dates(values):
-        finding = as_times(raw_column, column, values, is_required=is_time)
+        finding = infer_time_type(raw_column, column, values, is_required=is_time)
     elif not raw_column.is_text:
-        finding = as_numbers(raw_column, column, values)
+        finding = infer_numeric_type(raw_column, column, values)
     if finding is not None and finding.dtype != "str":
-        if is_outcome and pc.equal(raw_column.texts(), "None").true_count:
+        if is_outcome and pc.equal(raw_column.concat_strings(), "None").true_count:
             finding.notes.append(
                 f"Check: {raw_column.name} contains 'None' ({raw_column.location_of('None')}), "
                 "which is read as null. If it means zero, replace it with 0."
             )
         return finding
     if is_time:
-        return as_times(raw_column, column, values, is_required=True)
-    if not raw_column.is_text and _plain_type(column, raw_column.texts()) == "bool":
+        return infer_time_type(raw_column, column, values, is_required=True)
+    if not raw_column.is_text and _infer_basic_type(column, raw_column.concat_strings()) == "bool":
         return InferredType("bool")
-    labels = as_labels(raw_column, is_outcome=is_outcome)
+    labels = normalize_labels(raw_column, is_outcome=is_outcome)
     if labels.read_as and not raw_column.is_text:
-        dtype = _plain_type(column, replace_values(raw_column.texts(), labels.read_as))
+        dtype = _infer_basic_type(
+            column, replace_values(raw_column.concat_strings(), labels.read_as)
+        )
         labels.dtype = dtype if dtype in ("bool", "int") else "str"
     labels.notes += finding.notes if finding and labels.dtype == "str" else []
     return labels
 
 
-def _plain_type(column: Column, strings: pa.Array) -> str | None:
+def _infer_basic_type(column: ColumnContext, strings: pa.Array) -> str | None:
     inference = TypeInference()
-    inference.see(column, strings.unique())
-    return natural_type(inference.type)[0]
+    inference.update(column, strings.unique())
+    return to_logical_type(inference.type)[0]
 
 
 def _parse_numeric_times(
@@ -268,13 +281,15 @@ def _parse_numeric_times(
     if finding.unit or finding.dtype is None:
         return None
     column = _parse_context(raw_column, format)
-    parts = [replace_values(raw_column.texts(), finding.read_as)] if raw_column.parts else []
+    parts = (
+        [replace_values(raw_column.concat_strings(), finding.read_as)] if raw_column.parts else []
+    )
     numbers = pa.concat_arrays(
         [cast_column(column, part, finding.dtype) for part in (*parts, *raw_column.typed)]
     )
     if are_years(numbers):  # they stay numbers, and a time is added beside them
         return None
-    times = numbers_as_times(raw_column.name, column, numbers, is_required=is_required)
+    times = infer_numeric_time_type(raw_column.name, column, numbers, is_required=is_required)
     if times is None:
         times = _parse_times_leniently(raw_column, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
@@ -293,10 +308,10 @@ def _parse_numeric_times(
 
 
 def _parse_times_leniently(
-    raw_column: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
+    raw_column: RawColumn, column: ColumnContext, numbers: pa.Array, *, is_required: bool
 ) -> InferredType | None:
     """Parses numbers as timestamps, tolerating placeholders and a few invalid values."""
-    is_placeholder = are_placeholders(numbers)
+    is_placeholder = placeholder_mask(numbers)
     if not len(real_values := numbers.filter(pc.invert(is_placeholder)).drop_null()):
         return None
     is_invalid = pc.is_in(numbers, invalid_time_numbers(real_values))
@@ -304,7 +319,7 @@ def _parse_times_leniently(
     if not is_unusable.true_count or is_invalid.true_count > RARE_FRACTION * len(numbers):
         return None
     valid_numbers = numbers.filter(pc.invert(is_unusable))
-    times = numbers_as_times(raw_column.name, column, valid_numbers, is_required=is_required)
+    times = infer_numeric_time_type(raw_column.name, column, valid_numbers, is_required=is_required)
     if times is None or times.dtype is None:
         # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
         return times if is_unusable.true_count <= RARE_FRACTION * len(numbers) else None
@@ -315,7 +330,9 @@ def _parse_times_leniently(
             f"{numbers.filter(is_unusable)[0]}",
             "Use null for missing timestamps.",
         )
-    times.read_as_empty(
-        raw_column, raw_column.texts().filter(is_unusable).unique().to_pylist(), "not a time"
+    times.treat_as_null(
+        raw_column,
+        raw_column.concat_strings().filter(is_unusable).unique().to_pylist(),
+        "not a time",
     )
     return times

@@ -10,19 +10,19 @@ from dataclasses import replace
 import numpy as np
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.guidance import Guidance
-from tondo.app.starter.service.draft.measures import count_groups, key_codes, numbers
+from tondo.app.starter.service.draft.guidance import InitOptions
+from tondo.app.starter.service.draft.measures import count_groups, key_codes, to_floats
 from tondo.app.starter.service.draft.other_calendars import other_calendar_notes
 from tondo.app.starter.service.draft.preparing import unused_name
-from tondo.app.starter.service.draft.routes import time_of_events
+from tondo.app.starter.service.draft.routes import linked_event_time
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import (
-    COMBINATIONS,
+    UNIT_COMBINATIONS,
     TimeParts,
     build_time_parts,
-    find_parts,
-    unit_and_topic,
-    with_time,
+    find_time_parts,
+    split_unit_and_topic,
+    with_time_column,
 )
 from tondo.features.durations import DAY
 from tondo.features.system.clock import SystemClock
@@ -35,48 +35,51 @@ _EVENT_NAME_PATTERN = re.compile(
     r"|sold|sales?|order|purchase|transaction|invoice|booking|arrival|visit|event|report(ing)?"
     r"|obs(ervation)?|survey|period|fiscal"
 )
-_MIN_TIMES = 3
+_MIN_DISTINCT_TIMES = 3
 """Training, validation and test each need at least one distinct time."""
 _MIN_YEARS, _MAX_KEYS = 10, 8
 
 
-def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tuple[Table, str]:
+def with_explicit_time_parts(
+    table: Table, names: Sequence[str], *, is_main: bool
+) -> tuple[Table, str]:
     """Builds an event time from the columns passed to ``--time``.
 
     Returns the table and the new column's name. Raises BadInput if the columns do not form a usable
     time.
     """
-    units = [unit_and_topic(table.headers.get(name, name))[0] for name in names]
+    units = [split_unit_and_topic(table.headers.get(name, name))[0] for name in names]
     if table.columns[names[0]].has_years:
         units[0] = "year"
     units = [
-        unit or default_unit for unit, default_unit in zip(units, itertools.cycle(COMBINATIONS[0]))
+        unit or default_unit
+        for unit, default_unit in zip(units, itertools.cycle(UNIT_COMBINATIONS[0]))
     ]
-    if sorted(units) not in map(sorted, COMBINATIONS):
+    if sorted(units) not in map(sorted, UNIT_COMBINATIONS):
         raise BadInput(
             f"columns {', '.join(names)} cannot be combined into a timestamp",
             "List the year first, then a quarter, a week, or month, day, hour and minute, as in "
             "--time year,month,day.",
         )
     parts = build_time_parts(table, dict(zip(units, names, strict=True)))
-    if parts.values.known < 0.8 * table.rows:
-        row = int(np.flatnonzero(np.isnan(numbers(parts.values)))[0])
+    if parts.values.non_null_count < 0.8 * table.rows:
+        row = int(np.flatnonzero(np.isnan(to_floats(parts.values)))[0])
         example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
         raise BadInput(
             f"cannot build a timestamp from {parts} for many rows of {table.name} (for example, "
             f"{example})",
             "Use four-digit years and month names or numbers (1-12), or choose other columns.",
         )
-    if is_main and parts.values.distinct < _MIN_TIMES:
+    if is_main and parts.values.distinct_count < _MIN_DISTINCT_TIMES:
         raise BadInput(
-            f"{table.name} has fewer than {_MIN_TIMES} distinct timestamps in {parts}",
+            f"{table.name} has fewer than {_MIN_DISTINCT_TIMES} distinct timestamps in {parts}",
             "Each split needs at least one distinct timestamp. Add rows, or use --time none.",
         )
     return _add_event_time(table, parts)
 
 
 def with_main_time(
-    table: Table, label: str, time: str, guidance: Guidance, *, is_forecast: bool
+    table: Table, label: str, time: str, guidance: InitOptions, *, is_forecast: bool
 ) -> tuple[Table, str]:
     """Returns the main table and its event time column, which is ``time`` if set.
 
@@ -86,10 +89,10 @@ def with_main_time(
     candidates = _find_candidate_parts(table, label)
     if time:
         for parts in candidates[:1]:
-            distance = np.abs(numbers(parts.values) - numbers(table.columns[time]))
+            distance = np.abs(to_floats(parts.values) - to_floats(table.columns[time]))
             if _is_clearly_event_time(table, parts) and (distance > 366 * DAY).mean() > 0.2:
                 note = f"Check: if the event time is in {parts} rather than {time}, add"
-                table = replace(table, notes=[*table.notes, f"{note} {parts.option()}."])
+                table = replace(table, notes=[*table.notes, f"{note} {parts.cli_option()}."])
         return table, time
     for parts in candidates:
         if _is_clearly_event_time(table, parts):
@@ -98,20 +101,20 @@ def with_main_time(
         return table, ""
     parts = candidates[0]
     suggestion = f"the event time of {table.name} may be in {parts}"
-    if parts.values.distinct < _MIN_TIMES:
+    if parts.values.distinct_count < _MIN_DISTINCT_TIMES:
         note = (
             f"Check: {suggestion}, but there are too few distinct timestamps for a time-based "
             "split. The score may not apply to later periods."
         )
-    elif guidance.confirms(f"Use {parts} as the event time of {table.name}?"):
+    elif guidance.confirm(f"Use {parts} as the event time of {table.name}?"):
         return _add_event_time(table, parts)
     elif is_forecast:
         raise BadInput(
-            f"--ahead requires an event time; {suggestion}", f"If so, add {parts.option()}."
+            f"--ahead requires an event time; {suggestion}", f"If so, add {parts.cli_option()}."
         )
     else:
         note = (
-            f"Check: {suggestion}. If so, add {parts.option()}: rows are currently split at "
+            f"Check: {suggestion}. If so, add {parts.cli_option()}: rows are currently split at "
             "random, so the score may be too high for future rows."
         )
     return replace(table, notes=[*table.notes, note]), ""
@@ -119,13 +122,14 @@ def with_main_time(
 
 def with_linked_time(table: Table) -> Table:
     """Builds a linked table's event time from date parts, or adds a note if unsure."""
-    candidates = [] if time_of_events(table) else _find_candidate_parts(table, "")
+    candidates = [] if linked_event_time(table) else _find_candidate_parts(table, "")
     for parts in candidates:
         if _is_clearly_event_time(table, parts):
             hint = f"If that is not the event time, add --time {table.name}=none."
             return _add_event_time(table, parts, hint)[0]
     notes = [
-        f"Check: if the event time of {table.name} is in {parts}, add {parts.option(table.name)}, "
+        f"Check: if the event time of {table.name} is in {parts}, add "
+        f"{parts.cli_option(table.name)}, "
         "so that future rows are excluded."
         for parts in candidates[:1]
     ]
@@ -136,21 +140,21 @@ def _add_event_time(table: Table, parts: TimeParts, hint: str = "") -> tuple[Tab
     name = unused_name("event_time", {*table.columns, *table.left_out})
     notes = [f"The event time of {table.name} is built from {parts}. {hint}"] if hint else []
     notes += other_calendar_notes(table, parts)
-    if missing_count := table.rows - parts.values.known:
+    if missing_count := table.rows - parts.values.non_null_count:
         notes.append(
             f"{missing_count:,} rows of {table.name} have no valid timestamp and are skipped."
         )
-    return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name
+    return replace(with_time_column(table, name, parts), notes=[*table.notes, *notes]), name
 
 
 def _find_candidate_parts(table: Table, label: str) -> list[TimeParts]:
     """Returns candidate date parts, most precise first, except attributes like birth year."""
     candidates = [
         parts
-        for parts in find_parts(table, [name for name in table.columns if name != label])
-        if parts.values.distinct > 1 and not _ATTRIBUTE_NAME_PATTERN.search(parts.topic)
+        for parts in find_time_parts(table, [name for name in table.columns if name != label])
+        if parts.values.distinct_count > 1 and not _ATTRIBUTE_NAME_PATTERN.search(parts.topic)
     ]
-    return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct))
+    return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct_count))
 
 
 def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
@@ -159,12 +163,14 @@ def _is_clearly_event_time(table: Table, parts: TimeParts) -> bool:
     A year alone may be a car's model year, unless the same entities are measured every year.
     """
     times = parts.values
-    is_usable = times.distinct >= _MIN_TIMES and times.times.max() <= SystemClock().now()
+    is_usable = (
+        times.distinct_count >= _MIN_DISTINCT_TIMES and times.times.max() <= SystemClock().now()
+    )
     if not (is_usable and table.is_complete and _EVENT_NAME_PATTERN.fullmatch(parts.topic)):
         return False
     year, *other_parts = parts.columns.values()
     # A single imputed mean does not imply decimal years, and a "time" of 1987.3 may be seconds.
-    has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _MIN_TIMES and (
+    has_fractions = len(np.unique(to_floats(table.columns[year]) % 1)) > _MIN_DISTINCT_TIMES and (
         "year" in parts.columns or year != "time"
     )
     return bool(other_parts or parts.topic or has_fractions) or _is_panel(table, year)
@@ -174,12 +180,14 @@ def _is_panel(table: Table, year: str) -> bool:
     """Checks whether a table is panel data, where each series has a row for most years."""
     years = table.columns[year]
     if years.is_unique:
-        steps = np.diff(np.sort(numbers(years)))
+        steps = np.diff(np.sort(to_floats(years)))
         return table.rows >= _MIN_YEARS and bool((steps == steps.min()).mean() > 0.9)
-    names = [n for n, c in table.columns.items() if c.is_key and n != year and c.distinct > 1]
-    names = [n for n in names if table.columns[n].distinct <= table.rows / 2][:_MAX_KEYS]
+    names = [
+        n for n, c in table.columns.items() if c.has_key_type and n != year and c.distinct_count > 1
+    ]
+    names = [n for n in names if table.columns[n].distinct_count <= table.rows / 2][:_MAX_KEYS]
     for key in (*itertools.combinations(names, 1), *itertools.combinations(names, 2)):
-        is_dense = table.rows >= 0.6 * years.distinct * count_groups(key_codes(table, key))
+        is_dense = table.rows >= 0.6 * years.distinct_count * count_groups(key_codes(table, key))
         if is_dense and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:
             return True
     return False

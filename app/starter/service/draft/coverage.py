@@ -8,27 +8,33 @@ from itertools import pairwise
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.future_times import is_plausible
-from tondo.app.starter.service.draft.measures import Ints, Mask, is_number, matching_rows, numbers
+from tondo.app.starter.service.draft.choices import DraftChoices
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    is_numeric,
+    matching_rows,
+    to_floats,
+)
 from tondo.app.starter.service.draft.periods import labeled_times
-from tondo.app.starter.service.draft.preparing import columns_of
+from tondo.app.starter.service.draft.preparing import select_columns
 from tondo.app.starter.service.draft.sentinels import drop_placeholder_times
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
-from tondo.app.starter.service.draft.views import Facts
+from tondo.app.starter.service.draft.views import LookupView
 from tondo.features.durations import DAY
 from tondo.features.reading.file_ranges import differ_in_scale
-from tondo.features.reading.value_changes import abrupt_change
+from tondo.features.reading.value_changes import detect_abrupt_change
 from tondo.training.package.arrays import Floats
 
 _MIN_GAP_FRACTION = 0.03
 """The minimum fraction of rows, or of the time range, for a gap to be reported."""
 _MAX_P_VALUE = 1e-9
-_SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
+_MAX_SLICES, _MIN_SLICE_ROWS, _CUT_POINT_COUNT = 20, 30, 25
 
 
-def coverage_notes(choices: Choices) -> Iterator[str]:
+def coverage_notes(choices: DraftChoices) -> Iterator[str]:
     """Warns about periods with missing rows, failed joins, null values or a change of unit."""
     main_table, time = choices.main, choices.time
     if not time or not len(
@@ -49,9 +55,11 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
     )
     for view in choices.views:
         table = view.table
-        if isinstance(view, Facts):
-            rows = matching_rows(columns_of(main_table, view.columns), columns_of(table, view.keys))
-            if period := _describe_missing_period(numbers(main_table.columns[time]), rows < 0):
+        if isinstance(view, LookupView):
+            rows = matching_rows(
+                select_columns(main_table, view.columns), select_columns(table, view.keys)
+            )
+            if period := _describe_missing_period(to_floats(main_table.columns[time]), rows < 0):
                 yield (
                     f"Check: {table.name} has no match for the rows of {main_table.name} {period}. "
                     "If its export is incomplete, those rows will be missing features."
@@ -94,18 +102,18 @@ def _gap_notes(table: Table, time: str, prediction_times: Ints) -> Iterator[str]
 
 
 def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> Iterator[str]:
-    times, changes = numbers(table.columns[time]), []
-    rows = np.flatnonzero(is_plausible(times))
+    times, changes = to_floats(table.columns[time]), []
+    rows = np.flatnonzero(plausible_time_mask(times))
     rows = rows[np.argsort(times[rows], kind="stable")]
-    for column in columns_of(table, [*dict.fromkeys([*names, *ids])]):
+    for column in select_columns(table, [*dict.fromkeys([*names, *ids])]):
         is_id = column.name in ids
         change = ""
         if period := _describe_missing_period(
             times, np.asarray(column.values.is_null(nan_is_null=True))
         ):
             change = f"is empty in all rows {period}"
-        elif is_number(column) and not is_id:
-            change = _describe_scale_change(times, numbers(column))
+        elif is_numeric(column) and not is_id:
+            change = _describe_scale_change(times, to_floats(column))
         change = change or _describe_largest_change(
             times[rows], column.values.take(rows), is_id=is_id
         )
@@ -120,21 +128,21 @@ def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> 
 
 def _describe_largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
     """Describes the most abrupt change in time-sorted values, or returns ""."""
-    cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUTS)]))
+    cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUT_POINT_COUNT)]))
     width, changes = len(times) // 5, []
     for cut in cuts:
         # The change lies anywhere near a cut, so the rows next to it are skipped.
-        end = min(len(times), cut + len(times) // _CUTS)
+        end = min(len(times), cut + len(times) // _CUT_POINT_COUNT)
         start = np.searchsorted(times, times[max(0, cut - width)])
         stop = np.searchsorted(times, times[min(len(times) - 1, end + width)], "right")
-        if change := abrupt_change(values[start:cut], values[end:stop], is_id=is_id):
+        if change := detect_abrupt_change(values[start:cut], values[end:stop], is_id=is_id):
             changes.append((change.size, f"{change.text} around {_format_date(times[cut])}"))
     return max(changes)[1] if changes else ""
 
 
 def _describe_missing_period(times: Floats, is_missing: Mask) -> str:
     """Describes the longest run of missing values, or returns "" if it is not significant."""
-    has_valid_time = is_plausible(times)
+    has_valid_time = plausible_time_mask(times)
     times, is_missing = times[has_valid_time], is_missing[has_valid_time]
     if is_missing.all() or not is_missing.any():
         return ""
@@ -154,8 +162,8 @@ def _describe_missing_period(times: Floats, is_missing: Mask) -> str:
 
 def _describe_scale_change(times: Floats, values: Floats) -> str:
     """Describes a sustained change in the values' magnitude, or returns ""."""
-    rows = np.flatnonzero(is_plausible(times) & (np.abs(values) > 0))
-    count = min(_SLICES, len(rows) // _SLICE_ROWS)
+    rows = np.flatnonzero(plausible_time_mask(times) & (np.abs(values) > 0))
+    count = min(_MAX_SLICES, len(rows) // _MIN_SLICE_ROWS)
     if count < 3:
         return ""
     slices = np.array_split(rows[np.argsort(times[rows], kind="stable")], count)

@@ -17,7 +17,7 @@ from tondo.app.starter.service.draft.key_names import may_be_id_name
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.names import is_named_like_an_id
 
-LARGEST_NUMBER = float(np.finfo(np.float32).max)
+FLOAT32_MAX = float(np.finfo(np.float32).max)
 """The largest value that models can handle, since they use 32-bit floats."""
 SCIENTIFIC_PATTERN = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
 ROUNDED_PATTERN = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
@@ -43,7 +43,7 @@ def damaged_code_notes(raw_column: RawColumn, finding: InferredType) -> Iterator
             f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
             f"different ids may be merged, and joins on it may fail. {REEXPORT_HINT}"
         )
-    codes = raw_column.texts().drop_null().unique()
+    codes = raw_column.concat_strings().drop_null().unique()
     codes = codes.filter(pc.invert(pc.is_in(codes, pa.array([*finding.read_as], pa.string()))))
     unpadded_codes = pc.replace_substring_regex(codes, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
     yield from _variant_notes(raw_column, codes, unpadded_codes, min_pairs=1)
@@ -79,7 +79,7 @@ def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
         if not pa.types.is_floating(values.type):
             continue
         floats = values.to_numpy()
-        if len(huge_rows := np.flatnonzero(np.abs(floats) > LARGEST_NUMBER)):
+        if len(huge_rows := np.flatnonzero(np.abs(floats) > FLOAT32_MAX)):
             cells = ", ".join(f"{floats[row]:g} in row {row + 1}" for row in huge_rows[:3])
             suffix = f" (and {len(huge_rows) - 3:,} more)" if len(huge_rows) > 3 else ""
             yield (

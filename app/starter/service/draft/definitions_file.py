@@ -10,20 +10,20 @@ from tondo.app.starter.service.draft.calendar_features import (
     calendar_features,
     duplicates_calendar_feature,
 )
-from tondo.app.starter.service.draft.choices import Choices
-from tondo.app.starter.service.draft.clock_changes import MARGIN, follows_daylight_saving
-from tondo.app.starter.service.draft.key_names import row_name, subject
+from tondo.app.starter.service.draft.choices import DraftChoices
+from tondo.app.starter.service.draft.clock_changes import DST_MARGIN, follows_daylight_saving
+from tondo.app.starter.service.draft.key_names import singular_table_name, strip_key_marker
 from tondo.app.starter.service.draft.measures import is_unique
 from tondo.app.starter.service.draft.preparing import unused_name
-from tondo.app.starter.service.draft.reading_options import reading_options
-from tondo.app.starter.service.draft.source_text import WIDTH, literal, to_feature_name
+from tondo.app.starter.service.draft.reading_options import render_format_options
+from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, to_feature_name, to_literal
 from tondo.app.starter.service.draft.tables import Table
-from tondo.app.starter.service.draft.views import Facts, History
+from tondo.app.starter.service.draft.views import HistoryView, LookupView
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
-from tondo.features.reading.preview import python_type
+from tondo.features.reading.preview import format_python_type
 from tondo.features.values.windows import default_hop
 
-_UNITS = (
+_DURATION_UNITS = (
     ("days", DAY),
     ("hours", HOUR),
     ("minutes", MINUTE),
@@ -31,13 +31,13 @@ _UNITS = (
     ("milliseconds", MILLISECOND),
 )
 _LABEL_COMMENT = "  # what the model predicts"
-_PLUS_MARGIN = " + DST_MARGIN"
+_MARGIN_SUFFIX = " + DST_MARGIN"
 _MARGIN_DEFINITION = f"""\
 # When the clocks change, a day has 23 or 25 hours. With this margin and hourly hops, lags and
 # windows cover the same number of dates all year.
-DST_MARGIN = f.hours({MARGIN // HOUR})"""
+DST_MARGIN = f.hours({DST_MARGIN // HOUR})"""
 _RESERVED_NAMES = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
-Feature = tuple[str, str]
+FeatureEntry = tuple[str, str]
 """The name of a feature, and its expression as Python source."""
 
 
@@ -47,11 +47,11 @@ class DefinitionsFile:
     ``text`` is the Python source, and ``view_names`` has a name for each of ``choices.views``.
     """
 
-    def __init__(self, choices: Choices, name: str) -> None:
+    def __init__(self, choices: DraftChoices, name: str) -> None:
         self._choices = choices
-        self._taken = {*keyword.kwlist, *_RESERVED_NAMES, f"this_{name}", f"{name}_inputs"}
-        self._sources = {table: self._new_name(table) for table in choices.sources()}
-        self._taken |= set(self._sources)
+        self._used_names = {*keyword.kwlist, *_RESERVED_NAMES, f"this_{name}", f"{name}_inputs"}
+        self._sources = {table: self._reserve_name(table) for table in choices.sources()}
+        self._used_names |= set(self._sources)
         self._entities: dict[tuple[str, str], str] = {}
         self._views: dict[str, str] = {}
         self._needs_margin = choices.ahead % DAY == 0 and follows_daylight_saving(
@@ -61,69 +61,72 @@ class DefinitionsFile:
         parts = [f'{n} = f.Entity("{n}", {text})' for (text, _), n in self._entities.items()]
         parts += [self._define_source(table, time) for table, time in choices.sources().values()]
         parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
-        members = [*self._members()]
+        members = [*self._service_members()]
         if request := _render_request_view(choices, name):
             parts.append(request)
             members.append(f"this_{name}")
         lag = _render_duration(choices.ahead) if choices.ahead else ""
-        lag += _PLUS_MARGIN if lag and self._needs_margin else ""
+        lag += _MARGIN_SUFFIX if lag and self._needs_margin else ""
         parts.append(_render_service(f"{name}_inputs", members, lag))
-        if any(_PLUS_MARGIN in part for part in parts):
+        if any(_MARGIN_SUFFIX in part for part in parts):
             parts.insert(0, _MARGIN_DEFINITION)
         imports = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
         title = f'"""What is known when {name} is predicted."""'
         self.text = "\n\n".join([title, f"{imports}import tondo.features as f", *parts]) + "\n"
 
-    def _new_name(self, *candidates: str) -> str:
+    def _reserve_name(self, *candidates: str) -> str:
         """Reserves the first candidate name that is not a keyword or in use."""
         available_names = (
             to_feature_name(candidate)
             for candidate in candidates
-            if to_feature_name(candidate) not in self._taken
+            if to_feature_name(candidate) not in self._used_names
         )
         name = next(available_names, "") or unused_name(
-            to_feature_name(candidates[-1]), self._taken
+            to_feature_name(candidates[-1]), self._used_names
         )
-        self._taken.add(name)
+        self._used_names.add(name)
         return name
 
-    def _define_entity(self, view: History | Facts) -> str:
-        keys = [literal(key) for key in view.keys]
-        types = [python_type(view.table.columns[key].dtype) for key in view.keys]
+    def _define_entity(self, view: HistoryView | LookupView) -> str:
+        keys = [to_literal(key) for key in view.keys]
+        types = [format_python_type(view.table.columns[key].dtype) for key in view.keys]
         if len(keys) > 1:
             text = f"key=({', '.join(keys)}), type=({', '.join(types)})"
         else:
             text = f"key={keys[0]}" + ("" if types == ["str"] else f", type={types[0]}")
         entity_name = _entity_name(view.keys, view.table)
         if (text, entity_name) not in self._entities:
-            self._entities[text, entity_name] = self._new_name(entity_name, f"{entity_name}_entity")
+            self._entities[text, entity_name] = self._reserve_name(
+                entity_name, f"{entity_name}_entity"
+            )
         return self._entities[text, entity_name]
 
     def _define_source(self, table: Table, time: str) -> str:
         lines = [f'"{table.name}"', f'table="lake.{table.name}"']
-        lines += [f"event_time={literal(time)}"] if time else []
-        lines += reading_options(table)
+        lines += [f"event_time={to_literal(time)}"] if time else []
+        lines += render_format_options(table)
         is_main = table.name == self._choices.main.name
         label = self._choices.outcome.column.name if is_main else ""
         schema = [
-            f"{literal(name)}: {python_type(dtype)},{_LABEL_COMMENT if name == label else ''}"
+            f"{to_literal(name)}: "
+            f"{format_python_type(dtype)},{_LABEL_COMMENT if name == label else ''}"
             for name, dtype in table.schema().items()
         ]
         body = "".join(f"    {line},\n" for line in lines)
         columns = "".join(f"        {line}\n" for line in schema)
         return f"{self._sources[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
 
-    def _define_view(self, view: History | Facts) -> str:
+    def _define_view(self, view: HistoryView | LookupView) -> str:
         """Defines a feature view, or reuses an identical view, and returns its name."""
         has_daily_windows = (
             self._needs_margin
-            and isinstance(view, History)
+            and isinstance(view, HistoryView)
             and max(view.windows, default=0) >= DAY
             and follows_daylight_saving(view.table, view.time)
         )
         # The margin of a lag already moves both ends of a window.
-        margin = _PLUS_MARGIN if has_daily_windows and not self._choices.ahead else ""
-        if isinstance(view, Facts):
+        margin = _MARGIN_SUFFIX if has_daily_windows and not self._choices.ahead else ""
+        if isinstance(view, LookupView):
             features = _facts(view)
         elif view.table.name == self._choices.main.name:
             features = _main_history_features(view, margin, is_forecast=bool(self._choices.ahead))
@@ -135,16 +138,16 @@ class DefinitionsFile:
             f"    entity={self._define_entity(view)},\n    "
             f"source={self._sources[view.table.name]},\n"
         )
-        if has_daily_windows and isinstance(view, History):
+        if has_daily_windows and isinstance(view, HistoryView):
             head += f"    hop={_render_duration(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_format_entries(features)}    }},\n"
         if text not in self._views:
             entity_name = _entity_name(view.keys, view.table)
-            candidates = [f"{entity_name}_facts"] if isinstance(view, Facts) else []
-            self._views[text] = self._new_name(*candidates, f"{entity_name}_{view.table.name}")
+            candidates = [f"{entity_name}_facts"] if isinstance(view, LookupView) else []
+            self._views[text] = self._reserve_name(*candidates, f"{entity_name}_{view.table.name}")
         return self._views[text]
 
-    def _members(self) -> Iterator[str]:
+    def _service_members(self) -> Iterator[str]:
         """Yields the service's views, aliased where key column names differ."""
         use_counts = Counter(self.view_names)
         for view, name in zip(self._choices.views, self.view_names, strict=True):
@@ -154,26 +157,30 @@ class DefinitionsFile:
                 continue
             role = name
             if use_counts[name] > 1:
-                kind = "facts" if isinstance(view, Facts) else view.table.name
-                role = self._new_name(f"{_entity_name(view.columns, self._choices.main)}_{kind}")
-            key = ", ".join(f"{literal(key)}: {literal(column)}" for key, column in pairs)
+                kind = "facts" if isinstance(view, LookupView) else view.table.name
+                role = self._reserve_name(
+                    f"{_entity_name(view.columns, self._choices.main)}_{kind}"
+                )
+            key = ", ".join(f"{to_literal(key)}: {to_literal(column)}" for key, column in pairs)
             arguments = f'"{role}", key={{{key}}}'
-            if len(f"{name}.as_({arguments}),") > WIDTH:
+            if len(f"{name}.as_({arguments}),") > MAX_LINE_WIDTH:
                 arguments = f"\n            {arguments}\n        "
             yield f"{name}.as_({arguments})"
 
 
 def _entity_name(keys: Sequence[str], table: Table) -> str:
     """Derives an entity name from its keys, such as ``customer`` from ``customer_id``."""
-    return "_".join(to_feature_name(subject(key) or row_name(table.name)) for key in keys)
+    return "_".join(
+        to_feature_name(strip_key_marker(key) or singular_table_name(table.name)) for key in keys
+    )
 
 
-def count_name(history: History) -> str:
+def count_feature_name(history: HistoryView) -> str:
     """Returns the name of a history's event count feature."""
     return f"count{_render_period(history)[0]}"
 
 
-def _render_period(history: History, margin: str = "") -> tuple[str, str]:
+def _render_period(history: HistoryView, margin: str = "") -> tuple[str, str]:
     """Returns the feature name suffix and the ``.over()`` call for a history's window."""
     return _window_parts(history.windows[0], margin) if history.windows else ("", "")
 
@@ -183,24 +190,24 @@ def _window_parts(window: int, margin: str) -> tuple[str, str]:
 
 
 def _main_history_features(
-    history: History, margin: str, *, is_forecast: bool
-) -> Iterator[Feature]:
+    history: HistoryView, margin: str, *, is_forecast: bool
+) -> Iterator[FeatureEntry]:
     suffix, over_call = _render_period(history, margin)
-    yield count_name(history), f"f.count(){over_call}"
+    yield count_feature_name(history), f"f.count(){over_call}"
     for name in history.numbers:
         yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
         if is_forecast:
             yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_render_column(name)} == {literal(value)}"
+            condition = f"{_render_column(name)} == {to_literal(value)}"
             yield f"{name}_{value}_share{suffix}", f"f.mean({condition}){over_call}"
         yield f"{name}_last", f"f.last({_render_column(name)})"
 
 
 def _linked_history_features(
-    history: History, margin: str, *, is_predicted_once: bool
-) -> Iterator[Feature]:
+    history: HistoryView, margin: str, *, is_predicted_once: bool
+) -> Iterator[FeatureEntry]:
     """Yields the features that aggregate a linked table's events.
 
     A windowed history includes an all-time count only if each entity is predicted once. Otherwise,
@@ -212,7 +219,7 @@ def _linked_history_features(
         yield "count", "f.count()"
     suffix, over_call = _render_period(history, margin)
     if over_call:
-        yield from _days_since(history.time, f"last_{history.time}")
+        yield from _days_since_features(history.time, f"last_{history.time}")
     for name in history.numbers:
         if over_call:
             yield f"{name}_mean{suffix}", f"f.mean({_render_column(name)}){over_call}"
@@ -222,13 +229,13 @@ def _linked_history_features(
         yield f"{name}_last", f"f.last({_render_column(name)})"
     for name, values in history.categories.items():
         for value in values:
-            condition = f"{_render_column(name)} == {literal(value)}"
+            condition = f"{_render_column(name)} == {to_literal(value)}"
             yield f"{name}_{value}_count{suffix}", f"f.count().where({condition}){over_call}"
             yield f"{name}_{value}_share", f"f.mean({condition})"
         yield f"{name}_last", f"f.last({_render_column(name)})"
 
 
-def _facts(facts: Facts) -> Iterator[Feature]:
+def _facts(facts: LookupView) -> Iterator[FeatureEntry]:
     if not facts.features:
         yield "is_listed", f"f.last({_render_column(facts.keys[0])}.is_not_null())"
     has_versions = bool(facts.time) and not is_unique(facts.table, facts.keys)
@@ -238,14 +245,14 @@ def _facts(facts: Facts) -> Iterator[Feature]:
         if column.dtype.startswith("list"):
             feature, value = f"{name}_length", f"{_render_column(name)}.length()"
         if has_versions and column.values.null_count:
-            yield from _current_value(feature, value)
+            yield from _current_value_features(feature, value)
         else:
             yield feature, f"f.last({value})"
         if column.dtype == "time":
             yield _age_feature(name)
 
 
-def _current_value(name: str, value: str) -> Iterator[Feature]:
+def _current_value_features(name: str, value: str) -> Iterator[FeatureEntry]:
     """Yields features for a column's current value, even if it is null.
 
     ``last`` alone would skip a null and return the value from an expired version.
@@ -259,16 +266,16 @@ def _current_value(name: str, value: str) -> Iterator[Feature]:
     yield name, f'f.when(f.ref("{is_set_name}")).then(f.ref("{latest_name}")).otherwise(None)'
 
 
-def _days_since(time: str, name: str) -> Iterator[Feature]:
+def _days_since_features(time: str, name: str) -> Iterator[FeatureEntry]:
     yield name, f"f.last({_render_column(time)})"
     yield _age_feature(name)
 
 
-def _age_feature(name: str) -> Feature:
+def _age_feature(name: str) -> FeatureEntry:
     return f"days_since_{name}", f'(f.query_time() - f.ref("{to_feature_name(name)}")) / f.days(1)'
 
 
-def _render_request_view(choices: Choices, name: str) -> str:
+def _render_request_view(choices: DraftChoices, name: str) -> str:
     """Generates the code for the request view, with input and calendar features."""
     features = [*request_features(choices)]
     if choices.time:
@@ -281,8 +288,8 @@ def _render_request_view(choices: Choices, name: str) -> str:
                 features.append((f"{part}_of_request", text))
     if not features:
         return ""
-    types = {n: python_type(choices.main.columns[n].dtype) for n in choices.inputs}
-    fields = "".join(f"        {literal(n)}: {t},\n" for n, t in types.items())
+    types = {n: format_python_type(choices.main.columns[n].dtype) for n in choices.inputs}
+    fields = "".join(f"        {to_literal(n)}: {t},\n" for n, t in types.items())
     request = f"{{\n{fields}    }}" if fields else "{}"
     return (
         f'this_{name} = f.RequestView(\n    "this_{name}",\n    request={request},\n'
@@ -290,7 +297,7 @@ def _render_request_view(choices: Choices, name: str) -> str:
     )
 
 
-def request_features(choices: Choices) -> Iterator[Feature]:
+def request_features(choices: DraftChoices) -> Iterator[FeatureEntry]:
     """Yields a feature for each input column."""
     for name in choices.inputs:
         column = choices.main.columns[name]
@@ -308,7 +315,7 @@ def request_features(choices: Choices) -> Iterator[Feature]:
 def _render_service(name: str, members: Sequence[str], lag: str) -> str:
     lag = f", lag={lag}" if lag else ""
     service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}]{lag})'
-    if len(service) <= WIDTH:
+    if len(service) <= MAX_LINE_WIDTH:
         return service
     lines = "".join(f"        {member},\n" for member in members)
     lag_line = f"    {lag[2:]},\n" if lag else ""
@@ -316,7 +323,7 @@ def _render_service(name: str, members: Sequence[str], lag: str) -> str:
 
 
 def _render_column(name: str) -> str:
-    return f"f.col({literal(name)})"
+    return f"f.col({to_literal(name)})"
 
 
 def _render_value(name: str, categories: Sequence[str]) -> str:
@@ -324,7 +331,7 @@ def _render_value(name: str, categories: Sequence[str]) -> str:
     return f"{_render_column(name)}.cast(str)" if name in categories else _render_column(name)
 
 
-def _format_entries(features: Iterable[Feature]) -> str:
+def _format_entries(features: Iterable[FeatureEntry]) -> str:
     """Formats features as dict entries, numbering any duplicate names."""
     expressions: dict[str, str] = {}
     for name, expression in features:
@@ -333,11 +340,11 @@ def _format_entries(features: Iterable[Feature]) -> str:
 
 
 def _format_entry(name: str, expression: str) -> str:
-    if len(f'"{name}": {expression},') <= WIDTH:
+    if len(f'"{name}": {expression},') <= MAX_LINE_WIDTH:
         return f'        "{name}": {expression},\n'
     return f'        "{name}": (\n            {expression}\n        ),\n'
 
 
 def _render_duration(window: int) -> str:
-    unit, size = next((u, s) for u, s in _UNITS if window % s == 0)
+    unit, size = next((u, s) for u, s in _DURATION_UNITS if window % s == 0)
     return f"f.{unit}({window // size})"

@@ -10,26 +10,26 @@ from itertools import accumulate
 import numpy as np
 
 from tondo.app.starter.service.draft.file_rows import FileRows
-from tondo.app.starter.service.draft.findings import NO_VALUES
-from tondo.app.starter.service.draft.guidance import Guidance
-from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import is_own_key, is_row_number_name
+from tondo.app.starter.service.draft.findings import NO_VALUES_REASON
+from tondo.app.starter.service.draft.guidance import InitOptions
+from tondo.app.starter.service.draft.ids import as_key, is_row_id, looks_like_id
+from tondo.app.starter.service.draft.key_names import is_primary_key_name, is_row_number_name
 from tondo.app.starter.service.draft.measures import (
     Ints,
     combine_codes,
     count_groups,
     count_pairs,
-    take,
+    take_rows,
 )
 from tondo.app.starter.service.draft.steps import DropDuplicates
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.features.reading.names import is_named_like_an_id
 
-_MAX_DUPLICATE_FRACTION, _NEARLY_ALL = 0.1, 0.98
+_MAX_DUPLICATE_FRACTION, _NEARLY_ALL_FRACTION = 0.1, 0.98
 _MIN_ROWS = 20
 
 
-def without_duplicates(table: Table, guidance: Guidance) -> Table:
+def without_duplicates(table: Table, guidance: InitOptions) -> Table:
     """Drops duplicate rows if an id, a timestamp or the user confirms they are copies.
 
     Otherwise keeps all rows and adds a note. The note is a warning if there are more duplicates
@@ -49,15 +49,19 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     count = table.rows - len(unique_rows)
     summary = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
     id_column = next(
-        (c.name for c in scalar_columns if _identifies_rows(as_key(take(c, unique_rows)), table)),
+        (
+            c.name
+            for c in scalar_columns
+            if _identifies_rows(as_key(take_rows(c, unique_rows)), table)
+        ),
         "",
     )
     unreadable_columns = [
         n
         for n, reason in table.left_out.items()
-        if reason != NO_VALUES and (is_named_like_an_id(n) or "binary" in reason)
+        if reason != NO_VALUES_REASON and (is_named_like_an_id(n) or "binary" in reason)
     ]
-    if unreadable_columns and not (id_column and is_own_key(id_column, table.name)):
+    if unreadable_columns and not (id_column and is_primary_key_name(id_column, table.name)):
         # An id that was not read may tell the rows apart.
         id_column, summary = (
             "",
@@ -99,17 +103,19 @@ def _equal_rows_note(table: Table, compared_columns: Sequence[str], count: int) 
     )
 
 
-def _is_counter(column: Column, table: Table) -> bool:
-    has_counter_name = is_row_number_name(column.name) and not is_own_key(column.name, table.name)
+def _is_counter(column: DraftColumn, table: Table) -> bool:
+    has_counter_name = is_row_number_name(column.name) and not is_primary_key_name(
+        column.name, table.name
+    )
     return has_counter_name and column.dtype == "int" and column.is_unique
 
 
-def _identifies_rows(column: Column, table: Table) -> bool:
+def _identifies_rows(column: DraftColumn, table: Table) -> bool:
     """Checks whether a column is an id or a time that only true duplicates would share."""
     rows = len(column.values)
-    if column.distinct < _NEARLY_ALL * rows:
+    if column.distinct_count < _NEARLY_ALL_FRACTION * rows:
         return False
-    if is_named_id(column) and is_own_key(column.name, table.name):
+    if looks_like_id(column) and is_primary_key_name(column.name, table.name):
         return True
     if rows < _MIN_ROWS:
         return False
@@ -124,7 +130,7 @@ def _are_coincidences(rows: FileRows, names: Sequence[str]) -> bool:
     prefix_codes = list(accumulate(codes, combine_codes, initial=rows.codes([])))
     equal_pairs, expected_pairs, suffix_codes = count_pairs(prefix_codes.pop()), 0.0, rows.codes([])
     for name, column_codes in zip(reversed(names), reversed(codes), strict=True):
-        if (match_probability := rows.chance([name])) < _NEARLY_ALL:
+        if (match_probability := rows.match_probability([name])) < _NEARLY_ALL_FRACTION:
             near_misses = count_pairs(combine_codes(prefix_codes[-1], suffix_codes)) - equal_pairs
             expected_pairs = max(
                 expected_pairs, near_misses * match_probability / (1 - match_probability)

@@ -6,28 +6,33 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.leaks import Evidence
-from tondo.app.starter.service.draft.measures import numbers, take
-from tondo.app.starter.service.draft.past import PriorEvents
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.leaks import LeakageSample
+from tondo.app.starter.service.draft.measures import take_rows, to_floats
+from tondo.app.starter.service.draft.prior_events import PriorEvents
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.features.durations import DAY, HOUR, MINUTE
 
 _PERIODS = {"minute": MINUTE, "hour": HOUR, "day": DAY, "week": 7 * DAY}
-_MIN_EXPLAINED, _NOISE_TERM = 0.02, 30
+_MIN_EXPLAINED_VARIANCE, _NOISE_TERM = 0.02, 30
 """The explained variance must exceed a fixed minimum plus a noise term divided by row count."""
 
 
 def recent_row_note(
-    table: str, columns: Sequence[Column], prior_events: PriorEvents, evidence: Evidence
+    table: str, columns: Sequence[DraftColumn], prior_events: PriorEvents, evidence: LeakageSample
 ) -> str:
     """Warns if rows just before a prediction are far more predictive than older rows."""
 
     def explained_variance(start: int, end: int) -> float:
         counts = prior_events.count(start, end)
         rows = np.where(counts > 0, prior_events.latest(end), -1)
-        return max(map(evidence.explained, [counts, *(numbers(take(c, rows)) for c in columns)]))
+        return max(
+            map(
+                evidence.variance_explained_by,
+                [counts, *(to_floats(take_rows(c, rows)) for c in columns)],
+            )
+        )
 
-    threshold = _MIN_EXPLAINED + _NOISE_TERM / len(evidence.rows)
+    threshold = _MIN_EXPLAINED_VARIANCE + _NOISE_TERM / len(evidence.rows)
     for period, length in _PERIODS.items():
         if (recent_r2 := explained_variance(-length, 0)) <= threshold:
             continue

@@ -6,13 +6,15 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.further_links import equivalent_columns
-from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
+from tondo.app.starter.service.draft.routes import JoinPaths
 from tondo.app.starter.service.draft.screening import Screening
-from tondo.app.starter.service.draft.views import Facts, History
+from tondo.app.starter.service.draft.views import HistoryView, LookupView
 
 
-def require_links(guidance: Guidance, routes: Routes, unused_reasons: Mapping[str, str]) -> None:
+def require_links_used(
+    guidance: InitOptions, routes: JoinPaths, unused_reasons: Mapping[str, str]
+) -> None:
     """Raises BadInput unless every ``--link`` joins a table that the model uses."""
     used_tables = set(routes.previous) - set(unused_reasons)
     for name in reversed(routes.previous):
@@ -41,11 +43,11 @@ def require_links(guidance: Guidance, routes: Routes, unused_reasons: Mapping[st
         )
 
 
-def require_key(
-    guidance: Guidance,
+def require_key_used(
+    guidance: InitOptions,
     full_key: Sequence[str],
     split_key: Sequence[str],
-    views: Sequence[History | Facts],
+    views: Sequence[HistoryView | LookupView],
 ) -> None:
     """Raises BadInput unless ``--key`` is used for the split or as a view's key."""
     has_view = any(set(view.columns) == set(full_key) for view in views)
@@ -57,15 +59,15 @@ def require_key(
         )
 
 
-def require_kept_columns(
-    guidance: Guidance,
+def require_kept_columns_used(
+    guidance: InitOptions,
     inputs: Collection[ColumnName],
-    views: Sequence[History | Facts],
+    views: Sequence[HistoryView | LookupView],
     screening: Screening,
     unused_reasons: Mapping[str, str],
 ) -> None:
     """Raises BadInput unless the model uses every column and table passed to ``--keep``."""
-    used_columns = {screening.label(*column) for column in (*inputs, *_columns(views))}
+    used_columns = {screening.label(*column) for column in (*inputs, *_view_columns(views))}
     for table, name in sorted(guidance.keep):
         label = screening.label(table, name)
         if table in unused_reasons:
@@ -82,7 +84,7 @@ def require_kept_columns(
         raise BadInput(f"--keep {label} would have no effect", f"{hint} this option.")
 
 
-def _columns(views: Sequence[History | Facts]) -> Iterator[ColumnName]:
+def _view_columns(views: Sequence[HistoryView | LookupView]) -> Iterator[ColumnName]:
     for view in views:
-        names = view.features if isinstance(view, Facts) else [*view.numbers, *view.categories]
+        names = view.features if isinstance(view, LookupView) else [*view.numbers, *view.categories]
         yield from ((view.table.name, name) for name in names)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
+from tondo.app.starter.service.draft.measures import Ints, key_codes, to_floats
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.training.leaks import LEAK_THRESHOLD, explained_variance
 
 _MIN_ROWS, _MAX_ROWS = 30, 50_000
@@ -25,7 +25,7 @@ class EndRowLeakDetector:
 
     def __init__(self, table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> None:
         codes, outcomes = key_codes(table, key), outcome.numbers()
-        times = numbers(table.columns[time]) if time else np.zeros(table.rows)
+        times = to_floats(table.columns[time]) if time else np.zeros(table.rows)
         rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
         rows = rows[np.bincount(codes[rows])[codes[rows]] > 1]
         rows = rows[np.lexsort((times[rows], codes[rows]))][:_MAX_ROWS]
@@ -35,15 +35,15 @@ class EndRowLeakDetector:
             np.diff(codes[rows], append=-1) != 0,
             np.diff(codes[rows], prepend=-1) != 0,
         )
-        self._ends = {
+        self._rows_by_end = {
             "last": (rows[is_last], rows[~is_last]),
             "first": (rows[is_first], rows[~is_first]),
         }
         self._outcomes, self._outcome, self._key = outcomes, outcome, " and ".join(key)
 
-    def reason(self, column: Column) -> str:
+    def reason(self, column: DraftColumn) -> str:
         """Returns the reason why a column seems to copy one row's outcome, or ""."""
-        for name, (end_rows, other_rows) in self._ends.items():
+        for name, (end_rows, other_rows) in self._rows_by_end.items():
             if self._effective_sample_size(end_rows) < _MIN_ROWS:
                 continue
             variance = self._explained_variance(column, end_rows)
@@ -55,9 +55,9 @@ class EndRowLeakDetector:
                 return f"it leaks {label} from the {name} row with the same {self._key}"
         return ""
 
-    def warning(self, column: Column) -> str:
+    def warning(self, column: DraftColumn) -> str:
         """Warns if a column predicts each entity's last row far better than earlier rows."""
-        last_rows, earlier_rows = self._ends["last"]
+        last_rows, earlier_rows = self._rows_by_end["last"]
         rows = min(
             self._effective_sample_size(last_rows), self._effective_sample_size(earlier_rows)
         )
@@ -75,10 +75,10 @@ class EndRowLeakDetector:
             "an outcome, the score is too high: remove it from definitions.py."
         )
 
-    def _explained_variance(self, column: Column, rows: Ints) -> float:
-        return explained_variance(numbers(column)[rows], self._outcomes[rows])
+    def _explained_variance(self, column: DraftColumn, rows: Ints) -> float:
+        return explained_variance(to_floats(column)[rows], self._outcomes[rows])
 
     def _effective_sample_size(self, rows: Ints) -> int:
         """Returns the effective sample size, which is lower for imbalanced outcomes."""
-        counts = np.unique(numbers(self._outcome.column)[rows], return_counts=True)[1]
+        counts = np.unique(to_floats(self._outcome.column)[rows], return_counts=True)[1]
         return min(len(rows), 4 * (len(rows) - int(counts.max(initial=0))))

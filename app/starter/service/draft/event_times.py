@@ -14,14 +14,14 @@ from tondo.app.starter.service.draft.measures import (
     count_groups,
     group_agreement,
     key_codes,
-    numbers,
+    to_floats,
 )
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.features.durations import DAY
 
 _MAX_EVENT_SPREAD = 60 * DAY
 """The maximum gap between an event's timestamps. Older ones are entity attributes."""
-_NEARLY_ALL = 0.98
+_NEARLY_ALL_FRACTION = 0.98
 _SAMPLE_SIZE = 20_000
 _BIRTH_PATTERN = re.compile(r"birth|(^|_)(dob|born)(_|$)")
 _DEATH_PATTERN = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
@@ -37,7 +37,7 @@ _CREATION_PATTERN = re.compile(
 _VALIDITY_PATTERN = re.compile(r"valid(?!at)|effective")
 
 
-def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
+def find_event_time(table: Table, known: float = _NEARLY_ALL_FRACTION) -> str:
     """Returns the name of a table's event time column, or "" if there is none.
 
     Picks the earliest time column within 60 days of the latest, comparing medians. ``known`` is the
@@ -46,9 +46,12 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     time_columns = [
         column
         for name, column in table.columns.items()
-        if column.dtype == "time" and column.known >= known * table.rows > 0
-        if not _BIRTH_PATTERN.search(name) and column.distinct > 1
-        if not (_DEATH_PATTERN.search(name) and column.known < _NEARLY_ALL * table.rows)
+        if column.dtype == "time" and column.non_null_count >= known * table.rows > 0
+        if not _BIRTH_PATTERN.search(name) and column.distinct_count > 1
+        if not (
+            _DEATH_PATTERN.search(name)
+            and column.non_null_count < _NEARLY_ALL_FRACTION * table.rows
+        )
     ]
     time_columns = [
         column for column in time_columns if not is_update_time(column.name)
@@ -57,7 +60,9 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
         column for column in time_columns if not _END_PATTERN.search(column.name)
     ] or time_columns
     time_columns = [
-        column for column in time_columns if column.known >= _NEARLY_ALL * table.rows
+        column
+        for column in time_columns
+        if column.non_null_count >= _NEARLY_ALL_FRACTION * table.rows
     ] or time_columns
     time_columns = [
         c for c in time_columns if not any(is_period_of(c, other) for other in time_columns)
@@ -69,12 +74,12 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     return min(recent_columns, key=lambda name: medians[name], default="")
 
 
-def is_period_of(column: Column, time: Column) -> bool:
+def is_period_of(column: DraftColumn, time: DraftColumn) -> bool:
     """Checks whether ``column`` is ``time`` rounded to an hour, day, week, month or year."""
-    if not 1 < column.distinct < time.distinct:
+    if not 1 < column.distinct_count < time.distinct_count:
         return False
     sample = slice(None, None, max(1, len(time.values) // _SAMPLE_SIZE))
-    periods, times = numbers(column)[sample], numbers(time)[sample]
+    periods, times = to_floats(column)[sample], to_floats(time)[sample]
     rows = np.flatnonzero(~np.isnan(times - periods))
     if not len(rows):
         return False
@@ -92,7 +97,7 @@ def is_update_time(name: str) -> bool:
     return bool(_UPDATE_PATTERN.search(name))
 
 
-def is_latest(name: str) -> bool:
+def is_latest_value_name(name: str) -> bool:
     """Checks whether a column name suggests a most-recent value, such as ``last_order_at``."""
     return bool(_LATEST_PATTERN.search(name))
 
@@ -122,15 +127,15 @@ def late_time_reason(name: str, time: str) -> str:
     return f"it is often later than {time}{hint}"
 
 
-def fraction_later(column: Column, time: Column, *, or_equal: bool = False) -> float:
+def fraction_later(column: DraftColumn, time: DraftColumn, *, or_equal: bool = False) -> float:
     """Returns the fraction of rows where ``column`` is after ``time``, ignoring nulls."""
-    delay = numbers(column) - numbers(time)
+    delay = to_floats(column) - to_floats(time)
     delay = delay[~np.isnan(delay)]
     return float((delay >= 0 if or_equal else delay > 0).mean()) if len(delay) else 0.0
 
 
 @dataclass(frozen=True, slots=True)
-class Validity:
+class ValidityPeriod:
     """The start and end columns of a row's validity period.
 
     ``revealing`` lists the columns that leak when or whether the period ended, including ``end``.
@@ -141,20 +146,20 @@ class Validity:
     revealing: Sequence[str]
 
 
-def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
+def find_validity(table: Table, keys: Sequence[str]) -> ValidityPeriod | None:
     """Finds the validity period of a table that stores successive versions per key."""
     time_columns = [column for column in table.columns.values() if column.dtype == "time"]
     codes = key_codes(table, keys)
     for start, end in itertools.permutations(time_columns, 2):
-        if start.known < _NEARLY_ALL * table.rows or not end.known:
+        if start.non_null_count < _NEARLY_ALL_FRACTION * table.rows or not end.non_null_count:
             continue
         if is_end_of_validity(start.name):
             continue
         has_validity_names = _VALIDITY_PATTERN.search(start.name) and _END_PATTERN.search(end.name)
         if not has_validity_names and count_groups(codes) == table.rows:
             continue
-        starts, ends = numbers(start), numbers(end)
-        if (ends < starts).mean() > 1 - _NEARLY_ALL or not (ends > starts).any():
+        starts, ends = to_floats(start), to_floats(end)
+        if (ends < starts).mean() > 1 - _NEARLY_ALL_FRACTION or not (ends > starts).any():
             continue
         order = np.lexsort((starts, codes))
         gaps = (starts[order][1:] - ends[order][:-1])[np.diff(codes[order]) == 0]
@@ -163,21 +168,21 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
         )
         is_long_lived = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
         if has_validity_names or (is_contiguous and is_long_lived):
-            leaking_columns = [end.name, *_end_indicators(table, start, end)]
-            return Validity(start.name, end.name, leaking_columns)
+            leaking_columns = [end.name, *_end_indicator_columns(table, start, end)]
+            return ValidityPeriod(start.name, end.name, leaking_columns)
     return None
 
 
-def _end_indicators(table: Table, start: Column, end: Column) -> list[str]:
+def _end_indicator_columns(table: Table, start: DraftColumn, end: DraftColumn) -> list[str]:
     """Returns the columns that reveal a period's end, such as ``is_current``."""
-    ends = numbers(end)
+    ends = to_floats(end)
     is_open = np.isnan(ends) | (ends > start.times.max() + 20 * 365 * DAY)
-    lengths = np.where(is_open, np.nan, ends - numbers(start))
+    lengths = np.where(is_open, np.nan, ends - to_floats(start))
     names = []
     for name, column in table.columns.items():
         if name in (start.name, end.name):
             continue
-        values = numbers(column)
+        values = to_floats(column)
         codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
         is_flag = codes.max() < 10 and group_agreement(codes, is_open.astype(float)) > 0.95
         follows_end = abs(correlation(np.isnan(values).astype(float), is_open.astype(float))) > 0.95
@@ -186,14 +191,14 @@ def _end_indicators(table: Table, start: Column, end: Column) -> list[str]:
     return names
 
 
-def null_indicator_columns(table: Table, time: Column) -> list[str]:
+def null_indicator_columns(table: Table, time: DraftColumn) -> list[str]:
     """Returns the columns that reveal whether ``time`` is null, like is_dead for died_at."""
-    is_missing = np.isnan(numbers(time)).astype(np.float64)
+    is_missing = np.isnan(to_floats(time)).astype(np.float64)
     if not is_missing.any():
         return []
     names = []
     for name, column in table.columns.items():
-        values = numbers(column)
+        values = to_floats(column)
         codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
         is_flag = codes.max() < 10 and group_agreement(codes, is_missing) > 0.95
         if is_flag or abs(correlation(np.isnan(values).astype(float), is_missing)) > 0.95:
@@ -201,12 +206,12 @@ def null_indicator_columns(table: Table, time: Column) -> list[str]:
     return names
 
 
-def latest_flags(table: Table, keys: Sequence[str], time: str) -> list[str]:
+def latest_flag_columns(table: Table, keys: Sequence[str], time: str) -> list[str]:
     """Returns the columns, such as ``is_current``, that flag each key's newest row."""
-    flags = [c for c in table.columns.values() if c.distinct == 2 and c.name not in keys]
+    flags = [c for c in table.columns.values() if c.distinct_count == 2 and c.name not in keys]
     if not flags:
         return []
     codes = key_codes(table, keys)
-    order = np.lexsort((numbers(table.columns[time]), codes))
+    order = np.lexsort((to_floats(table.columns[time]), codes))
     is_newest = (np.diff(codes[order], append=-2) != 0).astype(np.float64)
-    return [c.name for c in flags if abs(correlation(numbers(c)[order], is_newest)) > 0.95]
+    return [c.name for c in flags if abs(correlation(to_floats(c)[order], is_newest)) > 0.95]

@@ -15,7 +15,7 @@ from tondo.app.starter.service.draft.findings import MIN_PARSED_FRACTION, ValueC
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.app.starter.service.draft.time_columns import parse_in_each_order
 from tondo.features.durations import DAY
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.spelled_dates import month_number
 
 _MAX_SPAN_RATIO = 3
@@ -33,7 +33,7 @@ class _FileDates:
 
 
 def date_order_notes(
-    columns: Sequence[tuple[RawColumn, Column]], order: str, *, is_named: bool
+    columns: Sequence[tuple[RawColumn, ColumnContext]], order: str, *, is_named: bool
 ) -> Iterator[str]:
     """Warns about files that may use a date order other than ``order``.
 
@@ -69,12 +69,12 @@ def date_order_notes(
         )
 
 
-def _parse_dates_by_file(raw_column: RawColumn, column: Column) -> Iterator[_FileDates]:
+def _parse_dates_by_file(raw_column: RawColumn, column: ColumnContext) -> Iterator[_FileDates]:
     strings_by_file: dict[Path, list[pa.Array]] = {}
     for part in raw_column.parts:
         strings_by_file.setdefault(part.path, []).append(part.texts)
     for path, parts in strings_by_file.items() if len(raw_column.files) > 1 else ():
-        values = ValueCounts.of(pa.concat_arrays(parts))
+        values = ValueCounts.from_strings(pa.concat_arrays(parts))
         if dates_by_order := parse_in_each_order(column, values):
             yield _FileDates(path, raw_column.name, dates_by_order)
 

@@ -13,10 +13,10 @@ from tondo.app.starter.service.draft.findings import InferredType
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 
 _SAMPLE_SIZE = 1_000
-_OFFSET = r"\d:\d\d(?:[.,]\d+)? ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?)\s*$"
+_UTC_OFFSET_PATTERN = r"\d:\d\d(?:[.,]\d+)? ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?)\s*$"
 
 
-def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> None:
+def require_same_encoding(columns: Sequence[RawColumn], encoding: str | None) -> None:
     """Raises BadInput if ``encoding`` would garble a file that is really UTF-8."""
     for raw_column in columns if encoding else ():
         for part in raw_column.parts if len(raw_column.files) > 1 else ():
@@ -51,7 +51,9 @@ def require_same_decimal_separator(raw_column: RawColumn) -> None:
         )
 
 
-def spelling_notes(raw_column: RawColumn, finding: InferredType, zone: str) -> Iterator[str]:
+def inconsistent_suffix_notes(
+    raw_column: RawColumn, finding: InferredType, zone: str
+) -> Iterator[str]:
     """Warns if only some files include a column's unit or time zone."""
     if len(raw_column.files) < 2 or not (finding.unit or finding.dtype == "time"):
         return
@@ -60,7 +62,7 @@ def spelling_notes(raw_column: RawColumn, finding: InferredType, zone: str) -> I
         suffix_mask = (
             pc.match_substring(part.texts, finding.unit)
             if finding.unit
-            else pc.match_substring_regex(part.texts, _OFFSET)
+            else pc.match_substring_regex(part.texts, _UTC_OFFSET_PATTERN)
         )
         has_suffix_by_file[part.file] = (
             has_suffix_by_file.get(part.file, False) or suffix_mask.true_count > 0

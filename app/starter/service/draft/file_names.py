@@ -10,10 +10,10 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.event_times import find_event_time
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.reading.files import is_partition
-from tondo.features.reading.spelled_dates import is_month
+from tondo.features.reading.spelled_dates import is_month_name
 
 _CHUNK_NAME_PATTERN = re.compile(r"(?<![a-z])(part|chunk|batch|shard|page)[ _-]?\d")
 _PERIOD_PATTERN = re.compile(
@@ -31,14 +31,18 @@ def file_name_notes(table: Table) -> Iterator[str]:
     values = {
         "".join(word for word in file_words if word not in common_words) for file_words in words
     }
-    is_period = all(map(_PERIOD_PATTERN.search, names)) or all(any(map(is_month, w)) for w in words)
-    has_text = any(re.search(r"[^\W\d_]{3}", value) and not is_month(value) for value in values)
-    if is_period and not has_text and event_time(table):
+    is_period = all(map(_PERIOD_PATTERN.search, names)) or all(
+        any(map(is_month_name, w)) for w in words
+    )
+    has_text = any(
+        re.search(r"[^\W\d_]{3}", value) and not is_month_name(value) for value in values
+    )
+    if is_period and not has_text and find_event_time(table):
         return
-    if is_period and has_text and event_time(table):  # the period is known, but not the rest
+    if is_period and has_text and find_event_time(table):  # the period is known, but not the rest
         is_period = False
         values = {re.sub(r"\d", "", value) for value in values}
-    if _has_column_with(table, values):
+    if _has_column_with_values(table, values):
         return
     example = f"file names such as {table.files[0].name}"
     if is_period:
@@ -73,9 +77,9 @@ def _relative_names(files: Sequence[Path]) -> list[str]:
     ]
 
 
-def _has_column_with(table: Table, values: set[str]) -> bool:
+def _has_column_with_values(table: Table, values: set[str]) -> bool:
     for column in table.columns.values():
-        if column.is_key and column.distinct == len(values):
+        if column.has_key_type and column.distinct_count == len(values):
             strings = pc.utf8_lower(
                 column.values.unique().drop_null().cast(pa.string())
             ).to_pylist()

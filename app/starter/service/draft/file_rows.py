@@ -9,7 +9,7 @@ from functools import cached_property
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.starter.service.draft.ids import as_key, is_named_id
+from tondo.app.starter.service.draft.ids import as_key, looks_like_id
 from tondo.app.starter.service.draft.measures import (
     Ints,
     Mask,
@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.measures import (
     count_pairs,
     group_codes,
     ranks_in_groups,
-    take,
+    take_rows,
 )
 from tondo.app.starter.service.draft.tables import Table
 
@@ -40,7 +40,7 @@ class FileRows:
     @cached_property
     def ids(self) -> list[str]:
         """The columns with id-like names."""
-        return [n for n in self.compared if is_named_id(as_key(self.table.columns[n]))]
+        return [n for n in self.compared if looks_like_id(as_key(self.table.columns[n]))]
 
     def file_name(self, row: int) -> str:
         """Returns the name of a row's file, including the folder if it is ambiguous."""
@@ -60,7 +60,7 @@ class FileRows:
             self._codes[name] = group_codes([values]) + 1
         return combine_codes(*(self._codes[name] for name in names))
 
-    def successors(self, names: Sequence[str]) -> Ints:
+    def next_match_indexes(self, names: Sequence[str]) -> Ints:
         """Returns the index of each row's next match in a later file, or -1.
 
         Matching is one-to-one, so identical rows within a file are not collapsed.
@@ -75,15 +75,17 @@ class FileRows:
 
     def repeated(self, names: Sequence[str]) -> Mask:
         """Returns a mask of the rows whose values in ``names`` recur in a later file."""
-        return self.successors(names) >= 0
+        return self.next_match_indexes(names) >= 0
 
     def is_unique_in_files(self, name: str) -> bool:
         """Checks whether a column is unique per file, ignoring duplicate rows."""
         has_no_nulls = not self.table.columns[name].values.null_count
-        count = count_groups(self._in_file([name]))
+        count = count_groups(self._factorize_per_file([name]))
         if not has_no_nulls or count < 0.9 * len(self.files):
             return False
-        return count == len(self.files) or count == count_groups(self._in_file(self.compared))
+        return count == len(self.files) or count == count_groups(
+            self._factorize_per_file(self.compared)
+        )
 
     def is_row_counter(self, name: str) -> bool:
         """Checks whether a column is a row counter that restarts in each file."""
@@ -97,27 +99,32 @@ class FileRows:
         """Returns the table restricted to ``rows``, which must be sorted."""
         return replace(
             self.table,
-            columns={name: take(column, rows) for name, column in self.table.columns.items()},
+            columns={name: take_rows(column, rows) for name, column in self.table.columns.items()},
             file_rows=np.bincount(self.files[rows], minlength=len(self.table.files)).tolist(),
         )
 
     def is_file_constant(self, name: str) -> bool:
         """Checks whether a column varies only between files, like an export month."""
-        is_constant = count_groups(self._in_file([name])) == np.count_nonzero(self.table.file_rows)
-        return bool(is_constant) and self.table.columns[name].distinct > 1
+        is_constant = count_groups(self._factorize_per_file([name])) == np.count_nonzero(
+            self.table.file_rows
+        )
+        return bool(is_constant) and self.table.columns[name].distinct_count > 1
 
-    def chance(self, names: Sequence[str]) -> float:
+    def match_probability(self, names: Sequence[str]) -> float:
         """Returns the probability that two random rows match in the given columns."""
         return count_pairs(self.codes(names)) / max(1, count_pairs(self.codes([])))
 
     def ids_agree_across_files(self, name: str) -> bool:
         """Checks whether rows with the same id in different files match in another column."""
-        successors = self.successors([name])
+        successors = self.next_match_indexes([name])
         rows = np.flatnonzero(successors >= 0)
         for other_name in (column for column in self.compared if column != name and len(rows)):
             codes = self.codes([other_name])
             match_rate = float((codes[rows] == codes[successors[rows]]).mean())
-            if correct_for_chance(match_rate, self.chance([other_name])) > _MIN_AGREEMENT:
+            if (
+                correct_for_chance(match_rate, self.match_probability([other_name]))
+                > _MIN_AGREEMENT
+            ):
                 return True
         return False
 
@@ -125,17 +132,17 @@ class FileRows:
         """Checks whether duplicates are about as common within files as across files."""
         equal_pairs, equal_pairs_within = (
             count_pairs(self.codes(self.compared)),
-            count_pairs(self._in_file(self.compared)),
+            count_pairs(self._factorize_per_file(self.compared)),
         )
         pairs, pairs_within = (
             count_pairs(self.codes(shared_columns)),
-            count_pairs(self._in_file(shared_columns)),
+            count_pairs(self._factorize_per_file(shared_columns)),
         )
         return equal_pairs_within > 0 and (
             equal_pairs - equal_pairs_within
         ) * pairs_within <= 2 * equal_pairs_within * (pairs - pairs_within)
 
-    def _in_file(self, names: Sequence[str]) -> Ints:
+    def _factorize_per_file(self, names: Sequence[str]) -> Ints:
         return combine_codes(self.codes(names), self.files)
 
 

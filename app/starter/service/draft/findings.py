@@ -12,15 +12,15 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.reading.column import BadColumn
-from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
+from tondo.features.reading.numbers import NULL_MARKERS, PLACEHOLDERS
 from tondo.features.values.dtypes import DType
 
 MIN_PARSED_FRACTION = 0.8
 """If this fraction of a column parses as numbers or dates, the other values are suspect."""
 RARE_FRACTION = 0.02
 """The maximum fraction of rows in which unusual values are treated as mistakes."""
-NO_VALUES = "it has no values"
-_MAX_MISTAKES = 8
+NO_VALUES_REASON = "it has no values"
+_MAX_INVALID_VALUES = 8
 _MIN_ROWS = 10
 """The minimum number of rows needed to treat an unusual value as a mistake."""
 _NULL_MARKERS = pa.array(
@@ -49,7 +49,7 @@ class InferredType:
     notes: list[str] = field(default_factory=list)
     error: BadInput | None = None
 
-    def read_as_empty(self, raw_column: RawColumn, strings: Iterable[str], reason: str) -> None:
+    def treat_as_null(self, raw_column: RawColumn, strings: Iterable[str], reason: str) -> None:
         """Maps strings to null and adds a note with the reason, such as "probably a typo"."""
         strings = list(strings)
         if not strings:
@@ -57,7 +57,9 @@ class InferredType:
         self.read_as |= dict.fromkeys(strings)
         suffix = f", like {format_examples(strings[1:])}" if strings[1:] else ""
         count = (
-            pc.is_in(raw_column.texts(), pa.array(strings)).true_count if raw_column.parts else 0
+            pc.is_in(raw_column.concat_strings(), pa.array(strings)).true_count
+            if raw_column.parts
+            else 0
         )
         suffix += f" ({count:,} cells)" if count > 1 else ""
         self.notes.append(
@@ -85,12 +87,12 @@ class ValueCounts:
     placeholders: list[str]
 
     @classmethod
-    def of(cls, texts: pa.Array) -> ValueCounts:
+    def from_strings(cls, texts: pa.Array) -> ValueCounts:
         """Builds the value counts for a string column."""
         distinct_values, counts = texts.drop_null().value_counts().flatten()
         trimmed_values = pc.utf8_trim_whitespace(distinct_values)
         is_missing = pc.is_in(pc.utf8_lower(trimmed_values), _NULL_MARKERS)
-        is_custom_marker = pc.and_(is_missing, pc.invert(pc.is_in(trimmed_values, MISSING)))
+        is_custom_marker = pc.and_(is_missing, pc.invert(pc.is_in(trimmed_values, NULL_MARKERS)))
         is_present = pc.invert(is_missing)
         return cls(
             distinct_values.filter(is_present),
@@ -113,7 +115,7 @@ class ValueCounts:
         rows = pc.sum(self.counts.filter(pc.match_substring_regex(self.texts, pattern))).as_py()
         return (rows or 0) / max(1, self.rows)
 
-    def without(self, texts: Iterable[str]) -> pa.Array:
+    def values_excluding(self, texts: Iterable[str]) -> pa.Array:
         """Returns the distinct strings that are not in ``texts``."""
         return self.texts.filter(
             pc.invert(pc.is_in(self.texts, pa.array(list(texts), pa.string())))
@@ -123,8 +125,8 @@ class ValueCounts:
         """Returns the first strings that ``parse`` rejects, and whether they are rare."""
         errors: dict[str, BadColumn] = {}
         max_bad_rows = max(2, RARE_FRACTION * self.rows) if self.rows >= _MIN_ROWS else 0
-        while len(errors) <= _MAX_MISTAKES and self.count_rows_with(errors) <= max_bad_rows:
-            strings = self.without(errors)
+        while len(errors) <= _MAX_INVALID_VALUES and self.count_rows_with(errors) <= max_bad_rows:
+            strings = self.values_excluding(errors)
             try:
                 parse(strings)
             except BadColumn as error:

@@ -27,12 +27,12 @@ _MIN_CURVE_ROWS, _MAX_CURVE_COLUMNS, _MAX_CURVE_FIT_ERROR = 200, 4, 0.005
 _MAX_CLASSES, _MAX_CONDITIONS, _MAX_LOOKUPS = 6, 3, 25
 
 
-def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
+def find_formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
     """Returns the columns, if any, whose sum, difference, product or ratio is the outcome."""
     if len(outcome) < _MIN_ROWS or not quantities:
         return []
     linear_terms = _linear_terms(quantities)
-    candidates = [name for (name,) in _shortlist(linear_terms, outcome)]
+    candidates = [name for (name,) in _top_terms(linear_terms, outcome)]
     products: Terms = {
         (a, b): linear_terms[a,] * linear_terms[b,]
         for a, b in itertools.combinations(candidates, 2)
@@ -59,11 +59,11 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
             return names
     if _MIN_ROWS <= is_complete.sum() < _MIN_FIT_FRACTION * len(outcome):
         complete_quantities = {name: quantities[name][is_complete] for name in candidates}
-        return formula_columns(complete_quantities, outcome[is_complete])
+        return find_formula_columns(complete_quantities, outcome[is_complete])
     return []
 
 
-def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
+def find_curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
     """Returns up to four columns that determine the outcome through a smooth function.
 
     Trees cannot find such a function if it depends on a ratio, as an interest rate follows from the
@@ -76,7 +76,7 @@ def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
         (name,): values for (name, _), values in _log_terms(quantities).items()
     }
     for terms in (log_terms, linear_terms):
-        selected_terms = _shortlist(terms, outcome, _MAX_CURVE_COLUMNS + 2)
+        selected_terms = _top_terms(terms, outcome, _MAX_CURVE_COLUMNS + 2)
         if (
             not selected_terms
             or _curve_fit_error([terms[name] for name in selected_terms], outcome)
@@ -117,7 +117,7 @@ def _curve_fit_error(terms: Sequence[Floats], target: Floats) -> float:
     return float(errors[rows].mean() / variance) if variance else 1.0
 
 
-def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:
+def find_rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:
     """Returns the columns whose comparison determines a class, like ``actual > promised``.
 
     ``classes`` is one-hot encoded, or a single 0/1 column for a binary target.
@@ -144,7 +144,7 @@ def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> l
     return []
 
 
-def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
+def find_lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
     """Returns two categorical columns that jointly determine the outcome, if any."""
     codes = {
         name: np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
@@ -188,7 +188,7 @@ def _inverse(gram: Floats) -> Floats:
     return np.asarray(np.linalg.inv(gram + 1e-6 * np.eye(len(gram))))  # columns may be collinear
 
 
-def _shortlist(terms: Terms, target: Floats, limit: int = _SHORTLIST_SIZE) -> list[tuple[str, ...]]:
+def _top_terms(terms: Terms, target: Floats, limit: int = _SHORTLIST_SIZE) -> list[tuple[str, ...]]:
     """Returns the most important terms in a joint linear fit, in descending order.
 
     Looking at one term at a time would miss a small difference of two large numbers.
@@ -208,7 +208,7 @@ def _minimal_columns(
     terms: Terms, target: Floats, predicate: Callable[[Floats, Floats], bool], limit: int = 60
 ) -> list[str]:
     """Returns the columns in a minimal set of terms that satisfies ``predicate``."""
-    selected_terms = _shortlist(terms, target, limit)
+    selected_terms = _top_terms(terms, target, limit)
     if not selected_terms or not predicate(
         _design_matrix([terms[name] for name in selected_terms]), target
     ):

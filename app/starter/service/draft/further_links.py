@@ -12,11 +12,16 @@ import numpy as np
 
 from tondo.app.starter.service.draft.guidance import ColumnName
 from tondo.app.starter.service.draft.links import Link, Links
-from tondo.app.starter.service.draft.measures import is_unique, matching_rows, shared_codes, take
-from tondo.app.starter.service.draft.preparing import Join, columns_of
+from tondo.app.starter.service.draft.measures import (
+    is_unique,
+    matching_rows,
+    shared_codes,
+    take_rows,
+)
+from tondo.app.starter.service.draft.preparing import JoinKeys, select_columns
 from tondo.app.starter.service.draft.tables import Table
 
-_NEARLY_ALL = 0.98
+_MIN_MATCH_FRACTION = 0.98
 
 
 def equivalent_columns(
@@ -43,7 +48,7 @@ def unfollowed_links(
     """Returns the foreign keys that the existing joins do not imply."""
 
     def is_key(column: ColumnName) -> bool:
-        return is_unique(tables[column[0]], links.whole_key(*column))
+        return is_unique(tables[column[0]], links.full_key(*column))
 
     joined_tables = {table for pair in followed_links for table, _ in pair}
     other_links = [
@@ -66,14 +71,18 @@ def unfollowed_links(
     return remaining_links
 
 
-def is_redundant_key(table: Table, column: str, neighbor: Table, join: Join, links: Links) -> bool:
+def is_redundant_key(
+    table: Table, column: str, neighbor: Table, join: JoinKeys, links: Links
+) -> bool:
     """Checks whether a foreign key duplicates a column of the joined table ``neighbor``."""
-    rows = matching_rows(columns_of(table, join.other_columns), columns_of(neighbor, join.columns))
-    for table_name, name in links.same_keys((table.name, column)):
+    rows = matching_rows(
+        select_columns(table, join.other_columns), select_columns(neighbor, join.columns)
+    )
+    for table_name, name in links.equivalent_keys((table.name, column)):
         if table_name == neighbor.name and (rows >= 0).any():
             codes, joined_codes = shared_codes(
-                [table.columns[column]], [take(neighbor.columns[name], rows)]
+                [table.columns[column]], [take_rows(neighbor.columns[name], rows)]
             )
-            if np.mean((codes == joined_codes)[rows >= 0]) >= _NEARLY_ALL:
+            if np.mean((codes == joined_codes)[rows >= 0]) >= _MIN_MATCH_FRACTION:
                 return True
     return False

@@ -14,7 +14,7 @@ from tondo.features.system.clock import SystemClock
 from tondo.training.package.arrays import Floats
 
 
-def is_plausible(times: Ints | Floats) -> Mask:
+def plausible_time_mask(times: Ints | Floats) -> Mask:
     """Returns a mask of event times (µs) that excludes placeholders like 9999-12-31.
 
     If all times are over a year in the future, they are assumed to be shifted and all are accepted.
@@ -23,7 +23,7 @@ def is_plausible(times: Ints | Floats) -> Mask:
     return is_in_range if is_in_range.any() else ~np.isnan(times)
 
 
-def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
+def future_time_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
     """Warns about future event times. ``sources`` pairs tables with a time column or ""."""
     max_time, notes = SystemClock().now() + FUTURE_TOLERANCE, []
     for table, name in sources:

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.ids import has_whole_numbers
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 PromptCallback = Callable[[str, Sequence[str]], str]
 """A callback that prompts the user to pick a choice. Returns "" without a terminal."""
 ColumnName = tuple[str, str]
 """A table name and a column name."""
-FILE = "<file>"
+FILE_SCOPE = "<file>"
 """The scope for ids that are unique only within a file."""
 LINK_BY_REGION_HINT = (
     "To join a table by date, add a key column such as region to both files (a constant value is "
@@ -22,13 +22,13 @@ LINK_BY_REGION_HINT = (
 )
 
 
-def no_answer(question: str, choices: Sequence[str]) -> str:
+def skip_prompt(question: str, choices: Sequence[str]) -> str:
     """A prompt callback for non-interactive use that always returns an empty string."""
     return ""
 
 
 @dataclass(frozen=True, slots=True)
-class Guidance:
+class InitOptions:
     """The user's ``tondo init`` options, resolved to normalized table and column names.
 
     Attributes:
@@ -36,7 +36,7 @@ class Guidance:
         unlinked: The columns that must not be joined.
         keep: The columns passed to ``--keep``. An empty column name means the table's rows.
         answer: The value of ``--answer``.
-        within: Each id's scope: a column name, ``FILE``, or "" for a global id.
+        within: Each id's scope: a column name, ``FILE_SCOPE``, or "" for a global id.
         ids: The columns passed to ``--id``.
         drops_duplicates: Whether to deduplicate each table (``--duplicates``).
     """
@@ -45,7 +45,7 @@ class Guidance:
     links: tuple[tuple[ColumnName, ColumnName], ...] = ()
     unlinked: frozenset[ColumnName] = frozenset()
     keep: frozenset[ColumnName] = frozenset()
-    ask: PromptCallback = no_answer
+    ask: PromptCallback = skip_prompt
     answer: str = ""
     within: Mapping[ColumnName, str] = field(default_factory=dict)
     ids: frozenset[ColumnName] = frozenset()
@@ -56,12 +56,12 @@ class Guidance:
         answer = self.ask(question, ("yes", "no")).casefold()
         return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
 
-    def confirms(self, question: str) -> bool:
+    def confirm(self, question: str) -> bool:
         """Asks the user for confirmation. Returns False if there is no terminal."""
         return bool(self.ask_yes_no(question))
 
 
-def read_guidance(
+def resolve_init_options(
     tables: Sequence[Table],
     label_column: ColumnName,
     *,
@@ -69,7 +69,7 @@ def read_guidance(
     link: Sequence[str],
     keep: Sequence[str],
     ask: PromptCallback,
-) -> Guidance:
+) -> InitOptions:
     """Resolves command-line options to columns. Raises BadInput for invalid options."""
     main_table = next(table for table in tables if table.name == label_column[0])
 
@@ -113,7 +113,7 @@ def read_guidance(
     table_names = {table.name for table in tables if table is not main_table} - set(
         main_table.columns
     )
-    return Guidance(
+    return InitOptions(
         key=tuple(dict.fromkeys(key_column(name) for name in split_names(key))),
         links=tuple(links),
         unlinked=frozenset(unlinked_columns),
@@ -140,7 +140,7 @@ def find_option_column(
             f"{table.name}.{column.name} cannot be a key, because it is a timestamp column",
             f"{LINK_BY_REGION_HINT}pass that column to --link.",
         )
-    if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
+    if option != "--keep" and not (column.has_key_type or has_whole_numbers(column)):
         raise BadInput(
             f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
             f"Pass an integer or string column to {option}.",
@@ -155,7 +155,7 @@ def split_names(options: Sequence[str]) -> list[str]:
 
 def _find_column(
     tables: Sequence[Table], main_name: str, query: str, option: str
-) -> tuple[Table, Column]:
+) -> tuple[Table, DraftColumn]:
     """Finds a column, preferring the main table if several tables have it."""
     if main_tables := [table for table in tables if table.name == main_name]:
         try:

@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.measures import (
     count_groups,
     group_agreement,
     key_codes,
-    numbers,
+    to_floats,
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
 from tondo.app.starter.service.draft.periods import has_room_for_gap
@@ -28,7 +28,7 @@ from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
 from tondo.training.leaks import explained_variance
 
 _MINUTE = 60 * SECOND
-_UNITS = {
+_UNITS_BY_PATTERN = {
     "min|mins|minutes?": _MINUTE,
     "h|hrs?|hours?": HOUR,
     "d|days?": DAY,
@@ -47,7 +47,7 @@ _LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 3
 
 
 @dataclass(frozen=True, slots=True)
-class Separation:
+class SplitStrategy:
     """A strategy against train/test leakage: a time ``gap`` (µs) or a split ``by`` entity."""
 
     gap: int = 0
@@ -61,23 +61,23 @@ def horizon_from_name(table: Table, time: str, label: str) -> int:
     if _PAST_WORDS_PATTERN.search(name):
         return 0
     has_future_word = re.search(rf"(^|_)({_FUTURE_WORDS})(_|\d|$)", name)
-    for unit_pattern, unit in _UNITS.items():
+    for unit_pattern, unit in _UNITS_BY_PATTERN.items():
         match = re.search(rf"(?:(\d+)_?|(?:^|_)(?:next|following)_)({unit_pattern})(_|$)", name)
         if not match or (match[2] == "m" and not has_future_word):  # as in temperature_2m
             continue
         is_minutes = match[2] == "m" and np.ptp(table.columns[time].times) < 60 * DAY
-        return _round_up(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
+        return _round_up_duration(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
     return DAY if "tomorrow" in name else 0
 
 
-def choose_separation(
+def choose_split_strategy(
     table: Table,
     time: str,
     outcome: Outcome,
     subjects: Sequence[tuple[str, ...]],
     *,
     is_forecast: bool,
-) -> Separation:
+) -> SplitStrategy:
     """Chooses between a time gap and a group split to prevent train/test leakage.
 
     ``subjects`` lists the candidate entity keys, most likely first.
@@ -85,7 +85,7 @@ def choose_separation(
     label, key = outcome.column.name, subjects[0] if subjects else ()
     horizon = horizon_from_name(table, time, label)
     reason, is_certain = (
-        f"{label} seems to have a horizon of {duration_text(horizon)}",
+        f"{label} seems to have a horizon of {format_duration_words(horizon)}",
         bool(horizon),
     )
     if not is_forecast:
@@ -105,33 +105,34 @@ def choose_separation(
             horizon = overlaps[key]
             entity_clause = f" for the same {' and '.join(key)}" if key else ""
             reason = (
-                f"{label} is autocorrelated{entity_clause} over about {duration_text(horizon)} "
+                f"{label} is autocorrelated{entity_clause} over about "
+                f"{format_duration_words(horizon)} "
                 "and may depend on future events"
             )
     if not horizon:
-        return Separation()
+        return SplitStrategy()
     if has_room_for_gap(table.columns[time], outcome, horizon):
         note = f"{reason}, so the split leaves that gap between its periods: see GAP in model.py."
-        return Separation(gap=horizon, notes=[note])
+        return SplitStrategy(gap=horizon, notes=[note])
     reason += ", but the data's time span is too short for such a gap in the split"
     # A quantity such as a country's population changes slowly without looking ahead.
     is_likely = is_certain or outcome.answer != "value"
     has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _MIN_SUBJECTS
     if is_likely and has_subjects and not (is_forecast or _depends_on_time(table, time, outcome)):
-        return Separation(by=key, notes=[f"{reason}.", *group_split_notes(table, key, "")])
+        return SplitStrategy(by=key, notes=[f"{reason}.", *group_split_notes(table, key, "")])
     warning = f"Check: {reason}. If labels arrive with that delay, the score may be too high."
-    return Separation(notes=[warning] if is_likely else [])
+    return SplitStrategy(notes=[warning] if is_likely else [])
 
 
 def _depends_on_time(table: Table, time: str, outcome: Outcome) -> bool:
     """Checks whether labels correlate with time, which would cause leakage in a group split."""
-    times, outcomes = numbers(table.columns[time]), outcome.numbers()
+    times, outcomes = to_floats(table.columns[time]), outcome.numbers()
     rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
     time_agreement = group_agreement(key_codes(table, [time]), outcomes)
     return max(time_agreement, explained_variance(times[rows], outcomes[rows])) > _MAX_TIME_EFFECT
 
 
-def duration_text(duration: int) -> str:
+def format_duration_words(duration: int) -> str:
     """Formats a duration (µs) in words, such as "7 days"."""
     count, unit = duration_parts(duration)
     return f"{count} {unit.removesuffix('s') if count == 1 else unit}"
@@ -145,7 +146,7 @@ def duration_parts(duration: int) -> tuple[int, str]:
     return duration // units[unit], unit
 
 
-def _round_up(duration: float) -> int:
+def _round_up_duration(duration: float) -> int:
     unit = DAY if duration >= 3 * DAY else HOUR if duration >= 3 * HOUR else _MINUTE
     return math.ceil(duration / unit) * unit
 
@@ -156,7 +157,7 @@ def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[
     Returns 0 if they are uncorrelated, or equally correlated at any distance, as for a risky
     customer.
     """
-    times, outcomes = numbers(table.columns[time]), outcome.numbers()
+    times, outcomes = to_floats(table.columns[time]), outcome.numbers()
     values = outcomes[:, np.argmax(np.nanvar(outcomes, axis=0))]
     codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
     rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(values))
@@ -179,6 +180,6 @@ def _autocorrelation_span(table: Table, time: str, outcome: Outcome, key: tuple[
     if correlations[0] - floor < _MIN_DECAY:
         return 0
     decay_threshold = floor + 0.05 * (correlations[0] - floor)
-    return _round_up(
+    return _round_up_duration(
         next(d for d, c in zip(distances, correlations, strict=True) if c <= decay_threshold)
     )

@@ -8,9 +8,9 @@ from dataclasses import replace
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.column_names import find_column, find_table
 from tondo.app.starter.service.draft.guidance import (
-    FILE,
+    FILE_SCOPE,
     ColumnName,
-    Guidance,
+    InitOptions,
     find_option_column,
     split_names,
 )
@@ -18,14 +18,14 @@ from tondo.app.starter.service.draft.tables import Table
 
 
 def with_key_options(
-    guidance: Guidance,
+    guidance: InitOptions,
     tables: Sequence[Table],
     label_column: ColumnName,
     *,
     within: Sequence[str],
     ids: Sequence[str],
     duplicates: Sequence[str],
-) -> Guidance:
+) -> InitOptions:
     """Adds the key options to ``guidance``. Raises BadInput for invalid options."""
     id_columns = frozenset(
         find_option_column(tables, label_column, name, "--id") for name in split_names(ids)
@@ -38,12 +38,12 @@ def with_key_options(
     return replace(
         guidance,
         ids=id_columns,
-        within=dict(_parse_within(text, tables, label_column) for text in within),
-        drops_duplicates=dict(_parse_duplicates(text, tables) for text in duplicates),
+        within=dict(_parse_within_option(text, tables, label_column) for text in within),
+        drops_duplicates=dict(_parse_duplicates_option(text, tables) for text in duplicates),
     )
 
 
-def _parse_within(
+def _parse_within_option(
     text: str, tables: Sequence[Table], label_column: ColumnName
 ) -> tuple[ColumnName, str]:
     left, _, right = (part.strip() for part in text.partition("="))
@@ -57,13 +57,13 @@ def _parse_within(
     if right.casefold() == "file" and "file" not in table.columns:
         if len(table.files) < 2:
             raise BadInput(f"table {table.name} has only one file", f"Remove --within {text}.")
-        return key, FILE
+        return key, FILE_SCOPE
     if find_column([table], right, "--within")[1].name == key[1]:
         raise BadInput(f"--within {text} must use two different columns", hint)
     return key, find_option_column([table], label_column, right, "--within")[1]
 
 
-def _parse_duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
+def _parse_duplicates_option(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
     name, _, action = (part.strip() for part in text.rpartition("="))
     if not name or action not in ("drop", "keep"):
         example = tables[0].name

@@ -7,9 +7,14 @@ from collections.abc import Collection
 
 import numpy as np
 
-from tondo.app.starter.service.draft.measures import group_agreement, is_number, key_codes, numbers
+from tondo.app.starter.service.draft.measures import (
+    group_agreement,
+    is_numeric,
+    key_codes,
+    to_floats,
+)
 from tondo.app.starter.service.draft.screening import Screening
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 _VALUE_NAME_PATTERN = re.compile(
     r"(?:(.*)_)?(?:value|val|result|reading|answer)(?:_?(?:num\w*|int|float))?"
@@ -18,7 +23,7 @@ _ATTRIBUTE_NAME_PATTERN = re.compile(
     r"(meta|meta_key|key|attr|attribute|variable|metric|measure|measurement|property|field"
     r"|param|parameter|setting|indicator|feature)(_?(name|key|id|code|type))?"
 )
-_DIFFERENT_RANGES, _MIN_ROWS = 0.6, 10
+_RANGE_DIFFERENCE_THRESHOLD, _MIN_ROWS = 0.6, 10
 
 
 def screen_key_values(table: Table, keys: Collection[str], screening: Screening) -> None:
@@ -26,11 +31,15 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
     attributes = [
         name
         for name, column in table.columns.items()
-        if column.is_key and name not in keys and 1 < column.distinct <= column.known / _MIN_ROWS
+        if column.has_key_type
+        and name not in keys
+        and 1 < column.distinct_count <= column.non_null_count / _MIN_ROWS
         if not _VALUE_NAME_PATTERN.fullmatch(name)
     ]
     for name, column in table.columns.items():
-        if not (match := _VALUE_NAME_PATTERN.fullmatch(name)) or screening.keeps(table.name, name):
+        if not (match := _VALUE_NAME_PATTERN.fullmatch(name)) or screening.is_kept(
+            table.name, name
+        ):
             continue
         label, prefix = screening.label(table.name, name), match[1] or ""
         # An order_value is one quantity, whatever else its table has.
@@ -47,7 +56,7 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
                 f"its meaning seems to differ for each {attribute}. Give each {attribute} its "
                 f"own column, or add --keep {label} to aggregate them together"
             )
-            screening.leave_out(table.name, name, reason)
+            screening.exclude(table.name, name, reason)
             screening.suspects.append(label)
         elif attribute := next(
             (n for n in attributes if _range_varies_by_attribute(table, n, column)), ""
@@ -60,6 +69,6 @@ def screen_key_values(table: Table, keys: Collection[str], screening: Screening)
             screening.warn(table.name, name, note)
 
 
-def _range_varies_by_attribute(table: Table, attribute: str, column: Column) -> bool:
-    magnitudes, codes = np.arcsinh(numbers(column)), key_codes(table, [attribute])
-    return is_number(column) and group_agreement(codes, magnitudes) > _DIFFERENT_RANGES
+def _range_varies_by_attribute(table: Table, attribute: str, column: DraftColumn) -> bool:
+    magnitudes, codes = np.arcsinh(to_floats(column)), key_codes(table, [attribute])
+    return is_numeric(column) and group_agreement(codes, magnitudes) > _RANGE_DIFFERENCE_THRESHOLD

@@ -15,18 +15,18 @@ from tondo.features.reading.numbers import PLACEHOLDERS
 _MAX_LABELS, _MAX_KEYS = 200, 100_000
 """The maximum number of distinct values for normalizing labels and for trimming keys."""
 _MAX_SPELLINGS = 200
-_FEW_LABELS, _MIN_FREQUENT_COUNT, _MAX_TYPOS = 10, 20, 3
-_ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
+_LOW_CARDINALITY_LIMIT, _MIN_FREQUENT_COUNT, _MAX_TYPOS = 10, 20, 3
+_ALLELE_PATTERN = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
 _BOOLEAN_PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
 _BOOLEAN_WORDS = {word: word == pair[0] for pair in _BOOLEAN_PAIRS for word in pair}
-_OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
+_BOOLEAN_OPPOSITES = {"t": "f", "f": "t", "1": "0", "0": "1"}
 """Values that are boolean only if their opposite also occurs. F alone may be a grade."""
 
 
-def as_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
+def normalize_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
     """Maps label variants to the most common spelling, and placeholders and typos to null."""
     finding = InferredType("str")
-    distinct_values, rows = raw_column.texts().drop_null().value_counts().flatten()
+    distinct_values, rows = raw_column.concat_strings().drop_null().value_counts().flatten()
     if len(distinct_values) > _MAX_KEYS:
         return finding
     counts = dict(zip(distinct_values.to_pylist(), rows.to_pylist(), strict=True))
@@ -35,7 +35,7 @@ def as_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
         is_outcome or not is_named_like_an_id(raw_column.name)
     )
     if are_labels:
-        is_flag = _is_flag(counts)
+        is_flag = _is_boolean(counts)
         max_rows = sum(counts.values()) * (1 if is_flag or is_outcome else RARE_FRACTION)
         null_markers = {"", *PLACEHOLDERS, *(["na"] if is_flag else [])}
         null_values = [
@@ -44,7 +44,9 @@ def as_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
             if text.strip().casefold() in null_markers and counts[text] <= max_rows
         ]
         counts = {text: count for text, count in counts.items() if text not in null_values}
-        spellings = _flag_spellings(counts) if is_flag else _canonical_spellings(counts, _normalize)
+        spellings = (
+            _boolean_spellings(counts) if is_flag else _canonical_spellings(counts, _normalize)
+        )
         if not is_flag and (codes := _find_case_sensitive_labels(counts)):
             spellings = _canonical_spellings(counts, _trim)
             finding.notes.append(
@@ -53,8 +55,8 @@ def as_labels(raw_column: RawColumn, *, is_outcome: bool) -> InferredType:
                 "the file."
             )
         typos = _find_typos(counts, spellings, is_flag=is_flag)
-        finding.read_as_empty(raw_column, null_values, "no value")
-        finding.read_as_empty(raw_column, typos, "probably a typo")
+        finding.treat_as_null(raw_column, null_values, "no value")
+        finding.treat_as_null(raw_column, typos, "probably a typo")
     else:
         spellings = _canonical_spellings(counts, _trim)
     if spellings:
@@ -85,7 +87,7 @@ def _find_case_sensitive_labels(counts: Mapping[str, int]) -> list[str]:
     for text in (text for text in counts if counts[text] > rare_threshold):
         groups.setdefault(_trim(text).casefold(), set()).add(_trim(text))
     has_one_word = len({*map(_normalize, counts)}) == 1
-    if not (has_one_word or all(map(_ALLELES.fullmatch, groups))):
+    if not (has_one_word or all(map(_ALLELE_PATTERN.fullmatch, groups))):
         return []
     return sorted(text for group in groups.values() if len(group) > 1 for text in group)
 
@@ -109,7 +111,7 @@ def _canonical_spellings(counts: Mapping[str, int], key: Callable[[str], object]
     }
 
 
-def _is_flag(counts: Mapping[str, int]) -> bool:
+def _is_boolean(counts: Mapping[str, int]) -> bool:
     """Checks whether a column is boolean, ignoring placeholders and a few typos."""
     rows: dict[str, int] = {}
     for text, count in counts.items():
@@ -118,7 +120,7 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
     total = sum(rows.values())
     flag_words = [word for word in rows if word in _BOOLEAN_WORDS]
     is_unambiguous = all(
-        _OPPOSITES.get(w, w) in rows or rows[w] <= RARE_FRACTION * total for w in flag_words
+        _BOOLEAN_OPPOSITES.get(w, w) in rows or rows[w] <= RARE_FRACTION * total for w in flag_words
     )
     other_count = total - sum(rows[word] for word in flag_words)
     are_others_rare = other_count <= min(_MAX_TYPOS, RARE_FRACTION * total)
@@ -129,7 +131,7 @@ def _is_flag(counts: Mapping[str, int]) -> bool:
     )
 
 
-def _flag_spellings(counts: Mapping[str, int]) -> dict[str, str]:
+def _boolean_spellings(counts: Mapping[str, int]) -> dict[str, str]:
     """Maps boolean variants to the column's most common pair, such as yes/no."""
     flags = {text: count for text, count in counts.items() if _normalize(text) in _BOOLEAN_WORDS}
     pair = max(
@@ -151,7 +153,7 @@ def _find_typos(
         _normalize(text) for text, count in labels.items() if count >= _MIN_FREQUENT_COUNT
     ]
     rare_labels = [text for text, count in labels.items() if count < _MIN_FREQUENT_COUNT]
-    if len(frequent_labels) > _FEW_LABELS or len(rare_labels) > _MAX_TYPOS:
+    if len(frequent_labels) > _LOW_CARDINALITY_LIMIT or len(rare_labels) > _MAX_TYPOS:
         return []
     singletons = [
         text for text in rare_labels if counts[text] == 1 and text not in spellings.values()

@@ -5,37 +5,41 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.guidance import Guidance
-from tondo.app.starter.service.draft.steps import MarkFilled
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.guidance import InitOptions
+from tondo.app.starter.service.draft.steps import ConvertToFlag
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 _NEGATIVE_LABELS = frozenset({"no", "n", "false", "f", "0", "0.0"})
 
 
-def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_requested: bool) -> Table:
+def with_blanks_as_no(
+    table: Table, label: str, guidance: InitOptions, *, is_requested: bool
+) -> Table:
     """Converts a label with one value and blanks to a boolean, if the user agrees.
 
     Raises BadInput if the user declines, or if ``is_requested`` is set for any other kind of label.
     """
     column = table.columns[label]
-    blanks = table.rows - column.known
-    if column.distinct != 1 or not blanks:
+    blanks = table.rows - column.non_null_count
+    if column.distinct_count != 1 or not blanks:
         if is_requested:
             raise BadInput(
                 "--blank-is-no requires a label with one distinct value and some blanks, but "
-                f"{label} has {column.distinct:,} distinct values and {blanks:,} blanks",
+                f"{label} has {column.distinct_count:,} distinct values and {blanks:,} blanks",
                 "Remove --blank-is-no. Rows with a blank label are then excluded from training.",
             )
         return table
     value = column.values.drop_null()[0].as_py()
-    problem = f"{label} is {value!r} in {column.known:,} rows and blank in the other {blanks:,}"
+    problem = (
+        f"{label} is {value!r} in {column.non_null_count:,} rows and blank in the other {blanks:,}"
+    )
     if str(value).strip().casefold() in _NEGATIVE_LABELS:
         raise BadInput(problem, "Fill in the positive label in the rows where it applies.")
-    if not (is_requested or guidance.confirms(f"{problem}. Does blank mean no?")):
+    if not (is_requested or guidance.confirm(f"{problem}. Does blank mean no?")):
         raise BadInput(problem, "If blank means no, add --blank-is-no.")
     return replace(
         table,
-        columns={**table.columns, label: Column(label, "bool", column.values.is_valid())},
-        steps=(*table.steps, MarkFilled(label, str(value))),
+        columns={**table.columns, label: DraftColumn(label, "bool", column.values.is_valid())},
+        steps=(*table.steps, ConvertToFlag(label, str(value))),
         changes=(*table.changes, f"converts {label} to true for {value!r} and false for blanks"),
     )

@@ -11,10 +11,10 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.formulas import (
-    curve_columns,
-    formula_columns,
-    lookup_columns,
-    rule_columns,
+    find_curve_columns,
+    find_formula_columns,
+    find_lookup_columns,
+    find_rule_columns,
 )
 from tondo.app.starter.service.draft.measures import (
     Ints,
@@ -24,27 +24,27 @@ from tondo.app.starter.service.draft.measures import (
     group_agreement,
     group_codes,
     group_means,
-    is_number,
-    numbers,
-    take,
+    is_numeric,
+    take_rows,
+    to_floats,
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.tables import Column
+from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.app.starter.service.draft.trial_model import TrialModel
 from tondo.training.leaks import LEAK_THRESHOLD, describe_leak, explained_variance
 from tondo.training.package.arrays import Floats
 
-_SAMPLE_SIZE, _FORMULA_SAMPLE = 20_000, 3_000
+_SAMPLE_SIZE, _FORMULA_SAMPLE_SIZE = 20_000, 3_000
 _WARNING_THRESHOLD = 0.7
 """A column that explains more than this fraction of a binary outcome gets a warning."""
-_MIN_EXPLAINED = 0.02
+_MIN_EXPLAINED_VARIANCE = 0.02
 _MIN_ROWS, _MIN_AGREEMENT = 10, 0.9
 """The minimum number of unlabeled rows, and the fraction of them that must agree."""
-_MIN_GROUPS, _MAX_CATEGORIES, _MAX_COMPARED = 20, 30, 60
+_MIN_GROUPS, _MAX_CATEGORIES, _MAX_COMPARED_COLUMNS = 20, 30, 60
 
 
 @dataclass(frozen=True)
-class Evidence:
+class LeakageSample:
     """A sample of labeled rows, used to test columns for target leakage.
 
     Columns passed to the methods must be aligned with ``rows``.
@@ -55,7 +55,7 @@ class Evidence:
     @cached_property
     def rows(self) -> Ints:
         """The sorted indices of the sampled rows."""
-        labeled_rows = np.flatnonzero(~np.isnan(numbers(self.outcome.column)))
+        labeled_rows = np.flatnonzero(~np.isnan(to_floats(self.outcome.column)))
         if len(labeled_rows) <= _SAMPLE_SIZE:
             return labeled_rows
         return np.sort(np.random.default_rng(0).choice(labeled_rows, _SAMPLE_SIZE, replace=False))
@@ -63,15 +63,17 @@ class Evidence:
     @cached_property
     def outcomes(self) -> Floats:
         """The outcomes of the sampled rows, with a column for each class."""
-        return replace(self.outcome, column=take(self.outcome.column, self.rows)).numbers()
+        return replace(self.outcome, column=take_rows(self.outcome.column, self.rows)).numbers()
 
-    def explained(self, values: Floats) -> float:
+    def variance_explained_by(self, values: Floats) -> float:
         """Returns the fraction of the outcome's variance that ``values`` explain."""
         return explained_variance(values, self.outcomes)
 
-    def leak(self, column: Column, *, is_id: bool = False, limit: float = LEAK_THRESHOLD) -> str:
+    def leak_reason(
+        self, column: DraftColumn, *, is_id: bool = False, limit: float = LEAK_THRESHOLD
+    ) -> str:
         """Returns the reason why a column may leak the outcome, or ""."""
-        name, values = column.name, numbers(column)
+        name, values = column.name, to_floats(column)
         if reason := describe_leak(name, values, self.outcomes, is_id=is_id, limit=limit):
             return reason
         has_value = ~np.isnan(values)
@@ -79,7 +81,7 @@ class Evidence:
             return (
                 f"{name} is nearly always empty except for one value of {self.outcome.column.name}"
             )
-        is_amount = is_number(column) and column.distinct > 2 and (values == 0).any()
+        is_amount = is_numeric(column) and column.distinct_count > 2 and (values == 0).any()
         if is_amount and self.implies_outcome(has_value & (values != 0)):
             label = self.outcome.column.name
             return f"{name} is nearly always zero or empty except for one value of {label}"
@@ -95,11 +97,11 @@ class Evidence:
                 return True
         return False
 
-    def warning(self, column: Column) -> str:
+    def warning(self, column: DraftColumn) -> str:
         """Returns a warning if a retained column explains most of a binary outcome."""
         if self.outcome.answer != "probability":
             return ""
-        score = self.explained(numbers(column))
+        score = self.variance_explained_by(to_floats(column))
         if score <= _WARNING_THRESHOLD:
             return ""
         return (
@@ -107,50 +109,53 @@ class Evidence:
             "in advance, remove it from definitions.py."
         )
 
-    def determining(self, columns: Mapping[str, Column]) -> list[str]:
+    def find_determining_columns(self, columns: Mapping[str, DraftColumn]) -> list[str]:
         """Returns the columns, if any, from which the outcome can be computed."""
-        sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
-        values = {name: numbers(column)[sample] for name, column in columns.items()}
-        quantities = {n: values[n] for n, c in columns.items() if is_number(c) or c.dtype == "bool"}
+        sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE_SIZE))
+        values = {name: to_floats(column)[sample] for name, column in columns.items()}
+        quantities = {
+            n: values[n] for n, c in columns.items() if is_numeric(c) or c.dtype == "bool"
+        }
         categories = {
             name: values[name]
             for name, column in columns.items()
-            if (column.is_key or column.dtype == "bool") and column.distinct <= _MAX_CATEGORIES
+            if (column.has_key_type or column.dtype == "bool")
+            and column.distinct_count <= _MAX_CATEGORIES
         }
         outcomes, label = self.outcomes[sample], self.outcome.column
         names: list[str] = []
-        if is_number(label) and self.outcome.answer != "probability":
-            names = formula_columns(quantities, numbers(take(label, self.rows))[sample])
+        if is_numeric(label) and self.outcome.answer != "probability":
+            names = find_formula_columns(quantities, to_floats(take_rows(label, self.rows))[sample])
         if not names and self.outcome.answer != "value":
-            names = rule_columns(quantities, categories, outcomes)
-        return names or lookup_columns(categories, outcomes) or self._equality_columns(columns)
+            names = find_rule_columns(quantities, categories, outcomes)
+        return names or find_lookup_columns(categories, outcomes) or self._equality_columns(columns)
 
-    def _equality_columns(self, columns: Mapping[str, Column]) -> list[str]:
+    def _equality_columns(self, columns: Mapping[str, DraftColumn]) -> list[str]:
         """Finds two columns whose equality determines the label, if any."""
         if self.outcome.answer != "probability":
             return []
-        keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
-        for a, b in itertools.combinations([*keys][:_MAX_COMPARED], 2):
+        keys = {n: c.values[:_FORMULA_SAMPLE_SIZE] for n, c in columns.items() if c.has_key_type}
+        for a, b in itertools.combinations([*keys][:_MAX_COMPARED_COLUMNS], 2):
             if keys[a].type == keys[b].type:
                 is_equal = np.asarray(pc.equal(keys[a], keys[b]).fill_null(False), np.float64)
-                if abs(correlation(is_equal, self.outcomes[:_FORMULA_SAMPLE, 0])) > 0.99:
+                if abs(correlation(is_equal, self.outcomes[:_FORMULA_SAMPLE_SIZE, 0])) > 0.99:
                     return [a, b]
         return []
 
-    def find_near_perfect_predictors(self, columns: Mapping[str, Column]) -> list[str]:
+    def find_near_perfect_predictors(self, columns: Mapping[str, DraftColumn]) -> list[str]:
         """Returns a small set of columns, if any, that predicts the label almost perfectly."""
-        values = {name: numbers(column) for name, column in columns.items()}
+        values = {name: to_floats(column) for name, column in columns.items()}
         if self.outcome.answer == "value":
-            sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
-            quantities = {n: values[n][sample] for n, c in columns.items() if is_number(c)}
-            if names := curve_columns(quantities, self.outcomes[sample, 0]):
+            sample = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE_SIZE))
+            quantities = {n: values[n][sample] for n, c in columns.items() if is_numeric(c)}
+            if names := find_curve_columns(quantities, self.outcomes[sample, 0]):
                 return names
-        return TrialModel(values, self.outcomes).determining()
+        return TrialModel(values, self.outcomes).near_perfect_predictors()
 
     def presence_warning(self, table: str, has_row: Mask) -> str:
         """Warns if a row's mere presence in a table without timestamps predicts the label."""
-        explained_variance = self.explained(has_row.astype(np.float64))
-        if explained_variance < _MIN_EXPLAINED + 15 / len(has_row):
+        explained_variance = self.variance_explained_by(has_row.astype(np.float64))
+        if explained_variance < _MIN_EXPLAINED_VARIANCE + 15 / len(has_row):
             return ""
         name = self.outcome.column.name
         effect = f"having a row in {table} explains {explained_variance:.0%} of {name}"
@@ -168,14 +173,16 @@ class Evidence:
         )
 
     def choose_suspects(
-        self, columns: Mapping[str, Column], trusted_columns: Collection[str]
+        self, columns: Mapping[str, DraftColumn], trusted_columns: Collection[str]
     ) -> list[str]:
         """Chooses which columns to drop from a set that jointly determines the outcome.
 
         The data cannot show which are written after the outcome. A column is retained only if it is
         not predictive on its own, or is ``trusted_columns`` while others are not.
         """
-        scores = {name: self.explained(numbers(column)) for name, column in columns.items()}
+        scores = {
+            name: self.variance_explained_by(to_floats(column)) for name, column in columns.items()
+        }
         suspects = [name for name in columns if name not in trusted_columns] or list(columns)
         chance_level = 2 * min(32, len(self.rows) / 20) / len(self.rows)
         top_suspect = max(suspects, key=lambda name: scores[name])
@@ -184,7 +191,7 @@ class Evidence:
         ]
 
 
-def has_same_nulls(column: Column, outcome: Column) -> bool:
+def has_same_nulls(column: DraftColumn, outcome: DraftColumn) -> bool:
     """Checks whether a column and the outcome are null in nearly the same rows."""
     if not _MIN_ROWS <= outcome.values.null_count < len(outcome.values):
         return False
@@ -196,17 +203,19 @@ def has_same_nulls(column: Column, outcome: Column) -> bool:
     )
 
 
-class GroupOutcomes:
+class GroupLeakDetector:
     """Detects columns that were computed from their group's labels.
 
     An example is a customer's ``return_rate`` that includes the orders being predicted. Such a
     column matches the group's mean label more closely than sampling noise allows.
     """
 
-    def __init__(self, outcome: Outcome, key: Collection[Column]) -> None:
-        is_usable = outcome.answer != "classes" or is_number(outcome.column)
+    def __init__(self, outcome: Outcome, key: Collection[DraftColumn]) -> None:
+        is_usable = outcome.answer != "classes" or is_numeric(outcome.column)
         labels = (
-            outcome.numbers()[:, 0] if outcome.answer == "probability" else numbers(outcome.column)
+            outcome.numbers()[:, 0]
+            if outcome.answer == "probability"
+            else to_floats(outcome.column)
         )
         self._codes = group_codes([column.values for column in key])
         is_valid = (self._codes >= 0) & ~np.isnan(labels)
@@ -219,20 +228,20 @@ class GroupOutcomes:
         order = np.argsort(self._codes, kind="stable")
         repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & is_valid[order][1:])[:1_000]
         self._pairs = order[repeats], order[repeats + 1]
-        self._noise = (
+        self._noise_variance = (
             unexplained_fraction * float(np.nanvar(labels)) if is_usable and len(repeats) else 0.0
         )
 
     @property
     def has_enough_variation(self) -> bool:
         """Whether enough groups have rows with different outcomes."""
-        return self._noise > 0
+        return self._noise_variance > 0
 
-    def matches_group_labels(self, column: Column) -> bool:
+    def matches_group_labels(self, column: DraftColumn) -> bool:
         """Checks whether a full-length column matches each group's label mean or sum."""
-        if not (self.has_enough_variation and is_number(column)):
+        if not (self.has_enough_variation and is_numeric(column)):
             return False
-        values = numbers(column)
+        values = to_floats(column)
         if (np.abs(values[self._pairs[0]] - values[self._pairs[1]]) > 0).mean() > 0.05:
             return False  # it varies within groups
         column_means = group_means(self._codes, values)
@@ -242,15 +251,16 @@ class GroupOutcomes:
         sizes, means = self._sizes[is_valid], self._means[is_valid]
         # With one winner in each race, or with ranks, the size of a group alone gives its mean.
         limit = min(
-            self._noise, self._residual_variance(np.column_stack([sizes, 1 / sizes]), means, sizes)
+            self._noise_variance,
+            self._residual_variance(np.column_stack([sizes, 1 / sizes]), means, sizes),
         )
-        return limit > 1e-9 * self._noise and any(
+        return limit > 1e-9 * self._noise_variance and any(
             self._residual_variance(candidate, means, sizes) < 0.25 * limit
-            for candidate in self._as_means(column_means[is_valid], sizes)
+            for candidate in self._candidate_means(column_means[is_valid], sizes)
         )
 
     @staticmethod
-    def _as_means(values: Floats, sizes: Ints) -> Iterator[Floats]:
+    def _candidate_means(values: Floats, sizes: Ints) -> Iterator[Floats]:
         yield values
         yield values / sizes
 

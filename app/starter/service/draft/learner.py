@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 
-from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.choices import DraftChoices
 from tondo.app.starter.service.draft.sentinels import drop_placeholder_times
 from tondo.features.durations import DAY
 
-_FEW_ROWS = 5_000
+_SMALL_DATA_ROW_LIMIT = 5_000
 _MAX_ROWS_TO_REFIT = 200_000
 """Above this size, the validation rows add too little to justify refitting."""
 _SMALL_DATA_PARAMETERS = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
@@ -17,11 +17,11 @@ _MIN_INPUTS = 5
 """The minimum number of features sampled per tree, so that trees capture interactions."""
 
 
-def learner_arguments(choices: Choices) -> dict[str, str]:
+def training_arguments(choices: DraftChoices) -> dict[str, str]:
     """Returns the ``CanvasModel`` training arguments as Python code, keyed by name."""
     rows, half_life = choices.main.rows, half_life_days(choices)
     return {
-        "parameters": json.dumps(_parameters(choices)),
+        "parameters": json.dumps(_choose_hyperparameters(choices)),
         "rounds": "1000",
         "early_stopping": "50",
         "refit": "True" if rows <= _MAX_ROWS_TO_REFIT else "",
@@ -29,8 +29,12 @@ def learner_arguments(choices: Choices) -> dict[str, str]:
     }
 
 
-def _parameters(choices: Choices) -> dict[str, float]:
-    parameters = _SMALL_DATA_PARAMETERS if choices.main.rows < _FEW_ROWS else _LARGE_DATA_PARAMETERS
+def _choose_hyperparameters(choices: DraftChoices) -> dict[str, float]:
+    parameters = (
+        _SMALL_DATA_PARAMETERS
+        if choices.main.rows < _SMALL_DATA_ROW_LIMIT
+        else _LARGE_DATA_PARAMETERS
+    )
     feature_count = (
         len(choices.inputs)
         + sum(len(facts.features) for facts in choices.facts)
@@ -40,7 +44,7 @@ def _parameters(choices: Choices) -> dict[str, float]:
     return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], min_fraction)}
 
 
-def half_life_days(choices: Choices) -> int:
+def half_life_days(choices: DraftChoices) -> int:
     """Returns the half-life of sample weights in days, which is half the data's time span.
 
     Returns 0 for a random split or less than a week of data. Favoring recent rows helps the model

@@ -19,21 +19,21 @@ from tondo.app.starter.service.draft.measures import (
     Mask,
     correlation,
     count_groups,
-    is_number,
+    is_numeric,
     is_unique,
     key_codes,
-    numbers,
     shared_codes,
+    to_floats,
 )
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.past import PriorEvents
-from tondo.app.starter.service.draft.preparing import Join, columns_of, counted_values
-from tondo.app.starter.service.draft.routes import Routes, time_of_events
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.preparing import JoinKeys, category_values, select_columns
+from tondo.app.starter.service.draft.prior_events import PriorEvents
+from tondo.app.starter.service.draft.routes import JoinPaths, linked_event_time
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.training.package.arrays import Floats
 
 _MIN_ENTITIES, _MAX_ENTITIES, _MAX_COLUMNS = 15, 5_000, 30
-_MIN_INFORMATIVE = 8
+_MIN_INFORMATIVE_ENTITIES = 8
 """The minimum number of entities that differ from the mode, to rule out chance matches."""
 _RARE_FRACTION = 0.02
 _NUM_SEGMENTS = 8
@@ -53,13 +53,17 @@ class _Aggregate:
     later: Floats
 
 
-class _Events:
+class _EntityEvents:
     """A table's rows grouped by entity. Rows whose entity code is -1 are ignored."""
 
     def __init__(self, codes: Ints, entity_count: int, times: Floats) -> None:
         rows = np.flatnonzero((codes >= 0) & (codes < entity_count) & ~np.isnan(times))
         self.rows = rows[np.lexsort((times[rows], codes[rows]))]
-        self.codes, self.times, self._entities = codes[self.rows], times[self.rows], entity_count
+        self.codes, self.times, self._entity_count = (
+            codes[self.rows],
+            times[self.rows],
+            entity_count,
+        )
         self.sizes = np.bincount(self.codes, minlength=entity_count).astype(np.float64)
         self.positions = np.arange(len(rows)) - np.searchsorted(self.codes, self.codes)
 
@@ -72,10 +76,10 @@ class _Events:
         is_counted = is_counted & ~np.isnan(values)
         codes, values = self.codes[is_counted], values[is_counted]
         if kind in ("sum", "mean"):
-            sums = np.bincount(codes, values, self._entities).astype(np.float64)
-            counts = np.bincount(codes, minlength=self._entities)
+            sums = np.bincount(codes, values, self._entity_count).astype(np.float64)
+            counts = np.bincount(codes, minlength=self._entity_count)
             return sums if kind == "sum" else sums / np.where(counts, counts, np.nan)
-        result = np.full(self._entities, np.nan)
+        result = np.full(self._entity_count, np.nan)
         if kind == "last":
             result[codes] = values
         else:
@@ -84,7 +88,7 @@ class _Events:
 
 
 @dataclass(frozen=True, slots=True)
-class _Aggregates:
+class _CandidateAggregates:
     """The candidate aggregates that a lifetime total may be derived from.
 
     ``counts`` divides the rows by time, and ``random_counts`` at random; both are None for a table
@@ -97,12 +101,12 @@ class _Aggregates:
     means: Sequence[_Aggregate]
     others: Sequence[_Aggregate]
 
-    def without(self, names: Collection[str]) -> _Aggregates:
+    def exclude(self, names: Collection[str]) -> _CandidateAggregates:
         """Returns a copy without the named aggregates."""
         means = [each for each in self.means if each.name not in names]
         return replace(self, means=means, others=[a for a in self.others if a.name not in names])
 
-    def match(self, values: Floats, *, is_quantity: bool) -> str:
+    def find_match(self, values: Floats, *, is_quantity: bool) -> str:
         """Returns the name of the aggregate that ``values`` are derived from, or ""."""
         # The mean rank in a race follows from the number of starters, who are all known.
         is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _MATCH_TOLERANCE
@@ -128,25 +132,25 @@ class _Aggregates:
         return ""
 
 
-class LifetimeTotals:
+class LifetimeTotalDetector:
     """Detects lifetime totals by comparing columns with aggregates over the same key."""
 
-    def __init__(self, main_table: Table, time: str, outcome: Outcome, routes: Routes) -> None:
+    def __init__(self, main_table: Table, time: str, outcome: Outcome, routes: JoinPaths) -> None:
         self._main, self._time, self._outcome, self._routes = main_table, time, outcome, routes
-        self._aggregates: dict[tuple[str, ...], list[_Aggregates]] = {}
-        self._end_rows: dict[tuple[str, ...], EndRowLeakDetector] = {}
+        self._aggregates: dict[tuple[str, ...], list[_CandidateAggregates]] = {}
+        self._end_row_detectors: dict[tuple[str, ...], EndRowLeakDetector] = {}
         self._codes: dict[tuple[str, ...], Ints] = {}
-        self._moments = numbers(main_table.columns[time]) if time else np.zeros(main_table.rows)
-        self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
+        self._moments = to_floats(main_table.columns[time]) if time else np.zeros(main_table.rows)
+        self._is_labeled = ~np.isnan(to_floats(outcome.column)) & ~np.isnan(self._moments)
 
-    def reason(self, key: tuple[str, ...], column: Column) -> str:
+    def reason(self, key: tuple[str, ...], column: DraftColumn) -> str:
         """Returns the reason why a column seems to be a lifetime total, or ""."""
-        is_category = column.dtype in ("str", "bool") and column.distinct <= _NUM_SEGMENTS
+        is_category = column.dtype in ("str", "bool") and column.distinct_count <= _NUM_SEGMENTS
         if "<" in column.dtype or column.dtype == "time" or not self._is_labeled.any():
             return ""
         if key not in self._codes:
             self._codes[key] = key_codes(self._main, key)
-        codes, values = self._codes[key], numbers(column)
+        codes, values = self._codes[key], to_floats(column)
         has_value = (codes >= 0) & ~np.isnan(values)
         entity_values = np.full(count_groups(codes), np.nan)
         entity_values[codes[has_value]] = values[has_value]
@@ -156,14 +160,14 @@ class LifetimeTotals:
             _RARE_FRACTION * has_value.sum(), 0.2 * _count_informative(values[has_value])
         ):
             return ""  # it changes from row to row
-        if _count_informative(entity_values) < _MIN_INFORMATIVE:
+        if _count_informative(entity_values) < _MIN_INFORMATIVE_ENTITIES:
             return ""
-        if is_number(column) or is_category:
+        if is_numeric(column) or is_category:
             if key not in self._aggregates:
                 self._aggregates[key] = [*self._main_aggregates(key), *self._linked_aggregates(key)]
             copies = self._find_copies(column)
             for aggregates in self._aggregates[key]:
-                if name := aggregates.without(copies).match(
+                if name := aggregates.exclude(copies).find_match(
                     entity_values[:_MAX_ENTITIES], is_quantity=not is_category
                 ):
                     rows = "future rows" if self._time else "the predicted row"
@@ -172,57 +176,59 @@ class LifetimeTotals:
                         f"it seems to be computed from {name} with {entity_clause}, including "
                         f"{rows}"
                     )
-        return self.end_rows(key).reason(column)
+        return self.end_row_detector(key).reason(column)
 
-    def end_rows(self, key: tuple[str, ...]) -> EndRowLeakDetector:
+    def end_row_detector(self, key: tuple[str, ...]) -> EndRowLeakDetector:
         """Returns the cached first/last-row leak detector for a key."""
-        if key not in self._end_rows:
-            self._end_rows[key] = EndRowLeakDetector(self._main, self._time, self._outcome, key)
-        return self._end_rows[key]
+        if key not in self._end_row_detectors:
+            self._end_row_detectors[key] = EndRowLeakDetector(
+                self._main, self._time, self._outcome, key
+            )
+        return self._end_row_detectors[key]
 
-    def _find_copies(self, column: Column) -> set[str]:
+    def _find_copies(self, column: DraftColumn) -> set[str]:
         """Returns the aggregate names for ``column`` and its re-encoded copies.
 
         A value that rarely changes resembles its own mean, but is not computed from it.
         """
-        main_table, values = self._main, numbers(column)
+        main_table, values = self._main, to_floats(column)
         if main_table.columns.get(column.name) is not column:
             return set()
         return {
             _aggregate_name(main_table, name)
             for name, other in main_table.columns.items()
-            if other.distinct == column.distinct and name != self._outcome.column.name
-            if other is column or abs(correlation(values, numbers(other))) > 1 - 1e-9
+            if other.distinct_count == column.distinct_count and name != self._outcome.column.name
+            if other is column or abs(correlation(values, to_floats(other))) > 1 - 1e-9
         }
 
-    def _main_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+    def _main_aggregates(self, key: tuple[str, ...]) -> Iterator[_CandidateAggregates]:
         main_table, codes = self._main, self._codes[key]
         if is_unique(main_table, key):
             return
-        events = _Events(codes, min(count_groups(codes), _MAX_ENTITIES), self._moments)
+        events = _EntityEvents(codes, min(count_groups(codes), _MAX_ENTITIES), self._moments)
         is_later = events.positions >= events.sizes[events.codes] // 2
         is_later &= events.times >= self._moments[self._is_labeled].min()
         label = self._outcome.column.name
-        if self._has_later_rows(main_table, Join(key, key), self._time):
+        if self._has_later_rows(main_table, JoinKeys(key, key), self._time):
             names = dict.fromkeys([label, *self._routes.values(main_table.name)])
             is_after_cutoff = events.times > np.median(self._moments[self._is_labeled])
             yield _compute_aggregates(main_table, [*names], events, is_later, is_after_cutoff)
         else:  # the other columns of all these rows are known at the same time
             yield _compute_aggregates(main_table, [label], events, is_later, None)
 
-    def _linked_aggregates(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+    def _linked_aggregates(self, key: tuple[str, ...]) -> Iterator[_CandidateAggregates]:
         entity_count = min(count_groups(self._codes[key]), _MAX_ENTITIES)
         for name, joins in self._routes.joins.items():
             table = self._routes.tables[name]
-            time = time_of_events(table)
+            time = linked_event_time(table)
             for join in joins:
                 if join.columns != key or not self._has_later_rows(table, join, time):
                     continue
                 if is_unique(table, join.other_columns):
                     continue  # a description of each entity
-                main_keys = columns_of(self._main, key)
-                _, codes = shared_codes(main_keys, columns_of(table, join.other_columns))
-                events = _Events(codes, entity_count, numbers(table.columns[time]))
+                main_keys = select_columns(self._main, key)
+                _, codes = shared_codes(main_keys, select_columns(table, join.other_columns))
+                events = _EntityEvents(codes, entity_count, to_floats(table.columns[time]))
                 cutoffs = np.full(len(events.rows), np.median(self._moments[self._is_labeled]))
                 if is_unique(self._main, key):
                     cutoffs = self._moments[self._codes[key] >= 0][events.codes]
@@ -234,12 +240,12 @@ class LifetimeTotals:
                     table, self._routes.values(name), events, is_later, is_later
                 )
 
-    def _has_later_rows(self, table: Table, join: Join, time: str) -> bool:
+    def _has_later_rows(self, table: Table, join: JoinKeys, time: str) -> bool:
         if not (self._time and time):
             return False
         main_keys, linked_keys = (
-            columns_of(self._main, join.columns),
-            columns_of(table, join.other_columns),
+            select_columns(self._main, join.columns),
+            select_columns(table, join.other_columns),
         )
         later_counts = PriorEvents(
             main_keys, self._moments, linked_keys, table.columns[time]
@@ -250,23 +256,23 @@ class LifetimeTotals:
 def _compute_aggregates(
     table: Table,
     names: Sequence[str],
-    events: _Events,
+    events: _EntityEvents,
     is_later: Mask,
     is_after_cutoff: Mask | None,
-) -> _Aggregates:
+) -> _CandidateAggregates:
     """Computes a table's candidate aggregates.
 
     ``is_after_cutoff`` splits the rows for counting, so it must not depend on the row count.
     """
     rows = f"all rows of {table.name}"
     means, other_aggregates = [], []
-    for column in columns_of(table, names[:_MAX_COLUMNS]):
+    for column in select_columns(table, names[:_MAX_COLUMNS]):
         name = _aggregate_name(table, column.name)
         parts = [
-            numbers(Column(name, "bool", pc.equal(column.values, text)))
-            for text in counted_values(column)
+            to_floats(DraftColumn(name, "bool", pc.equal(column.values, text)))
+            for text in category_values(column)
         ]
-        for values in parts if column.dtype == "str" else [numbers(column)]:
+        for values in parts if column.dtype == "str" else [to_floats(column)]:
             means.append(events.aggregate(name, "mean", values[events.rows], is_later))
             if is_after_cutoff is not None:
                 other_aggregates.append(
@@ -277,7 +283,7 @@ def _compute_aggregates(
                     for kind in ("maximum", "minimum", "last")
                 ]
     if is_after_cutoff is None:
-        return _Aggregates(events.sizes, None, None, means, other_aggregates)
+        return _CandidateAggregates(events.sizes, None, None, means, other_aggregates)
     other_aggregates.append(
         events.aggregate(f"the latest timestamp across {rows}", "last", events.times, is_later)
     )
@@ -287,7 +293,7 @@ def _compute_aggregates(
     is_after_first = (events.positions > 0).astype(np.float64)
     counts = events.aggregate(name, "sum", ones, is_after_cutoff)
     random_counts = events.aggregate(name, "sum", is_after_first, is_sampled)
-    return _Aggregates(events.sizes, counts, random_counts, means, other_aggregates)
+    return _CandidateAggregates(events.sizes, counts, random_counts, means, other_aggregates)
 
 
 def _aggregate_name(table: Table, column: str) -> str:
@@ -300,7 +306,7 @@ def _count_informative(values: Floats) -> int:
     return int(counts.sum() - counts.max(initial=0))
 
 
-def _without_outliers(values: Floats, totals: Floats) -> Floats:
+def _mask_outliers(values: Floats, totals: Floats) -> Floats:
     """Replaces the worst-fitting values with NaN, to tolerate incomplete exports."""
     rows = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
     count = int(
@@ -319,7 +325,7 @@ def _without_outliers(values: Floats, totals: Floats) -> Floats:
 def _matches_aggregate(values: Floats, aggregate: _Aggregate) -> bool:
     """Checks whether ``values`` track the all-time aggregate rather than only earlier rows."""
     if _MATCH_TOLERANCE < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
-        values = _without_outliers(values, aggregate.overall)
+        values = _mask_outliers(values, aggregate.overall)
     fit_error = 1 - correlation(values, aggregate.overall) ** 2
     is_valid = ~(np.isnan(values) | np.isnan(aggregate.earlier))
     if fit_error > _MATCH_TOLERANCE or is_valid.sum() < _MIN_ENTITIES:

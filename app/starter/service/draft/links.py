@@ -12,16 +12,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.event_times import event_time
-from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
+from tondo.app.starter.service.draft.event_times import find_event_time
+from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
+from tondo.app.starter.service.draft.ids import as_key, is_row_id, looks_like_id
 from tondo.app.starter.service.draft.key_names import (
-    has_role,
+    has_role_prefix,
     is_entity_name,
     is_row_number_name,
-    may_be_a_count,
+    key_stem,
+    may_be_count_name,
     may_be_id_name,
-    stem,
     table_stems,
 )
 from tondo.app.starter.service.draft.measures import (
@@ -29,17 +29,17 @@ from tondo.app.starter.service.draft.measures import (
     is_unique,
     key_codes,
     matching_rows,
-    take,
+    take_rows,
 )
-from tondo.app.starter.service.draft.other_rows import is_other_split
-from tondo.app.starter.service.draft.steps import Cast
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.other_splits import is_other_split
+from tondo.app.starter.service.draft.steps import CastKey
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
-_LOW_OVERLAP, _MAJORITY, _NEARLY_ALL = 0.05, 0.5, 0.9
+_LOW_OVERLAP, _MAJORITY_OVERLAP, _HIGH_OVERLAP = 0.05, 0.5, 0.9
 """Thresholds for the fraction of one column's values that occur in another."""
 _MIN_VALUES = 10
 """The minimum number of matching values needed to rule out coincidence."""
-_MANY_VALUES = 20
+_HIGH_CARDINALITY = 20
 _MIN_SPARSE_GAP = 4
 """The median gap at which integer keys are too sparse to match by chance."""
 _SAMPLE_SIZE, _MAX_SHARED_COLUMNS = 200, 6
@@ -91,11 +91,11 @@ class Links:
     unlinked: frozenset[ColumnName] = frozenset()
     tenants: dict[ColumnName, str] = field(default_factory=dict)
 
-    def whole_key(self, table: str, name: str) -> tuple[str, ...]:
+    def full_key(self, table: str, name: str) -> tuple[str, ...]:
         """Returns a key's columns, starting with its tenant column if it has one."""
         return (self.tenants[table, name], name) if (table, name) in self.tenants else (name,)
 
-    def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
+    def equivalent_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
         """Returns ``column`` and all columns transitively linked to it, sorted."""
         column_pairs, linked_columns = (
             [pair for link in self.certain for pair in _both_directions(link)],
@@ -105,7 +105,7 @@ class Links:
             linked_columns |= new_columns
         return tuple(sorted(linked_columns))
 
-    def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
+    def explicit_pairs_between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Returns the column pairs that ``--link`` connects between two tables."""
         return Links(self.named).between(table, other)
 
@@ -120,7 +120,7 @@ class Links:
             dict.fromkeys((a[1], b[1]) for a, b in column_pairs if (a[0], b[0]) == (table, other))
         )
 
-    def reachable(self, table: str) -> set[str]:
+    def reachable_tables(self, table: str) -> set[str]:
         """Returns ``table`` and all tables transitively linked to it."""
         reachable_tables = {table}
         while (
@@ -140,7 +140,7 @@ class _CandidateKey:
     """A column that may be a key."""
 
     table: Table
-    column: Column
+    column: DraftColumn
 
     @property
     def name(self) -> ColumnName:
@@ -149,12 +149,12 @@ class _CandidateKey:
     @cached_property
     def stems(self) -> frozenset[str]:
         """The entity names in the column's name, or in the table's name for a bare ``id``."""
-        entity = stem(self.column.name)
+        entity = key_stem(self.column.name)
         return frozenset({entity}) if entity else table_stems(self.table.name)
 
     @cached_property
     def is_unique(self) -> bool:
-        return self.column.distinct == self.column.known
+        return self.column.distinct_count == self.column.non_null_count
 
     @cached_property
     def is_primary(self) -> bool:
@@ -162,7 +162,7 @@ class _CandidateKey:
         if self.stems & table_stems(self.table.name):
             return True
         return is_row_id(self.column) and (
-            self.column.dtype == "str" or self.is_named or self.is_first_column
+            self.column.dtype == "str" or self.has_id_name or self.is_first_column
         )
 
     @cached_property
@@ -176,22 +176,22 @@ class _CandidateKey:
         """Whether the column is a row id that starts too high to be mistaken for a count."""
         if self.column.dtype != "int" or not is_row_id(self.column):
             return False
-        return bool(pc.min(self.values).as_py() > len(self.values) >= _MANY_VALUES)
+        return bool(pc.min(self.values).as_py() > len(self.values) >= _HIGH_CARDINALITY)
 
     @property
     def is_first_column(self) -> bool:
         return self.column.name == next(iter(self.table.columns))
 
     @cached_property
-    def is_named(self) -> bool:
-        return is_named_id(self.column)
+    def has_id_name(self) -> bool:
+        return looks_like_id(self.column)
 
     @cached_property
     def values(self) -> pa.Array:
         return self.column.values.unique().drop_null()
 
     @cached_property
-    def texts(self) -> frozenset[str]:
+    def string_values(self) -> frozenset[str]:
         return frozenset(self.values.cast(pa.string()).to_pylist())
 
     @cached_property
@@ -206,24 +206,28 @@ class _CandidateKey:
             return False
         if self.column.dtype == "str":
             is_short = [text.isdecimal() and len(text) < 5 for text in self.sample_strings]
-            return sum(is_short) < _MAJORITY * len(is_short)
+            return sum(is_short) < _MAJORITY_OVERLAP * len(is_short)
         return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _MIN_SPARSE_GAP)
 
     def fraction_in(self, other: _CandidateKey) -> float:
         """Estimates the fraction of this column's distinct values that occur in ``other``."""
-        return sum(text in other.texts for text in self.sample_strings) / len(self.sample_strings)
+        return sum(text in other.string_values for text in self.sample_strings) / len(
+            self.sample_strings
+        )
 
     def spans(self, other: _CandidateKey) -> bool:
         """Checks whether this column's integers all occur in ``other`` and span its range.
 
         A foreign key that is mostly empty has few of the keys, but from their whole range.
         """
-        if {self.column.dtype, other.column.dtype} != {"int"} or len(self.values) < _MANY_VALUES:
+        if {self.column.dtype, other.column.dtype} != {"int"} or len(
+            self.values
+        ) < _HIGH_CARDINALITY:
             return False
         value_range, other_range = (
             np.ptp(np.asarray(key.values, np.float64)) for key in (self, other)
         )
-        return bool(value_range >= _NEARLY_ALL * other_range) and self.fraction_in(other) == 1
+        return bool(value_range >= _HIGH_OVERLAP * other_range) and self.fraction_in(other) == 1
 
     def overlap(self, other: _CandidateKey) -> float:
         """Estimates the fraction of the smaller column's values that both columns contain."""
@@ -231,7 +235,7 @@ class _CandidateKey:
         return smaller_key.fraction_in(larger_key)
 
 
-def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guidance) -> Links:
+def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: InitOptions) -> Links:
     """Returns the links that the user specified and the links inferred from the data.
 
     Asks about a possible link if it would connect a table that is otherwise unused. Raises
@@ -245,9 +249,9 @@ def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guid
         for table in tables
         for column in table.columns.values()
     ]
-    keys = {key.name: key for key in columns if key.column.is_key}
+    keys = {key.name: key for key in columns if key.column.has_key_type}
     for source, target in guidance.links:
-        if not keys[source].texts & keys[target].texts:
+        if not keys[source].string_values & keys[target].string_values:
             raise BadInput(
                 _describe_mismatch(keys[source], keys[target]),
                 "Pass columns with matching keys to --link, or correct the files.",
@@ -266,7 +270,7 @@ def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guid
         key
         for key in keys.values()
         if key.name not in excluded_columns
-        and key.column.distinct > 1
+        and key.column.distinct_count > 1
         and key.table.name not in links.apart
     ]
     explicit_sources = {source for source, _ in guidance.links}
@@ -277,17 +281,17 @@ def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guid
     ]
     links.certain = [link for link in links.certain if link not in contradicted_links]
     for other in tables:
-        if other.name not in links.reachable(main_table.name):
+        if other.name not in links.reachable_tables(main_table.name):
             _link_by_shared_key(main_table, other, candidates, links)
     for link in links.possible:
-        reachable_tables = links.reachable(label_column[0])
+        reachable_tables = links.reachable_tables(label_column[0])
         is_unresolved = link.is_likely and link.source not in links.columns()
         is_useful = len(link.tables & reachable_tables) == 1 or is_unresolved
         if is_useful and (answer := guidance.ask_yes_no(_format_question(link))) is not None:
             (links.certain if answer else links.denied).append(link)
     for link, other_column in _parallel_links(candidates, links).items():
         was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
-        if not was_asked and guidance.confirms(_format_question(link)):
+        if not was_asked and guidance.confirm(_format_question(link)):
             links.certain.append(link)
         else:
             links.parallel[link] = other_column
@@ -295,7 +299,7 @@ def find_links(tables: Sequence[Table], label_column: ColumnName, guidance: Guid
     links.certain += _sibling_links(links.certain, keys)
     for table, other in itertools.permutations(tables, 2):
         if other is not main_table:
-            _complete_key(table, other, candidates, links)
+            _complete_composite_key(table, other, candidates, links)
     return links
 
 
@@ -319,7 +323,7 @@ def _parallel_links(keys: Sequence[_CandidateKey], links: Links) -> dict[Link, s
         }
         for key in keys:
             is_unlinked = key.table.name == link.source[0] and key.column.name not in linked_names
-            if is_unlinked and key.fraction_in(target) >= _NEARLY_ALL:
+            if is_unlinked and key.fraction_in(target) >= _HIGH_OVERLAP:
                 parallel_links[Link(key.name, target.name)] = link.source[1]
     return parallel_links
 
@@ -338,17 +342,19 @@ def _link_by_shared_key(
         if (source := keys_by_name.get((main_table.name, name)))
         and (target := keys_by_name.get((other.name, name)))
         if source.column.dtype == target.column.dtype and not target.is_unique
-        if source.fraction_in(target) >= _NEARLY_ALL
+        if source.fraction_in(target) >= _HIGH_OVERLAP
     ][:_MAX_SHARED_COLUMNS]
-    time = event_time(other, known=_LOW_OVERLAP)
+    time = find_event_time(other, known=_LOW_OVERLAP)
     if time and is_unique(other, [time]):
         return  # any columns would identify its rows
     for key in itertools.chain(*(itertools.combinations(pairs, size) for size in (1, 2, 3))):
         main_columns, other_columns = ([pair[side].column for pair in key] for side in (0, 1))
         names = [column.name for column in other_columns]
-        if other.rows < _MANY_VALUES or not is_unique(other, [*names, time] if time else names):
+        if other.rows < _HIGH_CARDINALITY or not is_unique(
+            other, [*names, time] if time else names
+        ):
             continue
-        if (matching_rows(main_columns, other_columns) >= 0).mean() < _NEARLY_ALL:
+        if (matching_rows(main_columns, other_columns) >= 0).mean() < _HIGH_OVERLAP:
             continue
         shared_links = [Link(source.name, target.name, is_likely=True) for source, target in key]
         if len(key) > 1 or other_columns[0].dtype == "str":
@@ -358,13 +364,15 @@ def _link_by_shared_key(
         return
 
 
-def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], links: Links) -> None:
+def _complete_composite_key(
+    table: Table, other: Table, keys: Sequence[_CandidateKey], links: Links
+) -> None:
     """Adds the link that completes a partly linked composite key.
 
     A customer number may only be unique within a company, whose column is not named like a key.
     """
     pairs = links.between(table.name, other.name)
-    if not pairs or event_time(other, known=_LOW_OVERLAP):
+    if not pairs or find_event_time(other, known=_LOW_OVERLAP):
         return
     key_names, other_key_names = ([pair[side] for pair in pairs] for side in (0, 1))
     if other.rows - count_groups(key_codes(other, other_key_names)) < _MIN_VALUES:
@@ -384,16 +392,20 @@ def _complete_key(table: Table, other: Table, keys: Sequence[_CandidateKey], lin
 
     for name in (name for name in other.columns if name not in (*key_names, *other_key_names)):
         source, target = keys_by_name.get((table.name, name)), keys_by_name.get((other.name, name))
-        if source is None or target is None or target.column.distinct > _MAJORITY * other.rows:
+        if (
+            source is None
+            or target is None
+            or target.column.distinct_count > _MAJORITY_OVERLAP * other.rows
+        ):
             continue
         if count_groups(key_codes(other, [*other_key_names, name])) < other.rows:
             continue
         link = Link(source.name, target.name, is_likely=True)
-        if match_rate(name) > max(_MAJORITY, _NEARLY_ALL * match_rate()):
+        if match_rate(name) > max(_MAJORITY_OVERLAP, _HIGH_OVERLAP * match_rate()):
             links.certain.append(link)
             links.possible = [each for each in links.possible if each != link]
             return
-        if source.overlap(target) >= _MAJORITY and link not in links.possible:
+        if source.overlap(target) >= _MAJORITY_OVERLAP and link not in links.possible:
             links.possible.append(link)
 
 
@@ -407,18 +419,18 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
         for same_stem_keys in keys_by_stem.values()
         for pair in itertools.combinations(same_stem_keys, 2)
     ]
-    bare_id_keys = [key for key in keys if not stem(key.column.name)]
+    bare_id_keys = [key for key in keys if not key_stem(key.column.name)]
     same_name_pairs = [
         (a, b)
         for a, b in itertools.permutations(bare_id_keys, 2)
         if a.column.name == b.column.name and b.is_unique
-        if a.column.distinct < _NEARLY_ALL * a.column.known
+        if a.column.distinct_count < _HIGH_OVERLAP * a.column.non_null_count
     ]
     for a, b in dict.fromkeys(pairs):
         source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
         if a.table is b.table or (a.is_row_number and b.is_row_number):
             continue
-        has_id_name = a.is_named or b.is_named or may_be_a_count(a.column.name)
+        has_id_name = a.has_id_name or b.has_id_name or may_be_count_name(a.column.name)
         if has_id_name or target.stems & table_stems(target.table.name):
             _add_if_matching(source, target, links)
         else:
@@ -436,15 +448,17 @@ def _link_by_names(keys: Sequence[_CandidateKey], links: Links) -> None:
         if source in bare_id_keys and any(each.target == source.name for each in links.certain):
             continue  # product_id refers to it, so products.id is not the id of another table
         link = Link(source.name, target.name)
-        has_many_values = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
+        has_many_values = (
+            target.column.dtype == "str" and target.column.distinct_count >= _HIGH_CARDINALITY
+        )
         is_key = target.is_unique and (
             target.is_primary or target.is_first_column or has_many_values
         )
         is_key = is_key or target.is_serial
         can_link = link.tables not in linked_tables or target.column.dtype == "str"
-        if (is_key or has_many_values) and can_link and source.overlap(target) >= _MAJORITY:
+        if (is_key or has_many_values) and can_link and source.overlap(target) >= _MAJORITY_OVERLAP:
             links.certain.append(link)
-        elif target.is_unique and source.overlap(target) >= _MAJORITY:
+        elif target.is_unique and source.overlap(target) >= _MAJORITY_OVERLAP:
             links.possible.append(link)
 
 
@@ -456,21 +470,25 @@ def _link_by_table_name(
     if source.stems & target.stems or source.stems & table_stems(source.table.name):
         return
     is_exact = bool(source.stems & stems)
-    is_abbreviation = len(stem(name)) > 2 and any(each.startswith(stem(name)) for each in stems)
+    is_abbreviation = len(key_stem(name)) > 2 and any(
+        each.startswith(key_stem(name)) for each in stems
+    )
     if not (
         is_exact
-        or (is_abbreviation and source.is_named)
-        or any(has_role(name, each) for each in stems | target.stems)
+        or (is_abbreviation and source.has_id_name)
+        or any(has_role_prefix(name, each) for each in stems | target.stems)
     ):
         return
-    if source.overlap(target) < _MAJORITY:
+    if source.overlap(target) < _MAJORITY_OVERLAP:
         return
     link = Link(source.name, target.name)
-    is_last_word = any(stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems)
+    is_last_word = any(
+        key_stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems
+    )
     if is_exact or may_be_id_name(name) or source.column.dtype == "str":
         links.certain.append(link)
-    elif is_last_word and source.fraction_in(target) >= _NEARLY_ALL:  # home_team, not team_size
-        is_covered = target.fraction_in(source) >= _NEARLY_ALL
+    elif is_last_word and source.fraction_in(target) >= _HIGH_OVERLAP:  # home_team, not team_size
+        is_covered = target.fraction_in(source) >= _HIGH_OVERLAP
         (links.certain if is_covered else links.possible).append(link)
 
 
@@ -483,13 +501,15 @@ def _add_if_matching(source: _CandidateKey, target: _CandidateKey, links: Links)
 
 
 def _describe_mismatch(source: _CandidateKey, target: _CandidateKey) -> str:
-    quantifier = "almost no" if source.texts & target.texts else "no"
+    quantifier = "almost no" if source.string_values & target.string_values else "no"
     for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
         source_values, target_values = (
-            {text.strip().casefold().lstrip(padding) for text in key.texts}
+            {text.strip().casefold().lstrip(padding) for text in key.string_values}
             for key in (source, target)
         )
-        if len(source_values & target_values) > 2 * len(source.texts & target.texts):
+        if len(source_values & target_values) > 2 * len(
+            source.string_values & target.string_values
+        ):
             names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
             return f"{names} have {quantifier} values in common because they differ in {difference}"
     return (
@@ -513,7 +533,7 @@ def _link_by_values(keys: Sequence[_CandidateKey], links: Links, label_column: C
         if Link(target.name, source.name) in links.certain:
             continue
         overlap = source.fraction_in(target)
-        if overlap < (_MAJORITY if is_text else _NEARLY_ALL):
+        if overlap < (_MAJORITY_OVERLAP if is_text else _HIGH_OVERLAP):
             continue
         if target.is_distinctive and source.is_distinctive:
             links.certain.append(link)
@@ -522,29 +542,29 @@ def _link_by_values(keys: Sequence[_CandidateKey], links: Links, label_column: C
             if source.column.name != target.column.name or link.tables in linked_tables:
                 continue
             has_same_values = (
-                len(source.values) == len(target.values) >= _MANY_VALUES and overlap == 1
+                len(source.values) == len(target.values) >= _HIGH_CARDINALITY and overlap == 1
             )
             if (
                 has_same_values
                 and not source.is_row_number
-                and _describe_same_rows(source, target, label_column)
+                and _have_same_entities(source, target, label_column)
             ):
                 links.certain.append(link)  # one table in two files
             else:
                 ranked_links.append((overlap - 1, link))
         elif (source.column.values.null_count or target.is_serial) and source.spans(target):
-            rank = source.is_named + target.fraction_in(source)
+            rank = source.has_id_name + target.fraction_in(source)
             ranked_links.append((rank, replace(link, is_likely=True)))
-        elif is_text or source.is_named or target.fraction_in(source) >= _MAJORITY:
+        elif is_text or source.has_id_name or target.fraction_in(source) >= _MAJORITY_OVERLAP:
             coverage = target.fraction_in(source)
-            is_likely = coverage >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
-            ranked_links.append((source.is_named + coverage, replace(link, is_likely=is_likely)))
+            is_likely = coverage >= _HIGH_OVERLAP and len(source.values) >= _HIGH_CARDINALITY
+            ranked_links.append((source.has_id_name + coverage, replace(link, is_likely=is_likely)))
     links.possible += [link for _, link in sorted(ranked_links, key=lambda pair: -pair[0])]
 
 
-def _describe_same_rows(a: _CandidateKey, b: _CandidateKey, label_column: ColumnName) -> bool:
+def _have_same_entities(a: _CandidateKey, b: _CandidateKey, label_column: ColumnName) -> bool:
     """Checks whether two tables with the same ids describe the same rows."""
-    if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
+    if key_stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
         return True
     bounds = pc.min_max(a.values).as_py()
     if bounds["min"] > 1 or bounds["max"] - bounds["min"] >= len(a.values):  # not just 1 to n
@@ -554,9 +574,9 @@ def _describe_same_rows(a: _CandidateKey, b: _CandidateKey, label_column: Column
             return True
     rows = matching_rows([a.column], [b.column])
     for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
-        a_column, b_column = a.table.columns[name], take(b.table.columns[name], rows)
+        a_column, b_column = a.table.columns[name], take_rows(b.table.columns[name], rows)
         if (
-            a_column.distinct >= _MIN_VALUES
+            a_column.distinct_count >= _MIN_VALUES
             and not is_row_id(a_column)
             and a_column.values == b_column.values
         ):
@@ -580,24 +600,26 @@ def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Candidate
         if (
             a is source_key
             or b is target_key
-            or _credibility(a, b, links) <= _credibility(source_key, target_key, links)
+            or _confidence_rank(a, b, links) <= _confidence_rank(source_key, target_key, links)
         ):
             continue
-        if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
-            strings = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
+        if a.is_unique or b.is_unique or a.column.distinct_count >= _HIGH_CARDINALITY:
+            strings = [
+                each.values.cast(pa.string()) for each in (a.column, take_rows(b.column, rows))
+            ]
             agreement = pc.mean(pc.equal(*strings).cast(pa.int8())).as_py()
-            if agreement is not None and agreement < _MAJORITY:
+            if agreement is not None and agreement < _MAJORITY_OVERLAP:
                 return True
     return False
 
 
-def _credibility(a: _CandidateKey, b: _CandidateKey, links: Links) -> tuple[bool, ...]:
+def _confidence_rank(a: _CandidateKey, b: _CandidateKey, links: Links) -> tuple[bool, ...]:
     """Returns a sort key that is higher for links less likely to be coincidental."""
     stems = table_stems(a.table.name) | table_stems(b.table.name)
     return (
-        (a.column.name, b.column.name) in links.named_between(a.table.name, b.table.name)
+        (a.column.name, b.column.name) in links.explicit_pairs_between(a.table.name, b.table.name)
         and (a.is_unique or b.is_unique),
-        any(stem(key.column.name) in stems for key in (a, b)),
+        any(key_stem(key.column.name) in stems for key in (a, b)),
         any(is_entity_name(key.column.name) for key in (a, b)),
         not a.is_row_number,
         a.is_distinctive or a.is_serial,
@@ -615,7 +637,7 @@ def _sibling_links(links: Sequence[Link], keys: dict[ColumnName, _CandidateKey])
             yield Link(a.source, b.source)
 
 
-def with_key_types(
+def unify_key_types(
     tables: Sequence[Table], links: Links, key: Sequence[ColumnName], label_column: ColumnName
 ) -> tuple[list[Table], dict[str, str]]:
     """Casts float keys such as 3.0 to integers, and gives linked columns the same type.
@@ -643,7 +665,7 @@ def with_key_types(
     for table in tables:
         new_columns = {n: columns.get((table.name, n), c) for n, c in table.columns.items()}
         casts = [
-            Cast(n, c.dtype) for n, c in new_columns.items() if c.dtype != table.columns[n].dtype
+            CastKey(n, c.dtype) for n, c in new_columns.items() if c.dtype != table.columns[n].dtype
         ]
         typed_tables.append(replace(table, columns=new_columns, steps=(*table.steps, *casts)))
     return typed_tables, changes

@@ -10,20 +10,20 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.damaged_cells import LARGEST_NUMBER
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.damaged_cells import FLOAT32_MAX
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 from tondo.training.package.arrays import Floats
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 
 
-def is_number(column: Column) -> bool:
+def is_numeric(column: DraftColumn) -> bool:
     """Checks whether a column is numeric."""
     return column.dtype in ("int", "float")
 
 
-def numbers(column: Column, largest: float = LARGEST_NUMBER) -> Floats:
+def to_floats(column: DraftColumn, largest: float = FLOAT32_MAX) -> Floats:
     """Converts a column to floats: nulls to NaN, strings to codes and lists to lengths.
 
     Magnitudes of ``largest`` or more become NaN, because statistics on them would overflow.
@@ -39,7 +39,7 @@ def numbers(column: Column, largest: float = LARGEST_NUMBER) -> Floats:
     return np.where(np.abs(floats) < largest, floats, np.nan)
 
 
-def take(column: Column, rows: Ints) -> Column:
+def take_rows(column: DraftColumn, rows: Ints) -> DraftColumn:
     """Returns a column's values at the given row indices. An index of -1 gives null."""
     return replace(column, values=column.values.take(pa.array(rows, mask=rows < 0)))
 
@@ -92,19 +92,19 @@ def ranks_in_groups(codes: Ints) -> Ints:
 def is_unique(table: Table, names: Sequence[str]) -> bool:
     """Checks whether the columns form a unique key, ignoring rows with nulls."""
     if len(names) == 1:
-        return table.columns[names[0]].distinct == table.columns[names[0]].known
+        return table.columns[names[0]].distinct_count == table.columns[names[0]].non_null_count
     codes = key_codes(table, names)
     return count_groups(codes) == int((codes >= 0).sum())
 
 
-def shared_codes(left: Sequence[Column], right: Sequence[Column]) -> tuple[Ints, Ints]:
+def shared_codes(left: Sequence[DraftColumn], right: Sequence[DraftColumn]) -> tuple[Ints, Ints]:
     """Encodes two tables' keys so that equal keys have equal group codes."""
     pairs = zip(left, right, strict=True)
     codes = group_codes([pa.concat_arrays([a.values, b.values]) for a, b in pairs])
     return codes[: len(left[0].values)], codes[len(left[0].values) :]
 
 
-def matching_rows(left: Sequence[Column], right: Sequence[Column]) -> Ints:
+def matching_rows(left: Sequence[DraftColumn], right: Sequence[DraftColumn]) -> Ints:
     """Returns the index of a matching right row for each left row, or -1."""
     left_codes, right_codes = shared_codes(left, right)
     rows = np.full(max(count_groups(left_codes), count_groups(right_codes)) + 1, -1)

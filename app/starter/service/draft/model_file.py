@@ -9,20 +9,20 @@ from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.assumptions import HEADING
-from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.assumptions import ASSUMPTIONS_HEADING
+from tondo.app.starter.service.draft.choices import DraftChoices
 from tondo.app.starter.service.draft.horizons import duration_parts
-from tondo.app.starter.service.draft.learner import half_life_days, learner_arguments
+from tondo.app.starter.service.draft.learner import half_life_days, training_arguments
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.periods import find_periods
-from tondo.app.starter.service.draft.source_text import WIDTH, literal
-from tondo.app.starter.service.draft.splitting import balanced_seed
+from tondo.app.starter.service.draft.periods import find_split_boundaries
+from tondo.app.starter.service.draft.source_text import MAX_LINE_WIDTH, to_literal
+from tondo.app.starter.service.draft.splitting import find_balanced_seed
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SMALL_TABLE_ROWS = 5_000
 
 
-def model_file(choices: Choices, family: str, name: str, question: str) -> str:
+def render_model_file(choices: DraftChoices, family: str, name: str, question: str) -> str:
     """Generates the model.py code for a model family whose target is ``name``."""
     main_table, outcome = choices.main, choices.outcome
     spine_arguments = [f'table="lake.{main_table.name}"']
@@ -30,16 +30,16 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     spine_arguments += [f"label={_label_expression(outcome)}"]
     imports, constants = [], ""
     if not choices.by:
-        constants = f"{_split_constants(choices)}\n\n"
+        constants = f"{_render_split_constants(choices)}\n\n"
         imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
         gap = " - GAP" if choices.gap else ""
         periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
         split = f"TimeSplit({periods})"
     else:
-        split_columns = [literal(column) for column in choices.by]
+        split_columns = [to_literal(column) for column in choices.by]
         columns = split_columns[0] if len(split_columns) == 1 else f"({', '.join(split_columns)})"
         size_arguments = ", validate=0.15, test=0.2" if main_table.rows < _SMALL_TABLE_ROWS else ""
-        seed = balanced_seed(
+        seed = find_balanced_seed(
             main_table, choices.by, *((0.15, 0.2) if size_arguments else (0.1, 0.1))
         )
         split = f"RandomSplit(by={columns}{size_arguments}{f', seed={seed}' if seed else ''})"
@@ -49,14 +49,14 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
     imports.append(f"from tondo.training import {names}")
     arguments = {
-        "family": literal(family),
+        "family": to_literal(family),
         "service": f'"{name}_inputs"',
         "spine": f"Spine({', '.join(spine_arguments)})",
         "split": split,
         "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
-        **learner_arguments(choices),
+        **training_arguments(choices),
         "gates": "Gates(significance=0.01)",
-        "description": literal(question),
+        "description": to_literal(question),
     }
     lines = "".join(_format_argument(key, value) for key, value in arguments.items() if value)
     header = "\n".join([f'"""{question}"""\n', *imports])
@@ -68,7 +68,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
 
 def _format_argument(name: str, value: str) -> str:
     """Formats a keyword argument on one line, or on several if it is long."""
-    if len(name) + len(value) < WIDTH or not value.endswith(")"):
+    if len(name) + len(value) < MAX_LINE_WIDTH or not value.endswith(")"):
         return f"    {name}={value},\n"
     callee, _, argument_list = value[:-1].partition("(")
     parts = re.split(r", (?=\w+=)", argument_list)
@@ -76,22 +76,26 @@ def _format_argument(name: str, value: str) -> str:
 
 
 def _label_expression(outcome: Outcome) -> str:
-    name = literal(outcome.column.name)
-    return name if outcome.happened is None else f"col({name}) == {literal(outcome.happened)}"
+    name = to_literal(outcome.column.name)
+    return name if outcome.happened is None else f"col({name}) == {to_literal(outcome.happened)}"
 
 
 def _format_assumptions(assumptions: Sequence[str]) -> str:
     if not assumptions:
         return ""
-    lines = [f"# {HEADING}"]
+    lines = [f"# {ASSUMPTIONS_HEADING}"]
     for text in assumptions:
-        lines += textwrap.wrap(text, WIDTH, initial_indent="# - ", subsequent_indent="#   ")
+        lines += textwrap.wrap(
+            text, MAX_LINE_WIDTH, initial_indent="# - ", subsequent_indent="#   "
+        )
     return "".join(f"{line}\n" for line in lines)
 
 
-def _split_constants(choices: Choices) -> str:
+def _render_split_constants(choices: DraftChoices) -> str:
     """Generates the code that defines the split's boundary and gap constants."""
-    periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
+    periods = find_split_boundaries(
+        choices.main.columns[choices.time], choices.outcome, choices.gap
+    )
     try:
         bounds = {
             n: _EPOCH + timedelta(microseconds=timestamp)

@@ -8,13 +8,13 @@ import pyarrow as pa
 
 from tondo.app.starter.service.draft.event_times import find_validity
 from tondo.app.starter.service.draft.prepare_functions import fill_start
-from tondo.app.starter.service.draft.steps import FillStart
+from tondo.app.starter.service.draft.steps import FillStartDates
 from tondo.app.starter.service.draft.tables import Table
 
 
-def with_period_starts(table: Table) -> Table:
+def fill_period_starts(table: Table) -> Table:
     """Fills blank start dates with 1900-01-01 if that turns the rows into validity periods."""
-    keys = [name for name, column in table.columns.items() if column.is_key]
+    keys = [name for name, column in table.columns.items() if column.has_key_type]
     for name, column in table.columns.items():
         if column.dtype != "time" or not column.values.null_count:
             continue
@@ -27,7 +27,7 @@ def with_period_starts(table: Table) -> Table:
             change = f"fills blank {name} values with 1900-01-01, meaning no lower bound"
             return replace(
                 filled_table,
-                steps=(*table.steps, FillStart(name)),
+                steps=(*table.steps, FillStartDates(name)),
                 changes=(*table.changes, change),
             )
     return table

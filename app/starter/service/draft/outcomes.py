@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.damaged_cells import LARGEST_NUMBER
-from tondo.app.starter.service.draft.tables import Column
+from tondo.app.starter.service.draft.damaged_cells import FLOAT32_MAX
+from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.training.package.arrays import Floats
 
 _MAX_CLASSES, _MAX_GRADES, _MAX_CODES = 100, 10, 30
@@ -29,7 +29,7 @@ class Outcome:
     ``happened`` is the positive class of a binary label, or None if the column is a bool.
     """
 
-    column: Column
+    column: DraftColumn
     answer: str
     happened: str | float | None = None
 
@@ -46,10 +46,10 @@ class Outcome:
         if self.happened is not None:
             values = pc.equal(values, pa.scalar(self.happened, values.type))
         floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
-        return np.where(np.abs(floats) < LARGEST_NUMBER, floats, np.nan)[:, None]
+        return np.where(np.abs(floats) < FLOAT32_MAX, floats, np.nan)[:, None]
 
 
-def infer_outcome(column: Column, output_type: str = "") -> Outcome:
+def infer_outcome(column: DraftColumn, output_type: str = "") -> Outcome:
     """Infers the prediction task for a column. ``output_type`` overrides the output type.
 
     Raises BadInput if the column is constant or incompatible with the output type.
@@ -67,15 +67,15 @@ def infer_outcome(column: Column, output_type: str = "") -> Outcome:
     if output_type not in (allowed_types := _allowed_outputs(outcome)):
         raise BadInput(
             f"--answer {output_type} is not valid for column {column.name} (type {column.dtype}, "
-            f"{column.distinct:,} distinct values)",
+            f"{column.distinct_count:,} distinct values)",
             f"Use --answer {' or '.join(allowed_types)}.",
         )
     return Outcome(column, output_type)
 
 
-def _require_exact_numbers(column: Column) -> None:
+def _require_exact_numbers(column: DraftColumn) -> None:
     """Raises BadInput if a numeric label contains censored values such as <5."""
-    if column.dtype != "str" or column.distinct <= _MAX_GRADES:
+    if column.dtype != "str" or column.distinct_count <= _MAX_GRADES:
         return
     strings = column.values.drop_null().unique()
     non_numeric_values = strings.filter(
@@ -90,7 +90,7 @@ def _require_exact_numbers(column: Column) -> None:
             f"column {column.name} mixes numbers with values such as "
             f"{censored_values[0].as_py()!r}",
             "Replace these values with numbers, or leave them blank."
-            + (classes_hint if column.distinct <= _MAX_CLASSES else ""),
+            + (classes_hint if column.distinct_count <= _MAX_CLASSES else ""),
         )
 
 
@@ -98,13 +98,13 @@ def _allowed_outputs(outcome: Outcome) -> list[str]:
     column = outcome.column
     allowed_by_type = {
         "probability": outcome.answer == "probability",
-        "classes": column.is_key and 2 < column.distinct <= _MAX_CLASSES,
+        "classes": column.has_key_type and 2 < column.distinct_count <= _MAX_CLASSES,
         "value": column.dtype in ("int", "float"),
     }
     return [output_type for output_type in allowed_by_type if allowed_by_type[output_type]]
 
 
-def answer_notes(outcome: Outcome) -> Iterator[str]:
+def output_type_notes(outcome: Outcome) -> Iterator[str]:
     """Explains how a label with few distinct integers is treated: as classes or a quantity."""
     column = outcome.column
     if outcome.happened == 0 and pc.min(column.values).as_py() == -1:
@@ -112,37 +112,42 @@ def answer_notes(outcome: Outcome) -> Iterator[str]:
             f"Check: {column.name} is 0 or -1, and 0 is used as the positive class. If -1 means "
             "yes, as in Microsoft Access, change == 0 to == -1 in model.py."
         )
-    if column.dtype != "int" or not 2 < column.distinct <= min(_MAX_CODES, column.known / 2):
+    if column.dtype != "int" or not 2 < column.distinct_count <= min(
+        _MAX_CODES, column.non_null_count / 2
+    ):
         return
     bounds = pc.min_max(column.values).as_py()
     low, high = bounds["min"], bounds["max"]
-    prefix = f"{column.name} has {column.distinct} distinct values ({low} to {high})"
+    prefix = f"{column.name} has {column.distinct_count} distinct values ({low} to {high})"
     if outcome.answer == "classes":
         yield f"{prefix} and is treated as categorical. If it is a quantity, add --answer value."
     else:
         yield f"{prefix} and is treated as a quantity. If it contains codes, add --answer classes."
 
 
-def _default_outcome(column: Column) -> Outcome:
+def _default_outcome(column: DraftColumn) -> Outcome:
     values = [value for value in column.values.unique().to_pylist()[:64] if value is not None]
-    if column.distinct < 2:
+    if column.distinct_count < 2:
         raise BadInput(
             f"target column {column.name!r} has the same value in all rows",
             "Choose a column that varies.",
         )
     if column.dtype == "bool":
         return Outcome(column, "probability")
-    if column.distinct == 2 and column.dtype in ("str", "int", "float"):
+    if column.distinct_count == 2 and column.dtype in ("str", "int", "float"):
         return Outcome(column, "probability", _positive_class(column, values))
     if column.dtype == "str":
-        if column.distinct > _MAX_CLASSES:
+        if column.distinct_count > _MAX_CLASSES:
             raise BadInput(
-                f"target column {column.name!r} has {column.distinct:,} distinct strings",
+                f"target column {column.name!r} has {column.distinct_count:,} distinct strings",
                 f"At most {_MAX_CLASSES} classes are supported. Choose another column.",
             )
         return Outcome(column, "classes")
     if column.dtype == "int" and sorted(values) == [*range(min(values), max(values) + 1)]:
-        is_grade = column.distinct <= _MAX_GRADES and column.distinct**2 < column.known
+        is_grade = (
+            column.distinct_count <= _MAX_GRADES
+            and column.distinct_count**2 < column.non_null_count
+        )
         return Outcome(column, "classes" if is_grade else "value")
     if column.dtype in ("int", "float"):
         return Outcome(column, "value")
@@ -152,7 +157,7 @@ def _default_outcome(column: Column) -> Outcome:
     )
 
 
-def _positive_class(column: Column, values: list[Any]) -> Any:
+def _positive_class(column: DraftColumn, values: list[Any]) -> Any:
     """Picks the positive class: a word such as "yes", the larger number or the rarer string."""
     if column.dtype != "str":
         return max(values)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.choices import DraftChoices
 
 _RECENT_FRACTION = 0.25
 _MIN_ROWS = 10
@@ -16,7 +16,7 @@ _MIN_EXPECTED_ROWS = 20
 """Warn if at least this many recent rows were expected in other classes, but none are."""
 
 
-def pending_label_notes(choices: Choices) -> Iterator[str]:
+def pending_label_notes(choices: DraftChoices) -> Iterator[str]:
     """Warns if a class appears only in recent rows, or all recent rows share one class."""
     if not choices.time:
         return
@@ -24,7 +24,9 @@ def pending_label_notes(choices: Choices) -> Iterator[str]:
     times = choices.main.columns[choices.time].values.cast(pa.int64())
     rows = pa.table({"label": label.values, "time": times}).drop_null()
     notes = [*_new_class_notes(label.name, rows)] if choices.outcome.answer == "classes" else []
-    yield from notes or _uniform_end_notes(label.name, rows.sort_by([("time", "descending")]))
+    yield from notes or _constant_recent_label_notes(
+        label.name, rows.sort_by([("time", "descending")])
+    )
 
 
 def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
@@ -39,7 +41,7 @@ def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
             )
 
 
-def _uniform_end_notes(name: str, rows_newest_first: pa.Table) -> Iterator[str]:
+def _constant_recent_label_notes(name: str, rows_newest_first: pa.Table) -> Iterator[str]:
     if not rows_newest_first.num_rows:
         return
     labels, times = rows_newest_first["label"], rows_newest_first["time"]

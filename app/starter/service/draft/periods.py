@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
 from tondo.app.starter.service.draft.measures import Ints
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.tables import Column
+from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.features.durations import DAY, SECOND
 
 _VALIDATION_QUANTILE, _TEST_QUANTILE = 0.7, 0.85
@@ -19,7 +19,7 @@ _MIN_TRAINING_FRACTION = 0.4
 
 
 @dataclass(frozen=True, slots=True)
-class Periods:
+class SplitBoundaries:
     """The boundaries of the training, validation and test periods (µs)."""
 
     start: int
@@ -28,7 +28,7 @@ class Periods:
     end: int
 
 
-def find_periods(time_column: Column, outcome: Outcome, gap: int) -> Periods:
+def find_split_boundaries(time_column: DraftColumn, outcome: Outcome, gap: int) -> SplitBoundaries:
     """Computes the split boundaries, leaving ``gap`` µs between consecutive periods."""
     times = labeled_times(time_column, outcome)
     last_index = len(times) - 1
@@ -57,7 +57,7 @@ def find_periods(time_column: Column, outcome: Outcome, gap: int) -> Periods:
                 )
             ]
         )
-    return Periods(
+    return SplitBoundaries(
         *(
             timestamp // step * step
             for timestamp in (start, validation_start, test_start, end + step)
@@ -65,16 +65,16 @@ def find_periods(time_column: Column, outcome: Outcome, gap: int) -> Periods:
     )
 
 
-def has_room_for_gap(time_column: Column, outcome: Outcome, gap: int) -> bool:
+def has_room_for_gap(time_column: DraftColumn, outcome: Outcome, gap: int) -> bool:
     """Checks whether enough training rows remain with this gap between the periods."""
-    training_end = find_periods(time_column, outcome, gap).validate - gap
+    training_end = find_split_boundaries(time_column, outcome, gap).validate - gap
     return bool(
         (labeled_times(time_column, outcome) < training_end).mean() >= _MIN_TRAINING_FRACTION
     )
 
 
-def labeled_times(time_column: Column, outcome: Outcome) -> Ints:
+def labeled_times(time_column: DraftColumn, outcome: Outcome) -> Ints:
     """Returns the sorted timestamps (µs) of the labeled rows."""
     labeled_values = time_column.values.filter(outcome.column.values.is_valid()).drop_null()
     times = np.asarray(labeled_values.cast("int64"))
-    return np.sort(times[is_plausible(times)])
+    return np.sort(times[plausible_time_mask(times)])

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.assumptions import HEADING
+from tondo.app.starter.service.draft.assumptions import ASSUMPTIONS_HEADING
 from tondo.app.starter.service.draft.calendar_features import calendar_notes
-from tondo.app.starter.service.draft.choices import Choices, choose_features_and_split
+from tondo.app.starter.service.draft.choices import DraftChoices, choose_features_and_split
 from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.coverage import coverage_notes
 from tondo.app.starter.service.draft.damaged_cells import REEXPORT_HINT
@@ -20,30 +20,30 @@ from tondo.app.starter.service.draft.dominant_keys import dominant_key_notes
 from tondo.app.starter.service.draft.duplicates import without_duplicates
 from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
 from tondo.app.starter.service.draft.file_names import file_name_notes
-from tondo.app.starter.service.draft.future_times import future_notes
+from tondo.app.starter.service.draft.future_times import future_time_notes
 from tondo.app.starter.service.draft.guidance import (
     PromptCallback,
-    no_answer,
-    read_guidance,
+    resolve_init_options,
+    skip_prompt,
     split_names,
 )
 from tondo.app.starter.service.draft.key_options import with_key_options
 from tondo.app.starter.service.draft.label_options import with_blanks_as_no
-from tondo.app.starter.service.draft.open_periods import with_period_starts
-from tondo.app.starter.service.draft.outcomes import Outcome, answer_notes
-from tondo.app.starter.service.draft.overlaps import without_overlap
+from tondo.app.starter.service.draft.open_periods import fill_period_starts
+from tondo.app.starter.service.draft.outcomes import Outcome, output_type_notes
+from tondo.app.starter.service.draft.overlaps import deduplicate_across_files
 from tondo.app.starter.service.draft.pending_labels import pending_label_notes
-from tondo.app.starter.service.draft.prepare_file import RAW, PrepareFile
+from tondo.app.starter.service.draft.prepare_file import RAW_FOLDER, PrepareFile
 from tondo.app.starter.service.draft.qualifiers import qualifier_notes
-from tondo.app.starter.service.draft.restarting_ids import with_ids_per_file
+from tondo.app.starter.service.draft.restarting_ids import prefix_restarting_ids
 from tondo.app.starter.service.draft.revised_rows import revised_row_notes
 from tondo.app.starter.service.draft.row_counts import gap_note, incomplete_row_notes
 from tondo.app.starter.service.draft.sentinels import early_time_notes, sentinel_notes
 from tondo.app.starter.service.draft.source_text import to_feature_name
 from tondo.app.starter.service.draft.tables import Table, read_tables
 from tondo.app.starter.service.draft.text_features import text_feature_notes
-from tondo.app.starter.service.draft.time_option import named_columns, read_time_options
-from tondo.app.starter.service.draft.total_rows import total_notes
+from tondo.app.starter.service.draft.time_option import resolve_time_options, time_option_columns
+from tondo.app.starter.service.draft.total_rows import total_row_notes
 from tondo.app.starter.service.draft.unread_input import unread_file_notes
 from tondo.app.starter.service.draft.writing import generate_files
 from tondo.app.starter.service.gitignore import write_gitignore
@@ -72,7 +72,7 @@ def draft_project(
     within: str | Sequence[str] = (),
     ids: str | Sequence[str] = (),
     duplicates: str | Sequence[str] = (),
-    ask: PromptCallback = no_answer,
+    ask: PromptCallback = skip_prompt,
     answer: str = "",
     blank_is_no: bool = False,
 ) -> list[str]:
@@ -93,13 +93,13 @@ def draft_project(
     """
     time_options = [text for text in _as_sequence(time) if text]
     id_columns = split_names(_as_sequence(ids))
-    tables = read_tables(data, format, named_columns(time_options), predict, id_columns)
+    tables = read_tables(data, format, time_option_columns(time_options), predict, id_columns)
     # Before the project is written, as it may be inside a folder of the data.
     paths = [file for table in tables for file in table.files]
     file_notes = [*unread_file_notes(data, paths), *_unused_option_notes(format, paths, tables)]
     main, label = find_column(tables, predict or _prompt_for_label(tables, ask), "--predict")
     target = main.name, label.name
-    guidance = read_guidance(
+    guidance = resolve_init_options(
         tables,
         target,
         key=_as_sequence(key),
@@ -117,11 +117,11 @@ def draft_project(
         duplicates=_as_sequence(duplicates),
     )
     original_tables = tables
-    tables = with_ids_per_file(tables, target, guidance)
-    tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
+    tables = prefix_restarting_ids(tables, target, guidance)
+    tables = [deduplicate_across_files(t, guidance, is_main=t.name == main.name) for t in tables]
     tables = distinct_tables = [without_duplicates(table, guidance) for table in tables]
-    tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
-    tables, time_choice = read_time_options(
+    tables = [t if t.name == main.name else fill_period_starts(t) for t in tables]
+    tables, time_choice = resolve_time_options(
         time_options, tables, target, guidance, is_forecast=ahead > 0
     )
     tables = [
@@ -149,18 +149,18 @@ def draft_project(
         else:
             table.copy_to(folder / "data")
     for table in script.inputs:
-        (folder / RAW).mkdir(exist_ok=True)
-        table.copy_to(folder / RAW)
+        (folder / RAW_FOLDER).mkdir(exist_ok=True)
+        table.copy_to(folder / RAW_FOLDER)
     used_tables = [table for table in tables if table.name not in choices.unused]
     lines = [
         *_decision_notes(choices),
-        *(() if answer else answer_notes(choices.outcome)),
+        *(() if answer else output_type_notes(choices.outcome)),
         *pending_label_notes(choices),
         *_excluded_row_notes(choices),
         *dict.fromkeys(coverage_notes(choices)),
         *file_notes,
-        *_reading_notes(tables),
-        *(note for t in used_tables for note in total_notes(t)),
+        *_parsing_notes(tables),
+        *(note for t in used_tables for note in total_row_notes(t)),
         *(
             note
             for t in original_tables
@@ -179,10 +179,10 @@ def draft_project(
         *mixed_zone_notes(
             [table for table, time_column in choices.sources().values() if time_column]
         ),
-        *future_notes(choices.sources().values()),
+        *future_time_notes(choices.sources().values()),
     ]
     if choices.assumptions:
-        lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
+        lines += [ASSUMPTIONS_HEADING, *(f"- {text}" for text in choices.assumptions)]
     return lines
 
 
@@ -198,7 +198,7 @@ def _unused_option_notes(
         yield "--dates has no effect, because no column is read as dates."
 
 
-def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
+def _event_tables(choices: DraftChoices) -> list[tuple[Table, str]]:
     """Returns each event table with its time column.
 
     Versioned tables are excluded, since they may legitimately start in 1900.
@@ -207,7 +207,7 @@ def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
     return [source for name, source in choices.sources().items() if name in names]
 
 
-def _reject_scientific_keys(choices: Choices) -> None:
+def _reject_scientific_keys(choices: DraftChoices) -> None:
     """Raises BadInput for keys in scientific notation, which ingestion would reject."""
     for table, _ in choices.sources().values():
         for name, cell in table.scientific.items():
@@ -217,7 +217,7 @@ def _reject_scientific_keys(choices: Choices) -> None:
                 )
 
 
-def _require_ascii_source_names(choices: Choices) -> None:
+def _require_ascii_source_names(choices: DraftChoices) -> None:
     for name, (table, _) in choices.sources().items():
         if not name.isascii():
             raise BadInput(
@@ -249,7 +249,7 @@ def describe_prediction(outcome: Outcome) -> str:
     return f"{_OUTPUT_DESCRIPTIONS[outcome.answer].format(outcome.column.name, positive_class)}."
 
 
-def _decision_notes(choices: Choices) -> Iterator[str]:
+def _decision_notes(choices: DraftChoices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
     yield (
         f"{to_feature_name(outcome.column.name)}: {describe_prediction(outcome)} Trained on "
@@ -276,7 +276,7 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
         yield (
-            f"To add data later, put files with only the new rows in {RAW}/TABLE/ and run: "
+            f"To add data later, put files with only the new rows in {RAW_FOLDER}/TABLE/ and run: "
             "python prepare.py"
         )
     for name, reason in choices.left_out.items():
@@ -286,7 +286,7 @@ def _decision_notes(choices: Choices) -> Iterator[str]:
     yield from choices.notes
 
 
-def _excluded_row_notes(choices: Choices) -> Iterator[str]:
+def _excluded_row_notes(choices: DraftChoices) -> Iterator[str]:
     for table, time in choices.sources().values():
         if table.name == choices.main.name:
             required_columns = [choices.outcome.column.name, choices.time, *choices.by]
@@ -299,7 +299,7 @@ def _excluded_row_notes(choices: Choices) -> Iterator[str]:
         yield gap_note(choices.main.columns[choices.time], choices.outcome, choices.gap)
 
 
-def _reading_notes(tables: Sequence[Table]) -> Iterator[str]:
+def _parsing_notes(tables: Sequence[Table]) -> Iterator[str]:
     for table in tables:
         if not table.is_complete:
             yield (

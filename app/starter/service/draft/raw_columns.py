@@ -13,13 +13,13 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.casts import kind_of
-from tondo.features.reading.column import UNCLEAR
+from tondo.features.reading.casts import arrow_type_kind
+from tondo.features.reading.column import AMBIGUOUS_MARKER
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import is_index, normalize_name
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import open_file, read_pieces
+from tondo.features.reading.names import is_pandas_index, normalize_name
+from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.table import open_file, read_file_batches
 
 MAX_ROWS, MAX_BYTES = 500_000, 1 << 30
 """Reading stops when a table has both this many rows and this size in memory.
@@ -29,7 +29,7 @@ Links, sums and split dates need all rows to be exact. Ingestion still loads eve
 
 
 @dataclass(frozen=True, slots=True)
-class TextPart:
+class StringChunk:
     """A chunk of a string column, with its source file and row numbers."""
 
     file: str
@@ -57,7 +57,7 @@ class RawColumn:
     name: str
     header: str
     files: list[DataFile] = field(default_factory=list)
-    parts: list[TextPart] = field(default_factory=list)
+    parts: list[StringChunk] = field(default_factory=list)
     typed: list[pa.Array] = field(default_factory=list)
     decimal: str | None = None
     is_text: bool = False
@@ -72,7 +72,7 @@ class RawColumn:
         arrays = [*(part.texts for part in self.parts), *self.typed]
         return sum(int(array.nbytes) for array in arrays)
 
-    def texts(self) -> pa.Array:
+    def concat_strings(self) -> pa.Array:
         """Returns all string chunks as a single array."""
         chunks = [part.texts for part in self.parts]
         return chunks[0] if len(chunks) == 1 else pa.concat_arrays(chunks)
@@ -84,7 +84,7 @@ class RawColumn:
                 return f"{part.file}, row {part.rows[index]}"
         return self.files[0].name
 
-    def add(self, file: DataFile, piece: Piece, values: Any) -> None:
+    def add(self, file: DataFile, piece: FileBatch, values: Any) -> None:
         """Adds an Arrow array or a list of JSON values."""
         if isinstance(values, list):
             values = self._to_array(values)
@@ -92,12 +92,12 @@ class RawColumn:
             values, self.is_text = values.dictionary_decode(), True
         if values.null_count == len(values):
             return
-        if kind_of(values.type) != "text":
+        if arrow_type_kind(values.type) != "text":
             self.typed.append(values)
             return
         rows = piece.row_numbers or range(piece.first_row, piece.first_row + piece.rows)
-        self.parts.append(TextPart(file.name, rows, values.cast(pa.string()), file.path))
-        if self.decimal in (None, UNCLEAR):
+        self.parts.append(StringChunk(file.name, rows, values.cast(pa.string()), file.path))
+        if self.decimal in (None, AMBIGUOUS_MARKER):
             self.decimal = piece.decimal or self.decimal
 
     def _to_array(self, values: list[Any]) -> pa.Array:
@@ -109,7 +109,7 @@ class RawColumn:
         return pa.array(strings, pa.string())
 
 
-def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
+def read_raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
     """Reads the files' columns up to the size limit. Raises BadInput for an unreadable file."""
     columns: dict[str, RawColumn] = {}
     row_count, is_at_limit = 0, False
@@ -121,7 +121,7 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
                 columns.setdefault(name, RawColumn(name, name)).files.append(file)
         if is_at_limit or not headers:
             continue
-        for piece in read_pieces(reader, list(headers.values())):
+        for piece in read_file_batches(reader, list(headers.values())):
             for name, header in headers.items():
                 columns[name].add(file, piece, piece.columns[header])
             for name in file.folders.keys() - headers.keys():
@@ -140,7 +140,9 @@ def _register_columns(
 ) -> Iterator[tuple[str, str]]:
     """Registers a file's columns and yields (name, header) for each readable column."""
     pairs = [
-        (_normalize_header(header), header) for header in headers if header and not is_index(header)
+        (_normalize_header(header), header)
+        for header in headers
+        if header and not is_pandas_index(header)
     ]
     counts = Counter(name for name, _ in pairs)
     for name, header in pairs:

@@ -8,15 +8,15 @@ from typing import Any
 
 from tondo.app.starter.service.draft.tables import Table
 
-_WIDTH = 92
+_MAX_LINE_WIDTH = 92
 
 
-def reading_options(table: Table) -> list[str]:
+def render_format_options(table: Table) -> list[str]:
     """Returns a table's format options as Python keyword arguments, like ``times="UTC"``."""
     options = []
     for name, value in table.format.given().items():
         text = f"{name}={_to_python_source(value)}"
-        if len(text) > _WIDTH and isinstance(value, Mapping):
+        if len(text) > _MAX_LINE_WIDTH and isinstance(value, Mapping):
             lines = "".join(
                 f"        {_to_python_source(k)}: {_to_python_source(v)},\n"
                 for k, v in value.items()

@@ -9,37 +9,49 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.event_times import find_event_time
 from tondo.app.starter.service.draft.file_rows import FileRows
-from tondo.app.starter.service.draft.guidance import FILE, ColumnName, Guidance, no_answer
+from tondo.app.starter.service.draft.guidance import (
+    FILE_SCOPE,
+    ColumnName,
+    InitOptions,
+    skip_prompt,
+)
 from tondo.app.starter.service.draft.id_scopes import IdScopes
 from tondo.app.starter.service.draft.ids import as_key
-from tondo.app.starter.service.draft.key_names import is_entity_name, is_own_key, stem, table_stems
+from tondo.app.starter.service.draft.key_names import (
+    is_entity_name,
+    is_primary_key_name,
+    key_stem,
+    table_stems,
+)
 from tondo.app.starter.service.draft.links import find_links
 from tondo.app.starter.service.draft.prepare_functions import file_label, prefix_ids
-from tondo.app.starter.service.draft.steps import Read
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.steps import ReadFiles
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 
-def with_ids_per_file(
-    tables: Sequence[Table], target: ColumnName, guidance: Guidance
+def prefix_restarting_ids(
+    tables: Sequence[Table], target: ColumnName, guidance: InitOptions
 ) -> list[Table]:
     """Prefixes ids that restart in each file with the file's label, as in ``2025-01/7``.
 
     Raises BadInput if another table references these ids but its files cannot be matched up.
     """
-    suspects = {key: True for key, scope in guidance.within.items() if scope == FILE}
+    suspects = {key: True for key, scope in guidance.within.items() if scope == FILE_SCOPE}
     for table in tables:
         suspects = _find_restarting_ids(table) | suspects
     if not suspects:
         return list(tables)
-    links = find_links(tables, target, replace(guidance, ask=no_answer))
+    links = find_links(tables, target, replace(guidance, ask=skip_prompt))
     tables_by_name = {table.name: table for table in tables}
     visited_columns: set[ColumnName] = set()
-    for key in sorted(suspects, key=lambda key: (not suspects[key], not is_own_key(*key[::-1]))):
+    for key in sorted(
+        suspects, key=lambda key: (not suspects[key], not is_primary_key_name(*key[::-1]))
+    ):
         if key in visited_columns:
             continue
-        columns = links.same_keys(key)
+        columns = links.equivalent_keys(key)
         visited_columns |= set(columns)
         owner, label = tables_by_name[key[0]], ".".join(key)
         scopes = {
@@ -47,7 +59,9 @@ def with_ids_per_file(
             for linked_column in columns
             if linked_column in guidance.within
         }
-        if scopes - {FILE} or (not scopes and _is_disambiguated(owner, columns, tables_by_name)):
+        if scopes - {FILE_SCOPE} or (
+            not scopes and _is_disambiguated(owner, columns, tables_by_name)
+        ):
             continue
         issue = f"{key[1]} seems to restart in each file of {owner.name}"
         is_per_file = suspects[key] or guidance.ask_yes_no(f"{issue}. Are ids local to each file?")
@@ -75,26 +89,26 @@ def _find_restarting_ids(table: Table) -> dict[ColumnName, bool]:
     """Maps each id column that may restart per file to whether the evidence is conclusive."""
     if np.count_nonzero(table.file_rows) < 2:
         return {}
-    rows, time = FileRows(table), event_time(table)
+    rows, time = FileRows(table), find_event_time(table)
     has_events = bool(time) and not rows.is_file_constant(time)
     suspects = {}
     for name in rows.compared:
         if name not in rows.ids and not (
-            is_own_key(name, table.name) and rows.is_row_counter(name)
+            is_primary_key_name(name, table.name) and rows.is_row_counter(name)
         ):
             continue
         scopes = IdScopes(table, name, rows.files)
         if not scopes.is_shared or scopes.agrees_across_scopes:
             continue
         # Entities persist, so each file may be a snapshot of the same ones.
-        is_entity = any(map(is_entity_name, [name] if stem(name) else table_stems(table.name)))
-        is_primary = is_own_key(name, table.name)
+        is_entity = any(map(is_entity_name, [name] if key_stem(name) else table_stems(table.name)))
+        is_primary = is_primary_key_name(name, table.name)
         if scopes.is_unique and (is_primary or not is_entity):
-            is_event = has_events or (bool(stem(name)) and not time)
+            is_event = has_events or (bool(key_stem(name)) and not time)
             suspects[table.name, name] = (
                 not is_entity
                 and is_event
-                and (is_primary or (scopes.increases_over_time and scopes.has_own_ranges))
+                and (is_primary or (scopes.increases_over_time and scopes.has_per_scope_ranges))
             )
         elif attributes := scopes.attributes(over_time=is_entity):
             suspects[table.name, name] = time in attributes and scopes.increases_over_time
@@ -105,11 +119,13 @@ def _is_disambiguated(
     owner: Table, columns: Sequence[ColumnName], tables: dict[str, Table]
 ) -> bool:
     """Checks whether a lookup table or a shared per-file column already disambiguates the ids."""
-    if any(is_own_key(n, t) and tables[t].columns[n].is_unique for t, n in columns):
+    if any(is_primary_key_name(n, t) and tables[t].columns[n].is_unique for t, n in columns):
         return True
     rows = FileRows(owner)
     return len(columns) > 1 and any(
-        column.is_key and column.distinct == len(owner.files) and rows.is_file_constant(name)
+        column.has_key_type
+        and column.distinct_count == len(owner.files)
+        and rows.is_file_constant(name)
         for name, column in owner.columns.items()
         if all(name in tables[table].columns for table, _ in columns)
     )
@@ -139,11 +155,13 @@ def _prefix_column(table: Table, name: str) -> Table:
         prefix_ids(pa.table({name: ids[start:end]}), name, label)
         for start, end, label in zip(starts[:-1], starts[1:], _file_labels(table), strict=True)
     ]
-    column = Column(name, "str", pa.concat_tables(parts)[name].combine_chunks())
-    prefixed_columns = [n for step in table.steps if isinstance(step, Read) for n in step.per_file]
+    column = DraftColumn(name, "str", pa.concat_tables(parts)[name].combine_chunks())
+    prefixed_columns = [
+        n for step in table.steps if isinstance(step, ReadFiles) for n in step.per_file
+    ]
     return replace(
         table,
         columns={**table.columns, name: column},
-        steps=(Read(table.name, per_file=(*prefixed_columns, name)),),
+        steps=(ReadFiles(table.name, per_file=(*prefixed_columns, name)),),
         changes=(*table.changes, f"adds the file name as a prefix to each {name}"),
     )

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.event_times import find_event_time
 from tondo.app.starter.service.draft.file_rows import FileRows
-from tondo.app.starter.service.draft.ids import as_key, is_named_id
-from tondo.app.starter.service.draft.key_names import is_own_key
+from tondo.app.starter.service.draft.ids import as_key, looks_like_id
+from tondo.app.starter.service.draft.key_names import is_primary_key_name
 from tondo.app.starter.service.draft.measures import Ints, combine_codes, count_groups, key_codes
 from tondo.app.starter.service.draft.tables import Table
 
@@ -19,19 +19,21 @@ _MAX_CHANGED_COLUMNS = 2
 
 def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
     """Warns if rows share an id but have different values. Reports at most one id column."""
-    time = event_time(table)
-    id_columns = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
-    has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in id_columns)
+    time = find_event_time(table)
+    id_columns = [column for column in map(as_key, table.columns.values()) if looks_like_id(column)]
+    has_row_id = any(
+        each.is_unique and is_primary_key_name(each.name, table.name) for each in id_columns
+    )
     if has_row_id or not (time or is_main):  # linked lists have a note of their own
         return
     rows = FileRows(table)
-    for column in (each for each in id_columns if each.distinct < each.known):
-        is_primary = is_own_key(column.name, table.name)
-        is_mostly_unique = column.distinct > column.known / 2
+    for column in (each for each in id_columns if each.distinct_count < each.non_null_count):
+        is_primary = is_primary_key_name(column.name, table.name)
+        is_mostly_unique = column.distinct_count > column.non_null_count / 2
         if sum((is_primary, is_mostly_unique, bool(time))) < 2:
             continue
         codes = key_codes(table, [column.name, time] if time else [column.name])
-        if not is_primary and count_groups(codes) > column.distinct:
+        if not is_primary and count_groups(codes) > column.distinct_count:
             continue  # it comes back at other times, as a customer does
         count, changed_columns = _count_revisions(rows, codes)
         if count and (is_primary or len(changed_columns) <= _MAX_CHANGED_COLUMNS):

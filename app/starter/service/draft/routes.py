@@ -5,11 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tondo.app.starter.service.draft.event_times import event_time, find_validity, is_update_time
+from tondo.app.starter.service.draft.event_times import (
+    find_event_time,
+    find_validity,
+    is_update_time,
+)
 from tondo.app.starter.service.draft.further_links import is_redundant_key, unfollowed_links
 from tondo.app.starter.service.draft.guidance import ColumnName
-from tondo.app.starter.service.draft.ids import is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import is_id_name, subject
+from tondo.app.starter.service.draft.ids import is_row_id, looks_like_id
+from tondo.app.starter.service.draft.key_names import is_id_name, strip_key_marker
 from tondo.app.starter.service.draft.links import Link, Links
 from tondo.app.starter.service.draft.measures import (
     count_groups,
@@ -18,9 +22,9 @@ from tondo.app.starter.service.draft.measures import (
     matching_rows,
 )
 from tondo.app.starter.service.draft.preparing import (
-    Join,
-    columns_of,
-    summary,
+    JoinKeys,
+    aggregate_by_key,
+    select_columns,
     summary_source_column,
     unused_name,
     with_lookups,
@@ -29,11 +33,13 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.unread_times import looks_like_short_dates
 
 _MIN_MATCH_RATE = 0.5
-TOO_LARGE = "it is too large for init to prepare: join or aggregate it in your database first"
+TOO_LARGE_REASON = (
+    "it is too large for init to prepare: join or aggregate it in your database first"
+)
 
 
 @dataclass(slots=True)
-class Routes:
+class JoinPaths:
     """The join paths from the training table to every linked table.
 
     Attributes:
@@ -55,7 +61,7 @@ class Routes:
 
     tables: dict[str, Table]
     ids: set[ColumnName]
-    joins: dict[str, list[Join]] = field(default_factory=dict)
+    joins: dict[str, list[JoinKeys]] = field(default_factory=dict)
     merged: dict[str, str] = field(default_factory=dict)
     origins: dict[ColumnName, ColumnName] = field(default_factory=dict)
     changes: dict[str, list[str]] = field(default_factory=dict)
@@ -64,11 +70,11 @@ class Routes:
     followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
     added_up: list[str] = field(default_factory=list)
     kept: Collection[ColumnName] = ()
-    steps: dict[str, list[Join]] = field(default_factory=dict)
-    further: list[tuple[str, str, Join]] = field(default_factory=list)
+    steps: dict[str, list[JoinKeys]] = field(default_factory=dict)
+    further: list[tuple[str, str, JoinKeys]] = field(default_factory=list)
     unfollowed: list[Link] = field(default_factory=list)
 
-    def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, Join]]:
+    def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, JoinKeys]]:
         """Yields (nearer table, farther table, join) for each join that leads to a used table."""
         names = self.tables_leading_to(self.previous.keys() - set(unused))
         for name in names:
@@ -89,36 +95,36 @@ class Routes:
         if self.origins.get((table, name), (table, name)) in self.kept and not is_id_name(name):
             return (table, name) in self.ids
         # In a table of a few rows, any measurement may be unique and consecutive.
-        is_counter = column.known > 10 and is_row_id(column)
-        return (table, name) in self.ids or is_named_id(column) or is_counter
+        is_counter = column.non_null_count > 10 and is_row_id(column)
+        return (table, name) in self.ids or looks_like_id(column) or is_counter
 
     def values(self, table: str) -> list[str]:
         """Returns a table's non-constant columns, excluding ids, timestamps and lists."""
         return [
             name
             for name, column in self.tables[table].columns.items()
-            if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
+            if column.dtype != "time" and "<" not in column.dtype and column.distinct_count > 1
             if not (self.is_id(table, name) or looks_like_short_dates(name, column.values))
         ]
 
 
-def time_of_events(table: Table) -> str:
+def linked_event_time(table: Table) -> str:
     """Returns a linked table's event time column.
 
     A mostly null column qualifies, so that its rows are not treated as always known.
     """
-    return event_time(table, known=0.05)
+    return find_event_time(table, known=0.05)
 
 
-def find_routes(
+def find_join_paths(
     tables: Sequence[Table],
     main: str,
     links: Links,
     ids: Collection[ColumnName],
     kept_columns: Collection[ColumnName] = (),
-) -> Routes:
+) -> JoinPaths:
     """Finds the best join path from ``main`` to every other table."""
-    routes = Routes({table.name: table for table in tables}, set(ids), kept=kept_columns)
+    routes = JoinPaths({table.name: table for table in tables}, set(ids), kept=kept_columns)
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     predecessors = routes.previous = _find_predecessors(routes.tables, main, links)
     joins = {
@@ -126,7 +132,7 @@ def find_routes(
         for name, predecessor in predecessors.items()
     }
     for name, predecessor in predecessors.items():
-        for left, right in links.named_between(predecessor, name):
+        for left, right in links.explicit_pairs_between(predecessor, name):
             if not any((left, right) in join.pairs for join in joins[name]):
                 joins[name].append(_build_join(predecessor, name, (left, right), links))
         routes.followed += [
@@ -143,14 +149,14 @@ def find_routes(
     routes.unfollowed = unfollowed_links(
         routes.tables, links, routes.followed, lambda link: _is_redundant(routes, link, links)
     )
-    _merge_all(routes, main, links, lookup_tables)
+    _merge_linked_tables(routes, main, links, lookup_tables)
     for name in indirect_tables:
         if name not in routes.merged and name not in routes.unused:
             _inherit_keys(routes, name, predecessors[name], joins[name])
     return routes
 
 
-def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
+def _is_redundant(routes: JoinPaths, link: Link, links: Links) -> bool:
     name, column = link.source
     if name not in routes.previous:
         return False
@@ -158,7 +164,9 @@ def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
     return is_redundant_key(routes.tables[name], column, predecessor, routes.steps[name][0], links)
 
 
-def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
+def _merge_linked_tables(
+    routes: JoinPaths, main: str, links: Links, lookups: Collection[str]
+) -> None:
     """Merges linked tables, farthest first, so columns propagate toward the main table."""
     started_tables: set[str] = set()
     merged_tables: set[str] = set()
@@ -170,7 +178,7 @@ def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]
         for child in reversed(routes.previous):
             if routes.previous[child] == name and (child in lookups or name in lookups):
                 merge_into(child)
-                _merge(routes, child, name, routes.steps[child], is_lookup=child in lookups)
+                _merge_table(routes, child, name, routes.steps[child], is_lookup=child in lookups)
         for link in [link for link in routes.unfollowed if link.source[0] == name]:
             if _can_follow(routes, link, main, links):
                 merge_into(link.target[0])
@@ -182,26 +190,28 @@ def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]
         merge_into(name)
 
 
-def _link_join(link: Link, links: Links) -> Join:
+def _build_link_join(link: Link, links: Links) -> JoinKeys:
     return _build_join(link.source[0], link.target[0], (link.source[1], link.target[1]), links)
 
 
-def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
+def _can_follow(routes: JoinPaths, link: Link, main: str, links: Links) -> bool:
     """Checks whether a link leads to a lookup table that cannot leak labels from ``main``."""
     name, other = link.source[0], link.target[0]
-    keys = [column for table, column in links.same_keys(link.target) if table == main]
+    keys = [column for table, column in links.equivalent_keys(link.target) if table == main]
     return (
         other != main
         and not any(is_unique(routes.tables[main], [key]) for key in keys)
         and all(routes.tables[table_name].is_complete for table_name in link.tables)
-        and _is_lookup(routes, name, other, _link_join(link, links))
+        and _is_lookup(routes, name, other, _build_link_join(link, links))
     )
 
 
-def _follow_link(routes: Routes, link: Link, links: Links) -> None:
-    (destination, column), name, join = link.source, link.target[0], _link_join(link, links)
+def _follow_link(routes: JoinPaths, link: Link, links: Links) -> None:
+    (destination, column), name, join = link.source, link.target[0], _build_link_join(link, links)
     routes.unfollowed.remove(link)
-    if _add_columns(routes, name, destination, join, subject(column) or name, is_lookup=True):
+    if _add_columns(
+        routes, name, destination, join, strip_key_marker(column) or name, is_lookup=True
+    ):
         routes.further.append((destination, name, join))
         routes.followed += [((destination, left), (name, right)) for left, right in join.pairs]
 
@@ -221,7 +231,7 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
         pairs = links.between(name, other)
         is_lookup = is_unique(tables[other], [right for _, right in pairs])
         is_parent = is_unique(tables[name], [left for left, _ in pairs])
-        is_inferred = not links.named_between(name, other)
+        is_inferred = not links.explicit_pairs_between(name, other)
         return 1, is_inferred, not (is_lookup or is_parent), depths[name], not is_lookup
 
     while steps := [
@@ -235,7 +245,7 @@ def _find_predecessors(tables: Mapping[str, Table], main: str, links: Links) -> 
     return predecessors
 
 
-def _candidate_joins(table: Table, other: Table, links: Links) -> list[Join]:
+def _candidate_joins(table: Table, other: Table, links: Links) -> list[JoinKeys]:
     """Returns the candidate joins between two tables, on single or composite keys."""
     pairs = links.between(table.name, other.name)
     single_key_joins = [_build_join(table.name, other.name, pair, links) for pair in pairs]
@@ -247,7 +257,7 @@ def _candidate_joins(table: Table, other: Table, links: Links) -> list[Join]:
     ] or single_key_joins
     if unique_joins := [join for join in single_key_joins if is_unique(other, join.other_columns)]:
         # Earlier rows of the same customer still are a history, even if each is about one order.
-        is_event = time_of_events(other) and is_unique(table, unique_joins[0].columns)
+        is_event = linked_event_time(other) and is_unique(table, unique_joins[0].columns)
         return single_key_joins if is_event else unique_joins
     left, right = (tuple(names) for names in zip(*pairs, strict=True))
     if len(pairs) > 1 and len(set(left)) == len(set(right)) == len(pairs):
@@ -255,47 +265,47 @@ def _candidate_joins(table: Table, other: Table, links: Links) -> list[Join]:
             count_groups(key_codes(other, join.other_columns)) for join in single_key_joins
         )
         group_count = count_groups(key_codes(other, right))
-        has_match = matching_rows(columns_of(table, left), columns_of(other, right)) >= 0
+        has_match = matching_rows(select_columns(table, left), select_columns(other, right)) >= 0
         if group_count > max_group_count and has_match.mean() > _MIN_MATCH_RATE:
-            is_timed = time_of_events(other) and not is_unique(other, right)
+            is_timed = linked_event_time(other) and not is_unique(other, right)
             # A version holds for its whole key, whereas events also count for each part of it.
             has_events = is_timed and not find_validity(other, right)
-            return [Join(left, right), *(single_key_joins if has_events else [])]
+            return [JoinKeys(left, right), *(single_key_joins if has_events else [])]
     row_id_joins = [join for join in single_key_joins if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
-    return row_id_joins if row_id_joins and not time_of_events(other) else single_key_joins
+    return row_id_joins if row_id_joins and not linked_event_time(other) else single_key_joins
 
 
-def _build_join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
+def _build_join(table: str, other: str, pair: tuple[str, str], links: Links) -> JoinKeys:
     """Builds the join for a link, including the tenant column if there is one."""
-    left, right = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
-    return Join(left, right) if len(left) == len(right) else Join(left[-1:], right[-1:])
+    left, right = links.full_key(table, pair[0]), links.full_key(other, pair[1])
+    return JoinKeys(left, right) if len(left) == len(right) else JoinKeys(left[-1:], right[-1:])
 
 
-def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
+def _is_lookup(routes: JoinPaths, name: str, other: str, join: JoinKeys) -> bool:
     """Checks whether a join is a to-one lookup of attributes rather than of a later event."""
-    time = time_of_events(routes.tables[other])
+    time = linked_event_time(routes.tables[other])
     is_event = (
         bool(time) and not is_update_time(time) and is_unique(routes.tables[name], join.columns)
     )
     return is_unique(routes.tables[other], join.other_columns) and not is_event
 
 
-def _merge(
-    routes: Routes, name: str, destination: str, joins: Sequence[Join], *, is_lookup: bool
+def _merge_table(
+    routes: JoinPaths, name: str, destination: str, joins: Sequence[JoinKeys], *, is_lookup: bool
 ) -> None:
     """Merges a table's columns or their aggregates into the table ``destination``."""
     other = routes.tables[name]
     if not (other.is_complete and routes.tables[destination].is_complete):
-        routes.unused[name] = TOO_LARGE
+        routes.unused[name] = TOO_LARGE_REASON
         return
-    if not is_lookup and time_of_events(other):
+    if not is_lookup and linked_event_time(other):
         routes.unused[name] = _many_to_many_reason(name, destination)
         return
     for join in joins:
         if is_lookup and not is_unique(other, join.other_columns):
             continue
-        prefix = name if len(joins) == 1 else subject(join.columns[-1]) or name
+        prefix = name if len(joins) == 1 else strip_key_marker(join.columns[-1]) or name
         if _add_columns(routes, name, destination, join, prefix, is_lookup=is_lookup):
             routes.merged[name] = destination
     if name not in routes.merged:
@@ -305,13 +315,13 @@ def _merge(
 
 
 def _add_columns(
-    routes: Routes, name: str, destination: str, join: Join, prefix: str, *, is_lookup: bool
+    routes: JoinPaths, name: str, destination: str, join: JoinKeys, prefix: str, *, is_lookup: bool
 ) -> bool:
     """Joins a table's columns onto ``destination``. Returns True if any were added."""
     source = other = routes.tables[name]
     names = routes.values(name)
     if not is_lookup:
-        source = summary(other, join.other_columns, names)
+        source = aggregate_by_key(other, join.other_columns, names)
         names = [each for each in source.columns if each not in join.other_columns]
     new_columns: dict[str, str] = {}
     for old_name in names:
@@ -331,7 +341,7 @@ def _add_columns(
     return bool(new_columns)
 
 
-def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
+def _inherit_keys(routes: JoinPaths, name: str, parent: str, joins: Sequence[JoinKeys]) -> None:
     """Copies the parent's keys into a table, and its event time if the table has none."""
     parent_table, table = routes.tables[parent], routes.tables[name]
     joins = [join for join in joins if is_unique(parent_table, join.columns)]
@@ -344,14 +354,18 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
         ) or _many_to_many_reason(name, parent)
         return
     if not (parent_table.is_complete and table.is_complete):
-        routes.unused[name] = TOO_LARGE
+        routes.unused[name] = TOO_LARGE_REASON
         return
     for join in joins:
-        parent_join = Join(join.other_columns, join.columns)
-        prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
+        parent_join = JoinKeys(join.other_columns, join.columns)
+        prefix = parent if len(joins) == 1 else strip_key_marker(join.other_columns[-1]) or parent
         inherited_columns = [key for route in routes.joins[parent] for key in route.other_columns]
         is_history = not all(is_unique(parent_table, r.other_columns) for r in routes.joins[parent])
-        if is_history and not time_of_events(table) and (time := time_of_events(parent_table)):
+        if (
+            is_history
+            and not linked_event_time(table)
+            and (time := linked_event_time(parent_table))
+        ):
             inherited_columns.append(time)
         new_names = _inherited_names(inherited_columns, prefix, table)
         table = with_lookups(
@@ -362,7 +376,7 @@ def _inherit_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join])
             f"includes {', '.join(new_names.values())} from {parent}"
         )
         routes.joins.setdefault(name, []).extend(
-            Join(route.columns, tuple(new_names[key] for key in route.other_columns))
+            JoinKeys(route.columns, tuple(new_names[key] for key in route.other_columns))
             for route in routes.joins[parent]
         )
     routes.tables[name] = table
@@ -372,13 +386,13 @@ def _inherited_names(names: Sequence[str], prefix: str, table: Table) -> Mapping
     """Maps parent column names to unused names in ``table``."""
     new_names: dict[str, str] = {}
     for name in dict.fromkeys(names):
-        is_unambiguous = name not in table.columns and subject(name)
+        is_unambiguous = name not in table.columns and strip_key_marker(name)
         new_name = name if is_unambiguous else f"{prefix}_{name}"
         new_names[name] = unused_name(new_name, {*table.columns, *new_names.values()})
     return new_names
 
 
-def _duplicate_key_reason(table: Table, join: Join) -> str:
+def _duplicate_key_reason(table: Table, join: JoinKeys) -> str:
     """Returns the reason to skip a lookup table with a few duplicate keys, or ""."""
     duplicate_count = table.rows - count_groups(key_codes(table, join.other_columns))
     if not 0 < duplicate_count <= table.rows / 10:

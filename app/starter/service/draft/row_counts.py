@@ -7,14 +7,14 @@ from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.key_names import is_own_key, subject
+from tondo.app.starter.service.draft.key_names import is_primary_key_name, strip_key_marker
 from tondo.app.starter.service.draft.links import Links
 from tondo.app.starter.service.draft.measures import matching_rows
 from tondo.app.starter.service.draft.outcomes import Outcome
-from tondo.app.starter.service.draft.periods import find_periods, labeled_times
-from tondo.app.starter.service.draft.preparing import columns_of
-from tondo.app.starter.service.draft.routes import Routes
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.periods import find_split_boundaries, labeled_times
+from tondo.app.starter.service.draft.preparing import select_columns
+from tondo.app.starter.service.draft.routes import JoinPaths
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
 
 def incomplete_row_notes(table: Table, required_names: Sequence[str], effect: str) -> Iterator[str]:
@@ -29,23 +29,26 @@ def incomplete_row_notes(table: Table, required_names: Sequence[str], effect: st
         yield f"{effect}, out of {table.rows:,} rows in {table.name}: {', '.join(counts)}."
 
 
-def gap_note(time_column: Column, outcome: Outcome, gap: int) -> str:
+def gap_note(time_column: DraftColumn, outcome: Outcome, gap: int) -> str:
     """Returns a note on how many labeled rows fall in the gaps of a time-based split."""
-    periods, times = find_periods(time_column, outcome, gap), labeled_times(time_column, outcome)
+    periods, times = (
+        find_split_boundaries(time_column, outcome, gap),
+        labeled_times(time_column, outcome),
+    )
     starts = np.array([periods.validate, periods.test])
     count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
     return f"Excluded from training: {count:,} rows in the gaps between splits (GAP in model.py)."
 
 
 def join_notes(
-    tables: Sequence[Table], routes: Routes, links: Links, unused_tables: Collection[str]
+    tables: Sequence[Table], routes: JoinPaths, links: Links, unused_tables: Collection[str]
 ) -> Iterator[str]:
     """Describes each join in use, including its number of unmatched rows."""
     tables_by_name = {table.name: table for table in tables}
     for predecessor, name, join in routes.joins_in_use(unused_tables):
         left_table, right_table = tables_by_name[predecessor], tables_by_name[name]
-        left_keys = columns_of(left_table, [column for column, _ in join.pairs])
-        right_keys = columns_of(right_table, [column for _, column in join.pairs])
+        left_keys = select_columns(left_table, [column for column, _ in join.pairs])
+        right_keys = select_columns(right_table, [column for _, column in join.pairs])
         unmatched_counts = [
             f"{count:,} of {table.rows:,} rows of {table.name}"
             for table, left, right in (
@@ -58,12 +61,14 @@ def join_notes(
         note += (
             f", with no match for {' and '.join(unmatched_counts)}." if unmatched_counts else "."
         )
-        if not set(join.pairs) & set(links.named_between(left_table.name, name)):
+        if not set(join.pairs) & set(links.explicit_pairs_between(left_table.name, name)):
             if _is_named_after_prefix(left_keys[-1].name, name, right_keys[-1].name):
                 note += f" Check: the ids in {name} may be unrelated and only match by chance."
             # Unlinking the column that others refer to would remove their links as well.
             is_lookup = all(column.is_unique for column in right_keys)
-            is_lookup = is_lookup and not _is_shared(left_table.name, left_keys[-1].name, routes)
+            is_lookup = is_lookup and not _has_multiple_links(
+                left_table.name, left_keys[-1].name, routes
+            )
             table, columns = (left_table, left_keys) if is_lookup else (right_table, right_keys)
             options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
             note += f" If that is wrong, add --link {' --link '.join(options)}."
@@ -79,9 +84,9 @@ def join_notes(
 
 def _is_named_after_prefix(column: str, table: str, key: str) -> bool:
     """Checks for a prefix-only name match, such as product_id to product_categories.id."""
-    is_prefix = table.startswith(f"{subject(column)}_")
-    return is_prefix and not subject(key) and not is_own_key(column, table)
+    is_prefix = table.startswith(f"{strip_key_marker(column)}_")
+    return is_prefix and not strip_key_marker(key) and not is_primary_key_name(column, table)
 
 
-def _is_shared(table: str, column: str, routes: Routes) -> bool:
+def _has_multiple_links(table: str, column: str, routes: JoinPaths) -> bool:
     return len({target for source, target in routes.followed if source == (table, column)}) > 1

@@ -4,33 +4,39 @@ from __future__ import annotations
 
 import pyarrow as pa
 
-from tondo.app.starter.service.draft.event_times import event_time, is_update_time
+from tondo.app.starter.service.draft.event_times import find_event_time, is_update_time
 from tondo.app.starter.service.draft.ids import as_key
-from tondo.app.starter.service.draft.key_names import is_own_key, is_row_number_name, may_be_id_name
+from tondo.app.starter.service.draft.key_names import (
+    is_primary_key_name,
+    is_row_number_name,
+    may_be_id_name,
+)
 from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
 
 
-def row_key(table: Table) -> tuple[list[str], int]:
+def infer_row_key(table: Table) -> tuple[list[str], int]:
     """Returns the key columns and the duplicate count, which is 0 if the key is unique."""
     columns = {name: as_key(each) for name, each in table.columns.items() if "<" not in each.dtype}
     id_columns = [
-        name for name, column in columns.items() if column.is_key and may_be_id_name(name)
+        name for name, column in columns.items() if column.has_key_type and may_be_id_name(name)
     ]
     # Copies may differ in their row number and in the time of their export.
     counter_columns = [
         name
         for name, column in columns.items()
-        if is_row_number_name(name) and column.is_unique and not is_own_key(name, table.name)
+        if is_row_number_name(name)
+        and column.is_unique
+        and not is_primary_key_name(name, table.name)
     ]
     id_columns = [name for name in id_columns if name not in counter_columns]
-    time = event_time(table)
+    time = find_event_time(table)
     time_columns = [name for name in columns if name == time or is_calendar_part(name)]
     string_columns = [name for name, column in columns.items() if column.dtype == "str"]
     stable_columns = [
         n for n in columns if n not in counter_columns and (n == time or not is_update_time(n))
     ]
-    primary_keys = [[name] for name in id_columns if is_own_key(name, table.name)]
+    primary_keys = [[name] for name in id_columns if is_primary_key_name(name, table.name)]
     rows = pa.table({name: table.columns[name].values for name in columns})
     for candidate in (
         *primary_keys,

@@ -6,22 +6,28 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.measures import Ints, is_number, key_codes, numbers, take
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    is_numeric,
+    key_codes,
+    take_rows,
+    to_floats,
+)
 from tondo.app.starter.service.draft.screening import Screening
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 from tondo.training.package.arrays import Floats
 
-_EARLIEST_ROWS, _SAMPLE_SIZE, _MIN_CHANGES = 200_000, 3_000, 30
+_MAX_SCAN_ROWS, _SAMPLE_SIZE, _MIN_CHANGES = 200_000, 3_000, 30
 _MAX_KEYS, _MAX_CLASSES = 8, 3
-_LENGTHS = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE_SIZE)
-_WINDOWS = (HOUR, *(days * DAY for days in (1, 3, 7, 14, 28, 30, 60, 90, 180, 365)))
-_DECAYS = (0.3, 0.5, 0.7, 0.8, 0.9, 0.95)
+_ROW_WINDOW_SIZES = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE_SIZE)
+_TIME_WINDOWS = (HOUR, *(days * DAY for days in (1, 3, 7, 14, 28, 30, 60, 90, 180, 365)))
+_DECAY_FACTORS = (0.3, 0.5, 0.7, 0.8, 0.9, 0.95)
 _EXCLUDE_THRESHOLD, _WARN_THRESHOLD = 0.01, 0.25
 """The unexplained variance below which a column is left out, or gets a warning."""
 
 
-def without_running_outcomes(
+def drop_running_label_aggregates(
     table: Table,
     names: Sequence[str],
     time: str,
@@ -29,11 +35,11 @@ def without_running_outcomes(
     screening: Screening,
 ) -> list[str]:
     """Drops columns that are running label aggregates. Near matches only get a warning."""
-    candidates = [n for n in names if n not in ids and not screening.keeps(table.name, n)]
+    candidates = [n for n in names if n not in ids and not screening.is_kept(table.name, n)]
     label, leaks = screening.evidence.outcome.column.name, set()
-    group_columns = [n for n in names if table.columns[n].is_key]
-    group_columns = [n for n in group_columns if table.columns[n].distinct <= table.rows / 2]
-    group_columns.sort(key=lambda name: (name not in ids, is_number(table.columns[name])))
+    group_columns = [n for n in names if table.columns[n].has_key_type]
+    group_columns = [n for n in group_columns if table.columns[n].distinct_count <= table.rows / 2]
+    group_columns.sort(key=lambda name: (name not in ids, is_numeric(table.columns[name])))
     keys = [ids.get(name, (name,)) for name in group_columns[:_MAX_KEYS]]
     keys += [tuple(group_columns[:2]), ()]
     outcomes = screening.evidence.outcome.numbers()
@@ -46,7 +52,7 @@ def without_running_outcomes(
         if fit_error > _EXCLUDE_THRESHOLD:
             fix = "If so, the score is too high: compute it from earlier rows only."
             screening.warn(table.name, name, f"Check: {name} may be {description}. {fix}")
-        elif screening.suspect(table.name, name, f"it seems to be {description}"):
+        elif screening.exclude_unless_kept(table.name, name, f"it seems to be {description}"):
             leaks.add(name)
     return [name for name in names if name not in leaks]
 
@@ -55,34 +61,37 @@ def _find_matches(
     table: Table, names: Sequence[str], time: str, keys: Sequence[tuple[str, ...]], outcomes: Floats
 ) -> Iterator[tuple[float, str, tuple[str, ...]]]:
     """Yields (fit error, column, key) for each column that resembles a running aggregate."""
-    columns = [c for c in (table.columns[n] for n in names) if is_number(c) and c.distinct > 2]
-    times = numbers(table.columns[time]) if time else np.zeros(table.rows)
+    columns = [
+        c for c in (table.columns[n] for n in names) if is_numeric(c) and c.distinct_count > 2
+    ]
+    times = to_floats(table.columns[time]) if time else np.zeros(table.rows)
     labeled_rows = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
-    labeled_rows = labeled_rows[np.argsort(times[labeled_rows], kind="stable")][:_EARLIEST_ROWS]
+    labeled_rows = labeled_rows[np.argsort(times[labeled_rows], kind="stable")][:_MAX_SCAN_ROWS]
     for key in dict.fromkeys(keys) if columns else ():
         codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
         rows = labeled_rows[codes[labeled_rows] >= 0]
         rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE_SIZE]
         repeat_rows = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
         for labels in outcomes[rows].T[:_MAX_CLASSES] if len(repeat_rows) else ():
-            aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
+            aggregates = np.column_stack([*_running_aggregates(labels, codes[rows], times[rows])])
             for column in columns:
                 fit_error = _best_fit_error(
-                    numbers(take(column, rows)), aggregates, labels, repeat_rows
+                    to_floats(take_rows(column, rows)), aggregates, labels, repeat_rows
                 )
                 if fit_error < _WARN_THRESHOLD:
                     yield fit_error, column.name, key
 
 
-def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
+def _running_aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
     """Yields rolling and cumulative label aggregates. Rows must be sorted by key, then time."""
     ends = np.arange(len(labels)) + 1
     group_starts, group_ends = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
-    spans = [(ends - length, ends) for length in _LENGTHS]
+    spans = [(ends - length, ends) for length in _ROW_WINDOW_SIZES]
     spans += [(ends - 1 - radius, np.minimum(ends + radius, group_ends)) for radius in (1, 2, 3)]
     sort_keys = codes + 1j * times  # complex numbers sort like pairs
     spans += [
-        (np.searchsorted(sort_keys, sort_keys - 1j * window, "right"), ends) for window in _WINDOWS
+        (np.searchsorted(sort_keys, sort_keys - 1j * window, "right"), ends)
+        for window in _TIME_WINDOWS
     ]
     cumulative_sums = np.concatenate([[0], np.cumsum(labels)])
     for start, end in spans:
@@ -93,7 +102,7 @@ def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
     yield (cumulative_sums[ends] - cumulative_sums[group_starts] + 5 * labels.mean()) / (
         counts + 5
     )  # with a prior
-    for decay in _DECAYS:
+    for decay in _DECAY_FACTORS:
         moving_average = np.convolve(labels, (1 - decay) * decay ** np.arange(200))[: len(labels)]
         residual_weight = decay**counts
         moving_average = (

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Mapping, Sequence
 
-from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.leaks import Evidence
+from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
+from tondo.app.starter.service.draft.leaks import LeakageSample
 
 
 class Screening:
@@ -19,8 +19,8 @@ class Screening:
     def __init__(
         self,
         main: str,
-        evidence: Evidence,
-        guidance: Guidance,
+        evidence: LeakageSample,
+        guidance: InitOptions,
         origins: Mapping[ColumnName, ColumnName],
     ) -> None:
         self.evidence = evidence
@@ -29,7 +29,7 @@ class Screening:
         self.suspects: list[str] = []
         self._main, self._guidance, self._origins = main, guidance, origins
         self._warnings: dict[str, str] = {}
-        self._kept = set(guidance.keep)
+        self._kept_columns = set(guidance.keep)
 
     def origin(self, table: str, name: str) -> ColumnName:
         """Returns the original (table, column) that a column was derived from."""
@@ -40,17 +40,17 @@ class Screening:
         table, name = self.origin(table, name)
         return name if table == self._main else f"{table}.{name}".removesuffix(".")
 
-    def keeps(self, table: str, name: str) -> bool:
+    def is_kept(self, table: str, name: str) -> bool:
         """Checks whether the user explicitly kept a column as a feature."""
-        return self.origin(table, name) in self._kept
+        return self.origin(table, name) in self._kept_columns
 
-    def keeps_table(self, table: str, reason: str) -> bool:
+    def should_keep_table(self, table: str, reason: str) -> bool:
         """Checks whether the user chose to keep a possibly leaky table, prompting if needed."""
-        if (table, "") not in self._kept and self._confirms(table, reason):
-            self._kept.add((table, ""))
-        return (table, "") in self._kept
+        if (table, "") not in self._kept_columns and self._confirm_keep(table, reason):
+            self._kept_columns.add((table, ""))
+        return (table, "") in self._kept_columns
 
-    def leave_out(self, table: str, name: str, reason: str) -> None:
+    def exclude(self, table: str, name: str, reason: str) -> None:
         """Records a column's exclusion reason and removes any warnings about the column."""
         label = self.label(table, name)
         self.left_out.setdefault(label, reason)
@@ -61,17 +61,17 @@ class Screening:
         self._warnings[text] = self.label(table, name)
         self.note(text)
 
-    def suspect(self, table: str, name: str, reason: str) -> bool:
+    def exclude_unless_kept(self, table: str, name: str, reason: str) -> bool:
         """Excludes a possible leak unless the user keeps it. Returns True if it is excluded."""
         label = self.label(table, name)
         if label in self.suspects:
             return True
         origin = self.origin(table, name)
-        if self._kept & {origin, (origin[0], "")} or self._confirms(label, reason):
-            self._kept.add(origin)
+        if self._kept_columns & {origin, (origin[0], "")} or self._confirm_keep(label, reason):
+            self._kept_columns.add(origin)
             return False
         self.suspects.append(label)
-        self.leave_out(
+        self.exclude(
             table, name, f"{reason}. If it is known in advance, add --keep {shlex.quote(label)}"
         )
         return True
@@ -86,5 +86,5 @@ class Screening:
         if text and text not in self.notes:
             self.notes.append(text)
 
-    def _confirms(self, label: str, reason: str) -> bool:
-        return self._guidance.confirms(f"{label} may be a leak: {reason}. Is it known in advance?")
+    def _confirm_keep(self, label: str, reason: str) -> bool:
+        return self._guidance.confirm(f"{label} may be a leak: {reason}. Is it known in advance?")

@@ -6,22 +6,24 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from tondo.app.starter.service.draft.future_times import is_plausible
-from tondo.app.starter.service.draft.ids import is_named_id
-from tondo.app.starter.service.draft.measures import Ints, is_number, numbers
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
+from tondo.app.starter.service.draft.ids import looks_like_id
+from tondo.app.starter.service.draft.measures import Ints, is_numeric, to_floats
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY
 
-_NINES = [10**digits - 1 + end for digits in range(2, 11) for end in (0, 0.9, 0.99, -1, -2)]
-_SENTINELS = np.array([*_NINES, 888, 8888, 2**15 - 1, 2**15, 2**16 - 1, 2**31 - 1, 2**31])
+_REPEATED_NINES = [
+    10**digits - 1 + end for digits in range(2, 11) for end in (0, 0.9, 0.99, -1, -2)
+]
+_SENTINELS = np.array([*_REPEATED_NINES, 888, 8888, 2**15 - 1, 2**15, 2**16 - 1, 2**31 - 1, 2**31])
 
 
 def sentinel_notes(table: Table) -> Iterator[str]:
     """Warns about columns that repeat a sentinel such as -9999 far outside their usual range."""
     for column in table.columns.values():
-        if not is_number(column) or is_named_id(column):
+        if not is_numeric(column) or looks_like_id(column):
             continue
-        values = numbers(column)
+        values = to_floats(column)
         unique_values, counts = np.unique(values[~np.isnan(values)], return_counts=True)
         is_candidate = np.isin(np.abs(unique_values).round(2), _SENTINELS.round(2))
         regular_values = unique_values[~is_candidate]
@@ -45,7 +47,7 @@ def sentinel_notes(table: Table) -> Iterator[str]:
 
 def drop_placeholder_times(times: Ints) -> Ints:
     """Filters out placeholder timestamps such as 1900-01-01 and 9999-12-31."""
-    times = times[is_plausible(times)]
+    times = times[plausible_time_mask(times)]
     unique_times = np.unique(times)
     if len(unique_times) < 20 or unique_times[1] - unique_times[0] < max(
         3650 * DAY, 2 * np.ptp(unique_times[1:])
@@ -59,7 +61,7 @@ def early_time_notes(table: Table, time: str) -> Iterator[str]:
     if time not in table.columns:
         return
     times = table.columns[time].times
-    unique_times, counts = np.unique(times[is_plausible(times)], return_counts=True)
+    unique_times, counts = np.unique(times[plausible_time_mask(times)], return_counts=True)
     if len(drop_placeholder_times(unique_times)) == len(unique_times):
         return
     yield (

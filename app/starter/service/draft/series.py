@@ -8,20 +8,20 @@ from collections.abc import Collection, Sequence
 import numpy as np
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.guidance import Guidance
+from tondo.app.starter.service.draft.guidance import InitOptions
 from tondo.app.starter.service.draft.key_names import is_entity_name
-from tondo.app.starter.service.draft.measures import count_groups, group_codes, key_codes, take
+from tondo.app.starter.service.draft.measures import count_groups, group_codes, key_codes, take_rows
 from tondo.app.starter.service.draft.tables import Table
 
-_MIN_UNIQUE = 0.95
+_MIN_UNIQUE_FRACTION = 0.95
 """The fraction of rows that must have a unique combination of series and time."""
 _SAMPLE_SIZE, _MAX_CANDIDATES, _MAX_KEYS = 30_000, 10, 4
 _MAX_TURNOVER = 3
 """The maximum ratio of all series to the series that are active at one time."""
 
 
-def series_key(
-    table: Table, columns: Sequence[str], time: str, ids: Collection[str], guidance: Guidance
+def infer_series_key(
+    table: Table, columns: Sequence[str], time: str, ids: Collection[str], guidance: InitOptions
 ) -> tuple[str, ...]:
     """Returns the columns that identify a series, or () if the table is a single series.
 
@@ -32,21 +32,27 @@ def series_key(
     if guidance.key:
         return guidance.key
     time_codes = key_codes(table, [time])
-    if count_groups(time_codes) > _MIN_UNIQUE * table.rows:  # unique times say nothing about keys
+    if (
+        count_groups(time_codes) > _MIN_UNIQUE_FRACTION * table.rows
+    ):  # unique times say nothing about keys
         return _key_from_ids(table, [name for name in columns if name in ids])
     fraction = _SAMPLE_SIZE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(time_codes)) < max(
         fraction, 20 / time_codes.max(initial=1)
     )
     rows = np.flatnonzero((time_codes >= 0) & is_sampled[time_codes])
-    timestamps = take(table.columns[time], rows).values
+    timestamps = take_rows(table.columns[time], rows).values
     max_active_series = int(np.bincount(time_codes[rows]).max())
-    names = [n for n in columns if table.columns[n].is_key and not table.columns[n].is_unique]
+    names = [n for n in columns if table.columns[n].has_key_type and not table.columns[n].is_unique]
     names.sort(
-        key=lambda n: (n not in ids, table.columns[n].dtype != "str", table.columns[n].distinct)
+        key=lambda n: (
+            n not in ids,
+            table.columns[n].dtype != "str",
+            table.columns[n].distinct_count,
+        )
     )
     names = names[:_MAX_CANDIDATES]
-    values = {name: take(table.columns[name], rows).values for name in names}
+    values = {name: take_rows(table.columns[name], rows).values for name in names}
     stable_keys: dict[tuple[str, ...], tuple[float, int]] = {}
     uncertain_keys: dict[tuple[str, ...], int] = {}
     for size in range(1, _MAX_KEYS + 1):
@@ -58,7 +64,7 @@ def series_key(
             uniqueness = count_groups(group_codes([timestamps, *(values[n] for n in key)])) / len(
                 rows
             )
-            if uniqueness > _MIN_UNIQUE:
+            if uniqueness > _MIN_UNIQUE_FRACTION:
                 count = count_groups(group_codes([values[name] for name in key]))
                 is_id_like = all(name in ids or table.columns[name].dtype == "str" for name in key)
                 if is_id_like or count <= min(_MAX_TURNOVER * max_active_series, len(rows) / 2):
@@ -100,8 +106,12 @@ def series_key(
 def _key_from_ids(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
     """Builds a series key from id columns, keeping an average of 10 or more rows per series."""
     key: list[str] = []
-    for name in sorted(ids, key=lambda name: table.columns[name].distinct):
+    for name in sorted(ids, key=lambda name: table.columns[name].distinct_count):
         if is_entity_name(name) or name.endswith("id"):
             count = count_groups(key_codes(table, [*key, name]))
-            key += [name] if table.columns[name].distinct > 1 and count <= table.rows / 10 else []
+            key += (
+                [name]
+                if table.columns[name].distinct_count > 1 and count <= table.rows / 10
+                else []
+            )
     return tuple(key)

@@ -8,19 +8,19 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.future_times import is_plausible
-from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
+from tondo.app.starter.service.draft.future_times import plausible_time_mask
+from tondo.app.starter.service.draft.measures import Ints, key_codes, to_floats
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MINUTE
 
-_OVERALL_GAP_RATE, _SERIES_GAP_RATE, _MIN_ABSENT = 0.02, 0.2, 5
-_PERIODS = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks"}
+_OVERALL_GAP_RATE, _SERIES_GAP_RATE, _MIN_MISSING_PERIODS = 0.02, 0.2, 5
+_PERIOD_NAMES = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks"}
 
 
-def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str) -> Iterator[str]:
+def missing_period_notes(table: Table, key: Sequence[str], time: str, label: str) -> Iterator[str]:
     """Warns if series have gaps between their first and last rows."""
     codes, column = key_codes(table, key), table.columns[time]
-    is_counted = (codes >= 0) & is_plausible(numbers(column))
+    is_counted = (codes >= 0) & plausible_time_mask(to_floats(column))
     timestamps = column.values.filter(is_counted).cast(
         pa.timestamp("us", table.format.zone or "UTC")
     )
@@ -36,10 +36,14 @@ def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str)
     )
     expected_counts = cells[first_indices + actual_counts - 1] - cells[first_indices] + 1
     gap_counts = expected_counts - actual_counts
-    is_common = gap_counts.sum() >= max(_MIN_ABSENT, _OVERALL_GAP_RATE * expected_counts.sum())
+    is_common = gap_counts.sum() >= max(
+        _MIN_MISSING_PERIODS, _OVERALL_GAP_RATE * expected_counts.sum()
+    )
     if (
         is_common
-        or (gap_counts >= np.maximum(_MIN_ABSENT, _SERIES_GAP_RATE * expected_counts)).any()
+        or (
+            gap_counts >= np.maximum(_MIN_MISSING_PERIODS, _SERIES_GAP_RATE * expected_counts)
+        ).any()
     ):
         yield (
             f"Check: {table.name} has no row for {gap_counts.sum():,} of the "
@@ -66,4 +70,4 @@ def _infer_periods(times: Ints) -> tuple[Ints, str] | None:
     # Times of the week that never have a row, such as Sundays or nights, are not forecast either.
     weeks, slots = np.divmod(elapsed // step, 1 if 7 * DAY % step else 7 * DAY // step)
     used_slots, ranks = np.unique(slots, return_inverse=True)
-    return weeks * len(used_slots) + ranks, _PERIODS.get(step, "periods")
+    return weeks * len(used_slots) + ranks, _PERIOD_NAMES.get(step, "periods")

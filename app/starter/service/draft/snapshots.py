@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.starter.service.draft.leaks import Evidence
-from tondo.app.starter.service.draft.measures import Ints, group_codes, numbers
-from tondo.app.starter.service.draft.tables import Column
+from tondo.app.starter.service.draft.leaks import LeakageSample
+from tondo.app.starter.service.draft.measures import Ints, group_codes, to_floats
+from tondo.app.starter.service.draft.tables import DraftColumn
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
@@ -19,7 +19,7 @@ _NOISE_MARGIN = 40
 """The noise margin for explained variance, before division by the row count."""
 
 
-def stamped_period(times: Column, zone: str) -> str:
+def aligned_period(times: DraftColumn, zone: str) -> str:
     """Returns the longest period (year to day) to which all times are aligned, or ""."""
     timestamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
     local_times = np.asarray(pc.local_timestamp(timestamps))
@@ -33,7 +33,7 @@ def stamped_period(times: Column, zone: str) -> str:
     return "week" if is_weekly else "day"
 
 
-def has_some_dates(times: Column, zone: str) -> bool:
+def has_date_only_rows(times: DraftColumn, zone: str) -> bool:
     """Checks for a spike at midnight, which suggests that some rows have only a date."""
     local_times = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
     times_of_day, counts = np.unique(
@@ -43,14 +43,14 @@ def has_some_dates(times: Column, zone: str) -> bool:
 
 
 def changes_with_outcome(
-    column: Column, entity: Column, times: Floats, rows: Ints, evidence: Evidence
+    column: DraftColumn, entity: DraftColumn, times: Floats, rows: Ints, evidence: LeakageSample
 ) -> bool:
     """Checks whether a running total, such as a team's points, includes its row's label.
 
     If so, the preceding change predicts the label much better than the next change or the total
     itself. ``rows`` maps evidence rows to indices in ``column``.
     """
-    codes, values = group_codes([entity.values]), numbers(column)
+    codes, values = group_codes([entity.values]), to_floats(column)
     order = np.lexsort((times, codes))
     is_same_entity = (np.diff(codes[order]) == 0) & (codes[order][1:] >= 0)
     changes = np.where(is_same_entity, np.diff(values[order]), np.nan)
@@ -60,7 +60,7 @@ def changes_with_outcome(
     has_both_neighbors = ~np.isnan(previous_changes + next_changes)
 
     def score(series: Floats) -> float:
-        return evidence.explained(
+        return evidence.variance_explained_by(
             np.where((rows >= 0) & has_both_neighbors[rows], series[rows], np.nan)
         )
 

@@ -6,7 +6,7 @@ import json
 import re
 import unicodedata
 
-WIDTH = 92
+MAX_LINE_WIDTH = 92
 """The length above which a generated line is wrapped."""
 
 
@@ -17,6 +17,6 @@ def to_feature_name(name: str) -> str:
     return text if text[:1].isalpha() else f"x_{text}".rstrip("_")
 
 
-def literal(value: object) -> str:
+def to_literal(value: object) -> str:
     """Formats a string or number as a Python literal."""
     return json.dumps(value, ensure_ascii=False)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from tondo.app.starter.service.draft.ids import has_whole_numbers
 from tondo.app.starter.service.draft.measures import count_groups, key_codes
 from tondo.app.starter.service.draft.memorizing import MemorizedGroups
-from tondo.app.starter.service.draft.source_text import literal
+from tondo.app.starter.service.draft.source_text import to_literal
 from tondo.app.starter.service.draft.tables import Table
 
 
@@ -34,7 +34,7 @@ def group_split_notes(table: Table, key: Sequence[str], reason: str) -> Iterator
     )
 
 
-def memorized_note(table: Table, finding: MemorizedGroups, *, is_held_out: bool) -> str:
+def memorization_note(table: Table, finding: MemorizedGroups, *, is_held_out: bool) -> str:
     """Reports trial scores with and without a group split, and how to enable one if needed."""
     key = finding.key
     group_text = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
@@ -48,9 +48,9 @@ def memorized_note(table: Table, finding: MemorizedGroups, *, is_held_out: bool)
     columns = [table.columns[name] for name in key]
     if not key:
         option = "add a column with their subject or timestamp, and pass it to --key or --time"
-    elif all(column.is_key or has_whole_numbers(column) for column in columns):
+    elif all(column.has_key_type or has_whole_numbers(column) for column in columns):
         option = f"add --key {','.join(key)}"
     else:
-        names = "".join(f"{literal(name)}, " for name in key).rstrip()
+        names = "".join(f"{to_literal(name)}, " for name in key).rstrip()
         option = f"set split=RandomSplit(by=({names})) in model.py"
     return f"Check: a {scores}. The score is too high for unseen groups. To test on them, {option}."

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-Pairs = tuple[tuple[str, str], ...]
+NamePairs = tuple[tuple[str, str], ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Read:
+class ReadFiles:
     """Reads a table's files. This is always the first step.
 
     Rows are deduplicated across files on the ``same`` columns, and the last file wins. Ids in the
@@ -28,7 +28,7 @@ class DropDuplicates:
 
 
 @dataclass(frozen=True, slots=True)
-class Cast:
+class CastKey:
     """Casts a key column to match the type on the other side of a join."""
 
     column: str
@@ -54,7 +54,7 @@ class AddTime:
     """Builds a timestamp column from ``parts``, a sequence of (unit, column) pairs."""
 
     column: str
-    parts: Pairs
+    parts: NamePairs
     zone: str
 
 
@@ -68,14 +68,14 @@ class AddTimeOfDay:
 
 
 @dataclass(frozen=True, slots=True)
-class FillStart:
+class FillStartDates:
     """Fills missing start dates of validity periods with 1900-01-01."""
 
     column: str
 
 
 @dataclass(frozen=True, slots=True)
-class MarkFilled:
+class ConvertToFlag:
     """Converts a column to bool: ``mark`` becomes true and blank becomes false."""
 
     column: str
@@ -93,26 +93,26 @@ class AddPeriodEnd:
 
 
 @dataclass(frozen=True, slots=True)
-class LookUp:
+class JoinColumns:
     """Left-joins columns from another table. ``columns`` lists (new, original) names."""
 
     other: Steps
-    on: Pairs
-    columns: Pairs
+    on: NamePairs
+    columns: NamePairs
 
 
 @dataclass(frozen=True, slots=True)
-class DropLater:
+class DropLaterRows:
     """Drops rows whose ``time`` is after the joined row's ``other_time``."""
 
     other: Steps
-    on: Pairs
+    on: NamePairs
     time: str
     other_time: str
 
 
 @dataclass(frozen=True, slots=True)
-class AddUp:
+class AggregateByKey:
     """Aggregates rows by key. ``totals`` pairs names with a function and its arguments."""
 
     keys: tuple[str, ...]
@@ -120,18 +120,18 @@ class AddUp:
 
 
 Step = (
-    Read
+    ReadFiles
     | DropDuplicates
-    | Cast
+    | CastKey
     | AddConstant
     | AddRowNumber
     | AddTime
     | AddTimeOfDay
-    | FillStart
-    | MarkFilled
+    | FillStartDates
+    | ConvertToFlag
     | AddPeriodEnd
-    | LookUp
-    | DropLater
-    | AddUp
+    | JoinColumns
+    | DropLaterRows
+    | AggregateByKey
 )
 Steps = tuple[Step, ...]

@@ -9,26 +9,26 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.errors import BadInput
-from tondo.features.reading.file_order import file_order
+from tondo.features.reading.file_order import build_file_sort_key
 from tondo.features.reading.files import (
-    COMPRESSED,
-    KINDS,
+    COMPRESSION_BY_SUFFIX,
+    FILE_KIND_BY_SUFFIX,
     DataFile,
     data_file,
-    data_files,
     is_partition,
+    list_data_files,
 )
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import normalize_name
-from tondo.features.reading.spelled_dates import is_month
+from tondo.features.reading.spelled_dates import is_month_name
 from tondo.features.reading.table import open_file
 
-_WORD = re.compile(r"\d+|[^\W\d_]+")
-_PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
+_WORD_PATTERN = re.compile(r"\d+|[^\W\d_]+")
+_PARTITION_WORDS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
 """Words that come before the number of a period or part."""
-_VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
+_VERSION_PATTERN = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
 """Matches names of probable copies, which would duplicate rows if concatenated."""
-_VALUE = re.compile(r"-?\d[-+\d.,:/ TZ]*")
+_DATA_VALUE_PATTERN = re.compile(r"-?\d[-+\d.,:/ TZ]*")
 """Matches a number or timestamp, which is unlikely to be a header."""
 _MIN_COLUMN_OVERLAP = 0.6
 """The fraction of columns that files must share to form one table."""
@@ -43,7 +43,7 @@ class TableFiles:
     files: Sequence[DataFile]
 
 
-def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
+def group_table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     """Groups files into tables.
 
     Files belong to the same table if their names differ only by a date or number and they share
@@ -53,9 +53,9 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     candidates = {entry.resolve(): entry for path in paths for entry in _candidate_paths(path)}
     series: dict[str, list[TableFiles]] = {}
     for entry in candidates.values():
-        files = list(map(data_file, _files_in(entry))) if entry.is_dir() else []
+        files = list(map(data_file, _list_data_files(entry))) if entry.is_dir() else []
         _require_headers(files, format)
-        table = TableFiles(_to_table_name(_stem(entry)), entry, files or data_files([entry]))
+        table = TableFiles(_to_table_name(_stem(entry)), entry, files or list_data_files([entry]))
         series.setdefault(_series_name(entry), []).append(table)
     return [table for name, parts in series.items() for table in _merge_parts(name, parts, format)]
 
@@ -74,14 +74,16 @@ def _has_data(path: Path) -> bool:
         return False
     if path.is_dir():
         return any(map(_has_data, path.iterdir()))
-    suffixes = [suffix.lower() for suffix in path.suffixes if suffix.lower() not in COMPRESSED]
-    return path.is_file() and bool(suffixes) and suffixes[-1] in KINDS
+    suffixes = [
+        suffix.lower() for suffix in path.suffixes if suffix.lower() not in COMPRESSION_BY_SUFFIX
+    ]
+    return path.is_file() and bool(suffixes) and suffixes[-1] in FILE_KIND_BY_SUFFIX
 
 
-def _files_in(folder: Path) -> Iterator[Path]:
+def _list_data_files(folder: Path) -> Iterator[Path]:
     paths = list(filter(_has_data, folder.iterdir()))
-    for path in sorted(paths, key=file_order(paths)):
-        yield from _files_in(path) if path.is_dir() else [path]
+    for path in sorted(paths, key=build_file_sort_key(paths)):
+        yield from _list_data_files(path) if path.is_dir() else [path]
 
 
 def _stem(path: Path) -> str:
@@ -96,13 +98,17 @@ def _to_table_name(text: str) -> str:
 def _series_name(path: Path) -> str:
     """Returns a file's name without dates and numbers, falling back to the folder name."""
     stem = unicodedata.normalize("NFC", _stem(path)).casefold()
-    if _VERSION.search(stem):
+    if _VERSION_PATTERN.search(stem):
         return stem
-    words = [] if re.match(r"part-\d", stem) else _WORD.findall(stem)
+    words = [] if re.match(r"part-\d", stem) else _WORD_PATTERN.findall(stem)
     name_words = [
         word
         for word, next_word in zip(words, [*words[1:], ""], strict=False)
-        if not (word.isdigit() or is_month(word) or (word in _PERIODS and next_word.isdigit()))
+        if not (
+            word.isdigit()
+            or is_month_name(word)
+            or (word in _PARTITION_WORDS and next_word.isdigit())
+        )
     ]
     return _to_table_name("_".join(name_words) or path.absolute().parent.name)
 
@@ -124,7 +130,7 @@ def _merge_parts(name: str, parts: Sequence[TableFiles], format: Format) -> Sequ
         _require_headers([part.files[0] for part in parts], format)
         return parts
     files = [file for part in parts for file in part.files]
-    order = file_order(file.path.absolute() for file in files)
+    order = build_file_sort_key(file.path.absolute() for file in files)
     files.sort(key=lambda file: order(file.path.absolute()))
     return [TableFiles(name, files[0].path, files)]
 
@@ -133,11 +139,13 @@ def _require_headers(files: Sequence[DataFile], format: Format) -> None:
     """Raises BadInput if a file has no header but another file with as many columns does."""
     headers = [(file, open_file(file, format, {}).names) for file in files if file.kind != "json"]
     headers_by_width = {
-        len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))
+        len(row): (file, row)
+        for file, row in headers
+        if not any(map(_DATA_VALUE_PATTERN.fullmatch, row))
     }
     for file, row in headers:
         other_file, names = headers_by_width.get(len(row), (file, row))
-        if any(map(_VALUE.fullmatch, row)) and not any(set(row) & set(names)):
+        if any(map(_DATA_VALUE_PATTERN.fullmatch, row)) and not any(set(row) & set(names)):
             raise BadInput(
                 f"{file.name} seems to have no header: it starts with {', '.join(row[:3])}",
                 f"Add the same header as in {other_file.name}: {', '.join(names)}.",
@@ -145,6 +153,6 @@ def _require_headers(files: Sequence[DataFile], format: Format) -> None:
 
 
 def _strip_extensions(path: Path) -> Path:
-    while path.suffix.lower() in (*KINDS, *COMPRESSED):
+    while path.suffix.lower() in (*FILE_KIND_BY_SUFFIX, *COMPRESSION_BY_SUFFIX):
         path = path.with_suffix("")
     return path

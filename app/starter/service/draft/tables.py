@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.column_names import may_refer_to_column
-from tondo.app.starter.service.draft.column_types import IsNamed, infer_table_types
+from tondo.app.starter.service.draft.column_types import ColumnPredicate, infer_table_types
 from tondo.app.starter.service.draft.damaged_cells import (
     SCIENTIFIC_PATTERN,
     damaged_code_notes,
@@ -24,38 +24,42 @@ from tondo.app.starter.service.draft.damaged_cells import (
     huge_number_notes,
 )
 from tondo.app.starter.service.draft.file_differences import (
-    require_one_encoding,
+    inconsistent_suffix_notes,
     require_same_decimal_separator,
-    spelling_notes,
+    require_same_encoding,
 )
-from tondo.app.starter.service.draft.findings import NO_VALUES, InferredType
+from tondo.app.starter.service.draft.findings import NO_VALUES_REASON, InferredType
 from tondo.app.starter.service.draft.raw_columns import (
     MAX_BYTES,
     MAX_ROWS,
     RawColumn,
-    raw_columns,
+    read_raw_columns,
 )
-from tondo.app.starter.service.draft.steps import AddConstant, Read, Steps
-from tondo.app.starter.service.draft.table_files import TableFiles, table_files
+from tondo.app.starter.service.draft.steps import AddConstant, ReadFiles, Steps
+from tondo.app.starter.service.draft.table_files import TableFiles, group_table_files
 from tondo.app.starter.service.draft.time_columns import are_years
-from tondo.app.starter.service.draft.time_readings import clock_notes, reading_notes, time_samples
+from tondo.app.starter.service.draft.time_readings import (
+    date_parsing_notes,
+    time_format_notes,
+    time_samples,
+)
 from tondo.app.starter.service.draft.unread_input import unread_part_notes
-from tondo.app.starter.service.draft.unread_times import UnreadTime
-from tondo.app.starter.service.draft.utc_columns import other_zone_notes, with_utc_columns
-from tondo.features.reading.column import BadColumn, Remarks, Unclear
-from tondo.features.reading.file_ranges import range_remarks
+from tondo.app.starter.service.draft.unread_times import UnparsedTime
+from tondo.app.starter.service.draft.utc_columns import infer_utc_from_names, other_zone_notes
+from tondo.features.reading.column import AmbiguousValue, BadColumn, ConversionWarnings
+from tondo.features.reading.file_ranges import range_warnings
 from tondo.features.reading.files import DataFile, is_partition
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import header_remarks
+from tondo.features.reading.names import header_warnings
 from tondo.features.reading.table import TypedRows
 from tondo.features.values.dtypes import DType
 
-SERIES = "series"
+SERIES_COLUMN = "series"
 """The key column of a table that has only one series."""
 
 
 @dataclass(frozen=True)
-class Column:
+class DraftColumn:
     """A typed column with a normalized name."""
 
     name: str
@@ -63,24 +67,24 @@ class Column:
     values: pa.Array
 
     @cached_property
-    def distinct(self) -> int:
+    def distinct_count(self) -> int:
         """The number of distinct non-null values."""
         if "<" in self.dtype:  # Arrow cannot compare lists
             return len(set(map(repr, self.values.drop_null().to_pylist())))
         return int(pc.count_distinct(self.values, mode="only_valid").as_py())
 
     @property
-    def known(self) -> int:
+    def non_null_count(self) -> int:
         """The number of values that are not null."""
         return int(len(self.values) - self.values.null_count)
 
     @property
     def is_unique(self) -> bool:
         """Whether all values are distinct and non-null."""
-        return bool(self.distinct == len(self.values) > 0)
+        return bool(self.distinct_count == len(self.values) > 0)
 
     @property
-    def is_key(self) -> bool:
+    def has_key_type(self) -> bool:
         """Whether the column's type is valid for an entity key."""
         return self.dtype in ("str", "int")
 
@@ -114,14 +118,14 @@ class Table:
 
     name: str
     path: Path
-    columns: Mapping[str, Column]
+    columns: Mapping[str, DraftColumn]
     left_out: Mapping[str, str]
     format: Format
     zone: str = ""
     headers: Mapping[str, str] = field(default_factory=dict)
     notes: Sequence[str] = ()
     files: Sequence[Path] = ()
-    unread_times: Sequence[UnreadTime] = ()
+    unread_times: Sequence[UnparsedTime] = ()
     local_zone: str = ""
     steps: Steps = ()
     changes: Sequence[str] = ()
@@ -165,11 +169,11 @@ class Table:
         """Returns a copy of the table with a note appended."""
         return replace(self, notes=[*self.notes, note])
 
-    def as_one_series(self) -> Table:
+    def with_series_key(self) -> Table:
         """Returns the table with a constant key column, since history features need a key."""
-        key_column = Column(SERIES, "str", pa.array([SERIES] * self.rows))
-        steps = (*self.steps, AddConstant(SERIES))
-        return replace(self, columns={SERIES: key_column, **self.columns}, steps=steps)
+        key_column = DraftColumn(SERIES_COLUMN, "str", pa.array([SERIES_COLUMN] * self.rows))
+        steps = (*self.steps, AddConstant(SERIES_COLUMN))
+        return replace(self, columns={SERIES_COLUMN: key_column, **self.columns}, steps=steps)
 
 
 def read_tables(
@@ -179,7 +183,7 @@ def read_tables(
     predict: str = "",
     codes: Sequence[str] = (),
 ) -> list[Table]:
-    """Reads files and folders into typed tables, grouped by ``table_files``.
+    """Reads files and folders into typed tables, grouped by ``group_table_files``.
 
     Raises NotFound for a missing path, and BadInput for unreadable or ambiguous data.
 
@@ -188,7 +192,7 @@ def read_tables(
         predict: The target column, if known.
         codes: Id columns, which are read as strings unless all values are integers.
     """
-    groups = table_files(paths, format)
+    groups = group_table_files(paths, format)
     names = [group.name for group in groups]
     for name in names:
         if names.count(name) > 1:
@@ -199,7 +203,7 @@ def read_tables(
         raise BadInput("no data files found", "Specify the data files with --data.")
     time_columns = [time] if isinstance(time, str) else time
     return [
-        _read(
+        _read_table(
             file_group,
             format,
             _column_matcher(file_group, *time_columns),
@@ -210,42 +214,46 @@ def read_tables(
     ]
 
 
-def _column_matcher(group: TableFiles, *spellings: str) -> IsNamed:
+def _column_matcher(group: TableFiles, *spellings: str) -> ColumnPredicate:
     return lambda raw_column: any(
         may_refer_to_column(spelling, group.name, group.path, raw_column.name, raw_column.header)
         for spelling in spellings
     )
 
 
-def _read(
-    group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed, is_code: IsNamed
+def _read_table(
+    group: TableFiles,
+    format: Format,
+    is_time: ColumnPredicate,
+    is_outcome: ColumnPredicate,
+    is_code: ColumnPredicate,
 ) -> Table:
     files = group.files
     if not any(file.kind == "workbook" for file in files):
         format = replace(format, sheet=None)
-    raw_cols = raw_columns(files, format)
+    raw_cols = read_raw_columns(files, format)
     for raw in raw_cols:
         raw.is_code = is_code(raw)
         require_same_decimal_separator(raw)
-    require_one_encoding(raw_cols, format.encoding)
+    require_same_encoding(raw_cols, format.encoding)
     inference = infer_table_types(raw_cols, format, is_time, is_outcome)
     findings, notes = inference.findings, inference.notes
     time_columns = [name for name, finding in findings.items() if finding.dtype == "time"]
-    read_format, zone_notes = with_utc_columns(group.name, time_columns, inference.format)
+    read_format, zone_notes = infer_utc_from_names(group.name, time_columns, inference.format)
     notes += zone_notes
     stored_zone = _stored_zone(raw_cols)
     samples = {raw.name: time_samples(raw) for raw in raw_cols if raw.name in time_columns}
     optional_columns, scientific_cells = [], {}
     for raw in raw_cols:
-        notes += spelling_notes(raw, findings[raw.name], read_format.zone or "UTC")
-        notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
+        notes += inconsistent_suffix_notes(raw, findings[raw.name], read_format.zone or "UTC")
+        notes += [f"Check: {text}." for text in header_warnings(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
         if findings[raw.name].dtype == "float" and (
             cell := describe_first_match(raw, SCIENTIFIC_PATTERN)
         ):
             scientific_cells[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
-        if findings[raw.name].dtype and (files_without_column := _files_without(raw, files)):
+        if findings[raw.name].dtype and (files_without_column := _files_missing_column(raw, files)):
             if 2 * len(files_without_column) > len(files) and not (is_time(raw) or is_outcome(raw)):
                 reason = f"only {len(raw.files)} of the {len(files)} files have it"
                 findings[raw.name] = InferredType(None, reason)
@@ -261,10 +269,10 @@ def _read(
     rows_by_file, final_format, remarks = _typed(files, findings, read_format, optional_columns)
     rows = pa.concat_tables(rows_by_file.values())
     notes += other_zone_notes(group.name, time_columns, final_format)
-    notes += [f"Check: {text}." for text in range_remarks(rows_by_file)]
+    notes += [f"Check: {text}." for text in range_warnings(rows_by_file)]
     for name in (name for name in samples if name in rows.column_names):
-        notes += reading_notes(group.name, name, samples[name], rows[name])
-        notes += clock_notes(group.name, name, rows[name], final_format.zone or "UTC")
+        notes += date_parsing_notes(group.name, name, samples[name], rows[name])
+        notes += time_format_notes(group.name, name, rows[name], final_format.zone or "UTC")
     for file in (file for file in files if file.path in rows_by_file):
         notes += huge_number_notes(file.name, rows_by_file[file.path])
         notes += fractional_id_notes(file.name, rows_by_file[file.path])
@@ -275,12 +283,12 @@ def _read(
             0, f"Table {group.name} combines {len(files)} files, {first_file} to {last_file}."
         )
     # What read_as= does is already in the notes, with the values.
-    notes += [f"{text}." for text in remarks.texts() if "read_as=" not in text]
+    notes += [f"{text}." for text in remarks.messages() if "read_as=" not in text]
     return Table(
         group.name,
         group.path,
         columns={
-            name: Column(name, finding.dtype, rows.column(name).combine_chunks())
+            name: DraftColumn(name, finding.dtype, rows.column(name).combine_chunks())
             for name, finding in findings.items()
             if finding.dtype
         },
@@ -292,7 +300,7 @@ def _read(
         notes=notes,
         files=[file.path for file in files],
         unread_times=inference.unread_times,
-        steps=(Read(group.name),),
+        steps=(ReadFiles(group.name),),
         file_rows=[len(rows_by_file.get(file.path, ())) for file in files],
         scientific=scientific_cells,
     )
@@ -305,7 +313,7 @@ def _stored_zone(columns: Sequence[RawColumn]) -> str:
     return zone if "/" in zone else ""
 
 
-def _files_without(raw_column: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
+def _files_missing_column(raw_column: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
     """Returns the files missing a column, except JSON files, which may omit null fields."""
     paths = {file.path for file in raw_column.files}
     return [file for file in files if file.path not in paths and file.kind != "json"]
@@ -316,7 +324,7 @@ def _typed(
     findings: dict[str, InferredType],
     format: Format,
     optional_columns: Sequence[str],
-) -> tuple[dict[Path, pa.Table], Format, Remarks]:
+) -> tuple[dict[Path, pa.Table], Format, ConversionWarnings]:
     """Parses files as ``ingest`` would. Returns the rows by file, the format and any remarks.
 
     Naive timestamps are treated as UTC. If a column fails to parse, its type is cleared in
@@ -332,10 +340,10 @@ def _typed(
             read_as={name: findings[name].read_as for name in types if findings[name].read_as},
             optional=[name for name in optional_columns if name in types],
         )
-        remarks = Remarks()
+        remarks = ConversionWarnings()
         try:
             chunks_by_file: dict[Path, list[pa.Table]] = {}
-            for path, chunk in _first_rows(files, types, format, remarks):
+            for path, chunk in _read_first_rows(files, types, format, remarks):
                 chunks_by_file.setdefault(path, []).append(chunk)
             return (
                 {path: pa.concat_tables(chunks) for path, chunks in chunks_by_file.items()},
@@ -344,9 +352,9 @@ def _typed(
             )
         except BadColumn as error:
             is_time = types.get(error.column) == "time"
-            if isinstance(error, Unclear) and is_time and format.times is None:
+            if isinstance(error, AmbiguousValue) and is_time and format.times is None:
                 format = replace(format, times="UTC")
-            elif error.column not in types or (isinstance(error, Unclear) and not is_time):
+            elif error.column not in types or (isinstance(error, AmbiguousValue) and not is_time):
                 raise
             else:
                 findings[error.column] = InferredType(None, f"{error.what}. {error.hint}".strip())
@@ -354,17 +362,20 @@ def _typed(
 
 def _unreadable_hint(findings: Mapping[str, InferredType]) -> str:
     for name, finding in findings.items():
-        if finding.why != NO_VALUES:
+        if finding.why != NO_VALUES_REASON:
             return f"Column {name}: {finding.why}"
     return "Check that the file is not empty or truncated."
 
 
-def _first_rows(
-    files: Sequence[DataFile], types: Mapping[str, DType], format: Format, remarks: Remarks
+def _read_first_rows(
+    files: Sequence[DataFile],
+    types: Mapping[str, DType],
+    format: Format,
+    remarks: ConversionWarnings,
 ) -> Iterator[tuple[Path, pa.Table]]:
     count = size = 0
     for file in files:
-        for chunk in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
+        for chunk in replace(TypedRows.from_file(file, types, format), remarks=remarks).tables():
             yield file.path, chunk
             count, size = count + chunk.num_rows, size + chunk.nbytes
             if count >= MAX_ROWS and size >= MAX_BYTES:

@@ -21,39 +21,53 @@ from tondo.app.starter.service.draft.findings import (
 from tondo.app.starter.service.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import BadColumn, Column, Unclear
-from tondo.features.reading.format import ORDERS, SERIAL, UNITS
+from tondo.features.reading.column import AmbiguousValue, BadColumn, ColumnContext
+from tondo.features.reading.compact_times import compact_time_mask
+from tondo.features.reading.format import DATE_ORDERS, SERIAL_DATES, TICKS_PER_SECOND
 from tondo.features.reading.names import is_named_like_an_id
-from tondo.features.reading.stamps import compact_time_mask
 from tondo.training.package.arrays import Floats
 
-_PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
-_AMBIGUOUS_DATE = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
-_DATE = (
-    rf"{_AMBIGUOUS_DATE}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
+_UNAMBIGUOUS_DATE_PATTERNS = (
+    r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}",
+    r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}",
+)
+_AMBIGUOUS_DATE_PATTERN = (
+    r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
+)
+_DATE_PATTERN = (
+    rf"{_AMBIGUOUS_DATE_PATTERN}"
+    r"|^\s*(?:\pL{3,10}[.,]* )?\d{4}[-/.]\d{1,2}[-/.]\d{1,2}(?:$|\D)"
     r"|^\s*(?:19|20)\d\d-\d\d\s*$|^\s*\d{8}T\d{6}|^\d{4}[年년] ?\d\d?[月월] ?\d\d?[日일]"
     r"|(?i)^[\pL\d.,/ -]{0,20}(?:jan|feb|fév|mar|mär|apr|avr|abr|ma[iy]|ju[nli]|aug|ago|aoû"
     r"|sep|o[ck]t|nov|d[eéi][cz])\pL*\.?[-/, ]*(?:de )?'?\d\d?"
 )
-_DATE_NAME = re.compile(
+_DATE_NAME_PATTERN = re.compile(
     r"(?<!to_)(?<!up)(?<!candi)date|datum|fecha|timestamp|(?<!per)_day$|^day$|_(at|on|dt|ts)$"
     r"|^(at|dt|ts|dob|when|created|updated|modified)$|^(valid|effective)_(from|to|until)$"
 )
-_TIME_NAME = re.compile(r"time|epoch|unix")
+_TIME_NAME_PATTERN = re.compile(r"time|epoch|unix")
 """Matches column names that could mean either a timestamp or a duration."""
-_SERIALS = (3_654, 73_051)
-_RECENT_SERIALS = (36_526, 51_136)
+_SERIAL_DATE_RANGE = (3_654, 73_051)
+_RECENT_SERIAL_RANGE = (36_526, 51_136)
 """Day numbers of spreadsheets: 1910 to 2100, and 2000 to 2040."""
-_RECENT_SECONDS = (946_684_800, 2_208_988_800)
-_OPEN_DATES = (1753_01_01, 1899_12_30, 2100_01_01, 2100_12_31, 2999_12_31, 4712_12_31, 9999_12_31)
-_OPEN_ENDS = (
-    (*_SERIALS, [2_958_465]),
-    (1900e4, 2100e4, [*_OPEN_DATES]),
-    (1900e10, 2100e10, [day * 10**6 + time for day in _OPEN_DATES for time in (0, 23_59_59)]),
+_RECENT_EPOCH_RANGE = (946_684_800, 2_208_988_800)
+_SENTINEL_DATES = (
+    1753_01_01,
+    1899_12_30,
+    2100_01_01,
+    2100_12_31,
+    2999_12_31,
+    4712_12_31,
+    9999_12_31,
+)
+_SENTINELS_BY_RANGE = (
+    (*_SERIAL_DATE_RANGE, [2_958_465]),
+    (1900e4, 2100e4, [*_SENTINEL_DATES]),
+    (1900e10, 2100e10, [day * 10**6 + time for day in _SENTINEL_DATES for time in (0, 23_59_59)]),
 )
 """The (minimum, maximum, open-ended sentinels) for each numeric date format."""
-_PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
-_YEARS = (1_500, 2_200)
+_PLACEHOLDER_PATTERN = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
+_PLAUSIBLE_YEAR_RANGE = (1_500, 2_200)
 _MIN_DAYS, _MIN_ROWS = 20, 100
 _OUTLIER_FACTOR = 5
 """A time is an outlier if its distance from the others exceeds this multiple of their span."""
@@ -61,34 +75,38 @@ _OUTLIER_FACTOR = 5
 
 def looks_like_dates(values: ValueCounts) -> bool:
     """Checks whether most values look like dates."""
-    return values.share(_DATE) >= MIN_PARSED_FRACTION
+    return values.share(_DATE_PATTERN) >= MIN_PARSED_FRACTION
 
 
 def are_years(numbers: pa.Array) -> bool:
     """Checks whether nearly all numbers are plausible years."""
     values = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
     return bool(
-        len(values) and ((values >= _YEARS[0]) & (values < _YEARS[1])).mean() >= 1 - RARE_FRACTION
+        len(values)
+        and ((values >= _PLAUSIBLE_YEAR_RANGE[0]) & (values < _PLAUSIBLE_YEAR_RANGE[1])).mean()
+        >= 1 - RARE_FRACTION
     )
 
 
-def date_order(columns: Sequence[tuple[RawColumn, Column, ValueCounts]]) -> tuple[str | None, str]:
+def infer_date_order(
+    columns: Sequence[tuple[RawColumn, ColumnContext, ValueCounts]],
+) -> tuple[str | None, str]:
     """Infers the field order of dates such as 01/02/2025 and returns it with a note.
 
     The order is None if no such dates exist. Raises BadInput if it is ambiguous or inconsistent.
     """
-    orders, example = set(ORDERS), None
+    orders, example = set(DATE_ORDERS), None
     for raw, column, values in columns:
-        if values.share(_AMBIGUOUS_DATE) == 0 or not (
+        if values.share(_AMBIGUOUS_DATE_PATTERN) == 0 or not (
             best_orders := _best_date_orders(column, values)
         ):
             continue
         if (
-            len(best_orders) == len(ORDERS)
-            and values.share(_AMBIGUOUS_DATE) < 1 - MIN_PARSED_FRACTION
+            len(best_orders) == len(DATE_ORDERS)
+            and values.share(_AMBIGUOUS_DATE_PATTERN) < 1 - MIN_PARSED_FRACTION
         ):
             continue  # a few mistakes among dates of another form
-        text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE))[
+        text = values.texts.filter(pc.match_substring_regex(values.texts, _AMBIGUOUS_DATE_PATTERN))[
             0
         ].as_py()
         example = example or (raw, text)
@@ -103,7 +121,7 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, ValueCounts]]) -> tupl
         return None, ""
     raw, text = example
     if len(orders) > 1:
-        options = " or ".join(f"--dates {order}" for order in ORDERS if order in orders)
+        options = " or ".join(f"--dates {order}" for order in DATE_ORDERS if order in orders)
         raise BadInput(
             f"{raw.location_of(text)}: {raw.name} is {text!r}, which is an ambiguous date",
             f"Specify the order with {options}.",
@@ -113,18 +131,18 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, ValueCounts]]) -> tupl
 
 
 def parse_in_each_order(
-    column: Column, values: ValueCounts
+    column: ColumnContext, values: ValueCounts
 ) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
     """Parses the dates in each plausible field order. Returns {} if the order is irrelevant."""
     times_by_order = {}
     for order in (
         sorted(_best_date_orders(column, values))
-        if values.share(_AMBIGUOUS_DATE) >= MIN_PARSED_FRACTION
+        if values.share(_AMBIGUOUS_DATE_PATTERN) >= MIN_PARSED_FRACTION
         else ()
     ):
         trial_column = replace(column, format=replace(column.format, dates=order))
         times_by_order[order] = _parse_micros(
-            trial_column, values.without(_parse_errors(trial_column, values)[0])
+            trial_column, values.values_excluding(_find_parse_errors(trial_column, values)[0])
         )
     all_orders_agree = (
         len(times_by_order) > 1 and len({each.tobytes() for each in times_by_order.values()}) == 1
@@ -132,15 +150,15 @@ def parse_in_each_order(
     return {} if all_orders_agree else times_by_order
 
 
-def _best_date_orders(column: Column, values: ValueCounts) -> set[str]:
+def _best_date_orders(column: ColumnContext, values: ValueCounts) -> set[str]:
     """Returns the date field orders that produce the fewest parse errors."""
     error_counts, spans = {}, {}
-    for order in ORDERS:
+    for order in DATE_ORDERS:
         trial_column = replace(column, format=replace(column.format, dates=order))
-        errors, has_few_errors = _parse_errors(trial_column, values)
+        errors, has_few_errors = _find_parse_errors(trial_column, values)
         if has_few_errors:
             error_counts[order] = len(errors)
-            spans[order] = np.ptp(_parse_micros(trial_column, values.without(errors)))
+            spans[order] = np.ptp(_parse_micros(trial_column, values.values_excluding(errors)))
     # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
     other_spans = [span for order, span in spans.items() if order != "year-first"]
     if other_spans and spans.get("year-first", 0) > _OUTLIER_FACTOR * min(other_spans):
@@ -148,44 +166,50 @@ def _best_date_orders(column: Column, values: ValueCounts) -> set[str]:
     return {order for order, count in error_counts.items() if count == min(error_counts.values())}
 
 
-def _parse_errors(column: Column, values: ValueCounts) -> tuple[dict[str, BadColumn], bool]:
+def _find_parse_errors(
+    column: ColumnContext, values: ValueCounts
+) -> tuple[dict[str, BadColumn], bool]:
     return values.find_invalid(lambda strings: cast_column(column, strings, "time"))
 
 
-def _parse_micros(column: Column, strings: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+def _parse_micros(
+    column: ColumnContext, strings: pa.Array
+) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
     return np.asarray(cast_column(column, strings, "time").cast(pa.int64()))
 
 
-def as_times(
-    raw: RawColumn, column: Column, values: ValueCounts, *, is_required: bool
+def infer_time_type(
+    raw: RawColumn, column: ColumnContext, values: ValueCounts, *, is_required: bool
 ) -> InferredType:
     """Infers how to parse a column of date-like strings.
 
     Raises BadInput if parsing fails and ``is_required`` is true.
     """
-    errors, has_few_errors = _parse_errors(column, values)
+    errors, has_few_errors = _find_parse_errors(column, values)
     if has_few_errors:
         inferred_type = InferredType("time")
-        inferred_type.read_as_empty(raw, [*errors, *values.placeholders], "not a timestamp")
-        outliers = _outlier_times(column, values, values.without(errors))
-        inferred_type.read_as_empty(raw, outliers, "far from all other timestamps")
+        inferred_type.treat_as_null(raw, [*errors, *values.placeholders], "not a timestamp")
+        outliers = _outlier_times(column, values, values.values_excluding(errors))
+        inferred_type.treat_as_null(raw, outliers, "far from all other timestamps")
         return inferred_type
     text = next(iter(errors))
     problem = f"{raw.location_of(text)}: {raw.name} is {text!r}, which is not a valid timestamp"
     hint = "Format timestamps as 2025-01-31 or 2025-01-31T10:00:00+01:00."
-    day_first, month_first = (describe_first_match(raw, pattern) for pattern in _PROVEN_ORDERS)
+    day_first, month_first = (
+        describe_first_match(raw, pattern) for pattern in _UNAMBIGUOUS_DATE_PATTERNS
+    )
     if day_first and month_first:
         problem = f"the dates mix day-first and month-first order: {day_first}, but {month_first}"
-    elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
+    elif column.format.dates in DATE_ORDERS and re.match(r"\s*\d\d?\D\d", text):
         hint = f"Check --dates {column.format.dates}, or format dates as 2025-01-31."
     if is_required:
         raise BadInput(problem, hint)
-    if _DATE_NAME.search(raw.name) or _TIME_NAME.search(raw.name):
+    if _DATE_NAME_PATTERN.search(raw.name) or _TIME_NAME_PATTERN.search(raw.name):
         return InferredType(None, f"{problem}. {hint}", error=BadInput(problem, hint))
     return InferredType("str", notes=[f"{problem}, so the column is read as text."])
 
 
-def _outlier_times(column: Column, values: ValueCounts, strings: pa.Array) -> list[str]:
+def _outlier_times(column: ColumnContext, values: ValueCounts, strings: pa.Array) -> list[str]:
     """Returns extreme timestamps whose year is probably a typo, such as 2062 for 2026."""
     if len(strings) < _MIN_DAYS or values.rows < _MIN_ROWS:
         return []
@@ -202,8 +226,8 @@ def _outlier_times(column: Column, values: ValueCounts, strings: pa.Array) -> li
     return [text for text in outliers if values.count_rows_with([text]) == 1 and "999" not in text]
 
 
-def numbers_as_times(
-    name: str, column: Column, numbers: pa.Array, *, is_required: bool
+def infer_numeric_time_type(
+    name: str, column: ColumnContext, numbers: pa.Array, *, is_required: bool
 ) -> InferredType | None:
     """Detects YYYYMMDD dates, Unix timestamps and spreadsheet serial dates, or returns None.
 
@@ -214,62 +238,73 @@ def numbers_as_times(
     values = values[~np.isnan(values)]
     if not len(values) or (is_named_like_an_id(name) and not is_required and "date" not in name):
         return None
-    is_date = is_required or _DATE_NAME.search(name) is not None
-    is_time = is_date or _TIME_NAME.search(name) is not None
-    low, high = _range_of_real_times(values)
-    if _SERIALS[0] <= low and high < _SERIALS[1] and not (is_required and column.format.unit):
-        is_recent = _RECENT_SERIALS[0] <= low and high < _RECENT_SERIALS[1]
-        if column.format.dates == SERIAL and is_time:
+    is_date = is_required or _DATE_NAME_PATTERN.search(name) is not None
+    is_time = is_date or _TIME_NAME_PATTERN.search(name) is not None
+    low, high = _range_without_sentinels(values)
+    if (
+        _SERIAL_DATE_RANGE[0] <= low
+        and high < _SERIAL_DATE_RANGE[1]
+        and not (is_required and column.format.unit)
+    ):
+        is_recent = _RECENT_SERIAL_RANGE[0] <= low and high < _RECENT_SERIAL_RANGE[1]
+        if column.format.dates == SERIAL_DATES and is_time:
             return InferredType("time", is_serial=True)
-        if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
+        if (
+            column.format.dates in (None, SERIAL_DATES)
+            and is_date
+            and (is_required or high > 30_000)
+        ):
             note = f"Numbers in {name} are read as spreadsheet serial dates."
             return InferredType("time", is_serial=True, notes=[note])
-        return _ambiguous_finding(name, "spreadsheet serial dates") if is_recent else None
+        return _ambiguous_number_type(name, "spreadsheet serial dates") if is_recent else None
     if is_required and column.format.unit:
         return InferredType("time")
     is_compact_date = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
     compact_mask = compact_time_mask(numbers)
     has_compact_times = not column.format.unit and compact_mask.true_count == len(values)
     is_compact_date = is_compact_date or has_compact_times
-    min_seconds, max_seconds = _RECENT_SECONDS
+    min_seconds, max_seconds = _RECENT_EPOCH_RANGE
     is_recent = any(
-        min_seconds * size <= low and high < max_seconds * size for size in UNITS.values()
+        min_seconds * size <= low and high < max_seconds * size
+        for size in TICKS_PER_SECOND.values()
     )
     if not (is_compact_date or is_recent or is_date):
         return None
     # Dates such as 950324 depend on the order of their parts, and are read by read_short_times.
-    if high < 1e8 and not (is_compact_date or column.format.unit or column.format.dates == SERIAL):
+    if high < 1e8 and not (
+        is_compact_date or column.format.unit or column.format.dates == SERIAL_DATES
+    ):
         return None
     try:
         times = _parse_micros(column, numbers.filter(pc.equal(numbers, numbers)))
     except BadColumn as error:
-        if not (has_compact_times and isinstance(error, Unclear)):
+        if not (has_compact_times and isinstance(error, AmbiguousValue)):
             return None
         if is_time:
             raise
-        return _ambiguous_finding(name, "times")
+        return _ambiguous_number_type(name, "times")
     if is_time:
         return InferredType("time")
     has_many_days = len(np.unique(times // DAY)) >= _MIN_DAYS
     # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
     if has_many_days and (is_compact_date or np.all(np.diff(values) >= 0)):
         return InferredType("time", notes=[f"Numbers in {name} are read as timestamps."])
-    return _ambiguous_finding(name, "times")
+    return _ambiguous_number_type(name, "times")
 
 
-def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
+def _range_without_sentinels(numbers: Floats) -> tuple[float, float]:
     """Returns the minimum and maximum, ignoring open-ended dates such as 99991231."""
-    for low, high, sentinels in _OPEN_ENDS:
+    for low, high, sentinels in _SENTINELS_BY_RANGE:
         regular_values = numbers[~np.isin(numbers, sentinels)]
         if len(regular_values) and low <= regular_values.min() and regular_values.max() < high:
             return regular_values.min(), regular_values.max()
     return numbers.min(), numbers.max()
 
 
-def are_placeholders(numbers: pa.Array) -> pa.Array:
+def placeholder_mask(numbers: pa.Array) -> pa.Array:
     """Returns a mask of the sentinel numbers that databases use for a missing timestamp."""
     strings = numbers.cast(pa.int64(), safe=False).cast(pa.string())
-    return pc.match_substring_regex(strings, _PLACEHOLDER).fill_null(False)
+    return pc.match_substring_regex(strings, _PLACEHOLDER_PATTERN).fill_null(False)
 
 
 def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
@@ -287,6 +322,6 @@ def invalid_time_numbers(numbers: pa.Array) -> pa.Array:
     return unique_numbers.filter(is_invalid)
 
 
-def _ambiguous_finding(name: str, kind: str) -> InferredType:
+def _ambiguous_number_type(name: str, kind: str) -> InferredType:
     note = f"{name} is read as numbers. If they are {kind}, add --time {name}."
     return InferredType(None, f"the numbers in {name} may be {kind}", notes=[note])

@@ -7,20 +7,20 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.clock_times import with_named_time_of_day, with_time_of_day
+from tondo.app.starter.service.draft.clock_times import with_explicit_time_of_day, with_time_of_day
 from tondo.app.starter.service.draft.column_names import (
     find_column,
     find_table,
     may_refer_to_column,
 )
 from tondo.app.starter.service.draft.composed_times import (
+    with_explicit_time_parts,
     with_linked_time,
     with_main_time,
-    with_named_parts,
 )
-from tondo.app.starter.service.draft.event_times import event_time
-from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.routes import time_of_events
+from tondo.app.starter.service.draft.event_times import find_event_time
+from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
+from tondo.app.starter.service.draft.routes import linked_event_time
 from tondo.app.starter.service.draft.tables import Table
 
 
@@ -35,7 +35,7 @@ class TimeChoice:
     column: str
     timeless: frozenset[str]
 
-    def require_certain(self, table: Table, *, is_main: bool) -> None:
+    def require_unambiguous(self, table: Table, *, is_main: bool) -> None:
         """Raises BadInput if a table with no event time may have an unparsed timestamp column."""
         candidates = [each for each in table.unread_times if not (is_main and each.may_be_category)]
         if table.name in self.timeless or not candidates:
@@ -50,16 +50,16 @@ class TimeChoice:
         )
 
 
-def named_columns(options: Sequence[str]) -> list[str]:
+def time_option_columns(options: Sequence[str]) -> list[str]:
     """Returns the --time values that refer to columns rather than ``none``."""
-    return [text for text in options if not _is_none(text)]
+    return [text for text in options if not _is_none_option(text)]
 
 
-def read_time_options(
+def resolve_time_options(
     options: Sequence[str],
     tables: Sequence[Table],
     target: ColumnName,
-    guidance: Guidance,
+    guidance: InitOptions,
     *,
     is_forecast: bool,
 ) -> tuple[list[Table], TimeChoice]:
@@ -73,12 +73,12 @@ def read_time_options(
     main = tables_by_name[target[0]]
     time_columns: dict[str, str] = {}
     for text in dict.fromkeys(options):
-        if _is_none(text):
+        if _is_none_option(text):
             reference = text.rpartition("=")[0].strip()
             table, name = find_table(tables, reference) if reference else main, ""
         else:
-            table, name = _time_column(text, tables, main, target, guidance)
-        if table.name != main.name and (detected_time := time_of_events(table)) != name:
+            table, name = _resolve_time_column(text, tables, main, target, guidance)
+        if table.name != main.name and (detected_time := linked_event_time(table)) != name:
             raise BadInput(
                 f"--time {text} cannot change the event time of table {table.name}, which is "
                 f"{detected_time or 'missing in too many rows'}",
@@ -94,7 +94,7 @@ def read_time_options(
     untimed_tables = frozenset(table for table, name in time_columns.items() if not name)
     if main.name not in time_columns:
         tables_by_name[main.name], time_columns[main.name] = with_main_time(
-            main, target[1], event_time(main), guidance, is_forecast=is_forecast
+            main, target[1], find_event_time(main), guidance, is_forecast=is_forecast
         )
         if (time := time_columns[main.name]) in main.columns:
             reserved_columns = _reserved_columns(main, target, guidance)
@@ -113,13 +113,13 @@ def read_time_options(
             reserved_columns = _reserved_columns(table, target, guidance)
             tables_by_name[table.name] = (
                 with_time_of_day(table, time, reserved_columns, is_main=False)
-                if (time := time_of_events(table))
+                if (time := linked_event_time(table))
                 else with_linked_time(table)
             )
     return [*tables_by_name.values()], TimeChoice(time_columns[main.name], untimed_tables)
 
 
-def _reserved_columns(table: Table, target: ColumnName, guidance: Guidance) -> set[str]:
+def _reserved_columns(table: Table, target: ColumnName, guidance: InitOptions) -> set[str]:
     """Returns the table's columns that are referenced by other options."""
     keys = [(target[0], name) for name in guidance.key]
     linked_columns = [end for link in guidance.links for end in link]
@@ -127,18 +127,18 @@ def _reserved_columns(table: Table, target: ColumnName, guidance: Guidance) -> s
     return {name for table_name, name in columns if table_name == table.name}
 
 
-def _is_none(text: str) -> bool:
+def _is_none_option(text: str) -> bool:
     return text.rpartition("=")[2].strip().casefold() == "none"
 
 
-def _time_column(
-    reference: str, tables: Sequence[Table], main: Table, target: ColumnName, guidance: Guidance
+def _resolve_time_column(
+    reference: str, tables: Sequence[Table], main: Table, target: ColumnName, guidance: InitOptions
 ) -> tuple[Table, str]:
     is_single_column = any(_has_column(table, reference) for table in tables)
     first_name, *other_names = (
         [reference] if is_single_column else [part.strip() for part in reference.split(",")]
     )
-    search_all = "." in first_name or (not event_time(main) and is_single_column)
+    search_all = "." in first_name or (not find_event_time(main) and is_single_column)
     candidates = tables if search_all and not _has_column(main, first_name) else [main]
     table, column = find_column(candidates, first_name, "--time")
     if other_names or column.has_years:
@@ -166,8 +166,8 @@ def _time_column(
                     "so no other option can use it",
                     f"Remove {clock} from --time or from the other option.",
                 )
-            return with_named_time_of_day(table, date_columns[0], clock), date_columns[0]
-        return with_named_parts(table, names, is_main=table is main)
+            return with_explicit_time_of_day(table, date_columns[0], clock), date_columns[0]
+        return with_explicit_time_parts(table, names, is_main=table is main)
     if column.dtype != "time":
         time_columns = [name for name, each in table.columns.items() if each.dtype == "time"]
         raise BadInput(

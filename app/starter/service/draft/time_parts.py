@@ -12,9 +12,9 @@ import pyarrow.compute as pc
 
 from tondo.app.starter.service.draft.prepare_functions import add_time
 from tondo.app.starter.service.draft.steps import AddTime
-from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
 
-_UNITS = {
+_UNIT_BY_WORD = {
     word: unit
     for unit, words in {
         "year": "year yr yyyy jahr anno ano año annee année",
@@ -27,12 +27,12 @@ _UNITS = {
     }.items()
     for word in words.split()
 }
-_FILLERS = frozenset({"date", "calendar", "iso", "name", "number", "num", "no", "of", "the"})
-_CLOCK = ("year", "month", "day", "hour", "minute")
-COMBINATIONS = (
-    _CLOCK,
-    _CLOCK[:4],
-    _CLOCK[:3],
+_FILLER_WORDS = frozenset({"date", "calendar", "iso", "name", "number", "num", "no", "of", "the"})
+_DATETIME_UNITS = ("year", "month", "day", "hour", "minute")
+UNIT_COMBINATIONS = (
+    _DATETIME_UNITS,
+    _DATETIME_UNITS[:4],
+    _DATETIME_UNITS[:3],
     ("year", "week"),
     ("year", "month"),
     ("year", "quarter"),
@@ -52,9 +52,9 @@ class TimeParts:
 
     columns: Mapping[str, str]
     topic: str
-    values: Column
+    values: DraftColumn
 
-    def option(self, table: str = "") -> str:
+    def cli_option(self, table: str = "") -> str:
         """Returns the --time option for these columns. Pass ``table`` for a linked table."""
         return f"--time {f'{table}.' if table else ''}{','.join(self.columns.values())}"
 
@@ -63,18 +63,18 @@ class TimeParts:
         return f"{', '.join(leading_names)} and {last_name}" if leading_names else last_name
 
 
-def unit_and_topic(header: str) -> tuple[str, str]:
+def split_unit_and_topic(header: str) -> tuple[str, str]:
     """Splits a name such as ``YrSold`` into "year" and "sold". The unit is "" if it has none."""
     text = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", header).casefold()
     text = re.sub(r"(?<=[^\W_])[\W_]*of[\W_]*(year|month|day)$", "", text)
-    words = [word for word in re.findall(r"[^\W_]+", text) if word not in _FILLERS]
-    units = [_UNITS[word] for word in words if word in _UNITS]
-    return units[0] if len(units) == 1 else "", " ".join(w for w in words if w not in _UNITS)
+    words = [word for word in re.findall(r"[^\W_]+", text) if word not in _FILLER_WORDS]
+    units = [_UNIT_BY_WORD[word] for word in words if word in _UNIT_BY_WORD]
+    return units[0] if len(units) == 1 else "", " ".join(w for w in words if w not in _UNIT_BY_WORD)
 
 
 def is_calendar_part(name: str) -> bool:
     """Checks whether a name is a full unit name such as month. Abbreviations are ambiguous."""
-    return name in _UNITS.values()
+    return name in _UNIT_BY_WORD.values()
 
 
 def build_time_parts(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
@@ -87,10 +87,10 @@ def build_time_parts(table: Table, columns: Mapping[str, str], topic: str = "") 
             parts = {"decimal_year": year.name}
     rows = pa.table({name: table.columns[name].values for name in parts.values()})
     times = add_time(rows, "", parts, table.format.zone or "UTC").columns[-1]
-    return TimeParts(parts, topic, Column("", "time", times.combine_chunks()))
+    return TimeParts(parts, topic, DraftColumn("", "time", times.combine_chunks()))
 
 
-def with_time(table: Table, name: str, parts: TimeParts) -> Table:
+def with_time_column(table: Table, name: str, parts: TimeParts) -> Table:
     """Returns the table with a timestamp column ``name`` built from ``parts``."""
     step = AddTime(name, tuple(parts.columns.items()), table.format.zone or "UTC")
     return replace(
@@ -101,9 +101,9 @@ def with_time(table: Table, name: str, parts: TimeParts) -> Table:
     )
 
 
-def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
+def find_time_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
     """Yields, for each year column, the most precise timestamp that can be built with it."""
-    parsed_names = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
+    parsed_names = {name: split_unit_and_topic(table.headers.get(name, name)) for name in names}
     for year, (unit, topic) in parsed_names.items():
         has_year_name = unit == "year" or year in ("date", "time", "period", "season")
         if not (has_year_name and table.columns[year].has_years):
@@ -114,15 +114,15 @@ def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
             for name, (part_unit, part_topic) in reversed(parsed_names.items())
             if part_topic == topic and not _may_be_weekday(part_unit, table.columns[name])
         } | {"year": year}
-        for units in (units for units in COMBINATIONS if set(units) <= set(columns)):
+        for units in (units for units in UNIT_COMBINATIONS if set(units) <= set(columns)):
             parts = build_time_parts(
                 table, {part_unit: columns[part_unit] for part_unit in units}, topic
             )
-            if parts.values.known >= _MIN_VALID_FRACTION * table.rows:
+            if parts.values.non_null_count >= _MIN_VALID_FRACTION * table.rows:
                 yield parts
                 break
 
 
-def _may_be_weekday(unit: str, column: Column) -> bool:
+def _may_be_weekday(unit: str, column: DraftColumn) -> bool:
     is_number = column.dtype in ("int", "float")
     return unit == "day" and is_number and (pc.max(column.values).as_py() or 0) <= 7

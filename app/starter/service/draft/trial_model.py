@@ -8,21 +8,27 @@ import numpy as np
 
 from tondo.training.package.arrays import Floats
 
-_PARAMETERS = {"eta": 0.3, "max_depth": 7, "min_child_weight": 2, "nthread": 1, "verbosity": 0}
-_ROUNDS = 25
+_XGBOOST_PARAMETERS = {
+    "eta": 0.3,
+    "max_depth": 7,
+    "min_child_weight": 2,
+    "nthread": 1,
+    "verbosity": 0,
+}
+_BOOSTING_ROUNDS = 25
 _MIN_ROWS, _MAX_ROWS, _MAX_CLASSES = 60, 3_000, 3
-_MAX_LISTED = 4
-_MIN_IMPORTANCE, _STANDARD_ERRORS = 0.01, 3
-_NEARLY_PERFECT = 0.98
+_MAX_TOP_FEATURES = 4
+_MIN_IMPORTANCE, _MIN_Z_SCORE = 0.01, 3
+_NEAR_PERFECT_SCORE = 0.98
 
 
-def fit(features: Floats, targets: Floats, **parameters: float) -> Callable[[Floats], Floats]:
+def fit_trees(features: Floats, targets: Floats, **parameters: float) -> Callable[[Floats], Floats]:
     """Fits gradient-boosted trees to a target matrix and returns a predict function."""
     import xgboost
 
     limit = float(np.finfo(np.float32).max)
     data = xgboost.DMatrix(np.clip(features, -limit, limit), targets, nthread=1)
-    model = xgboost.train(_PARAMETERS | parameters, data, _ROUNDS)
+    model = xgboost.train(_XGBOOST_PARAMETERS | parameters, data, _BOOSTING_ROUNDS)
 
     def predict(rows: Floats) -> Floats:
         predictions = model.inplace_predict(np.clip(rows, -limit, limit))
@@ -56,14 +62,12 @@ class TrialModel:
                 features[:, index], 1
             )  # the rows are in random order
             loss = compute_errors(shuffled_features) - baseline
-            if loss.mean() > max(
-                _MIN_IMPORTANCE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))
-            ):
+            if loss.mean() > max(_MIN_IMPORTANCE, _MIN_Z_SCORE * loss.std() / np.sqrt(len(loss))):
                 losses[name] = float(loss.mean())
-        ranked_names = sorted(losses, key=lambda name: -losses[name])[:_MAX_LISTED]
+        ranked_names = sorted(losses, key=lambda name: -losses[name])[:_MAX_TOP_FEATURES]
         return [name for name in ranked_names if losses[name] > 0.05 * losses[ranked_names[0]]]
 
-    def determining(self) -> list[str]:
+    def near_perfect_predictors(self) -> list[str]:
         """Returns the top features if they predict the label almost perfectly, or else []."""
         if not (names := self.top_features()):
             return []
@@ -75,13 +79,13 @@ class TrialModel:
             error_rate = (squared_errors > (target_ranges**2).sum() / 4).mean()
             majority_count = np.unique(self._targets, axis=0, return_counts=True)[1].max()
             return names if error_rate < 0.1 * (1 - majority_count / len(self._targets)) else []
-        return names if squared_errors.mean() < 1 - _NEARLY_PERFECT else []
+        return names if squared_errors.mean() < 1 - _NEAR_PERFECT_SCORE else []
 
     def _fit(
         self, names: list[str], **parameters: float
     ) -> tuple[Floats, Callable[[Floats], Floats]]:
         """Fits a model and returns the test features and a squared-error function."""
         features, n_test = np.column_stack([self._columns[name] for name in names]), self._test_size
-        predict = fit(features[n_test:], self._targets[n_test:], **parameters)
+        predict = fit_trees(features[n_test:], self._targets[n_test:], **parameters)
         test_targets = self._targets[:n_test]
         return features[:n_test], lambda rows: ((predict(rows) - test_targets) ** 2).sum(axis=1)

@@ -7,28 +7,28 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
-from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
-from tondo.app.starter.service.draft.key_names import is_own_key, table_stems
+from tondo.app.starter.service.draft.guidance import ColumnName, InitOptions
+from tondo.app.starter.service.draft.ids import as_key, is_row_id, looks_like_id
+from tondo.app.starter.service.draft.key_names import is_primary_key_name, table_stems
 from tondo.app.starter.service.draft.links import Links
-from tondo.app.starter.service.draft.measures import matching_rows, numbers
-from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.measures import matching_rows, to_floats
+from tondo.app.starter.service.draft.routes import JoinPaths
 from tondo.app.starter.service.draft.screening import Screening
-from tondo.app.starter.service.draft.steps import AddUp
-from tondo.app.starter.service.draft.tables import Column, Table
-from tondo.app.starter.service.draft.views import Facts, History
+from tondo.app.starter.service.draft.steps import AggregateByKey
+from tondo.app.starter.service.draft.tables import DraftColumn, Table
+from tondo.app.starter.service.draft.views import HistoryView, LookupView
 
-_NEARLY_ALL, _MAX_ROOT_FRACTION = 0.9, 0.01
+_NEAR_TOTAL_FRACTION, _MAX_ROOT_FRACTION = 0.9, 0.01
 _MIN_ROWS, _MAX_CODES = 5, 12
-_LONG_NUMBER = 10_000
-_ROLE = re.compile(
+_MIN_ID_VALUE = 10_000
+_ROLE_NAME_PATTERN = re.compile(
     r"_by$|(assigned|reports|belongs|ship|bill|sold)_?to$|(^|_)(agent|approver|assignee|cashier"
     r"|clerk|creator|doctor|manager|operator|owner|parent|referrer|rep|reviewer|supervisor)$"
 )
 
 
-def unnamed_keys(
-    tables: Sequence[Table], links: Links, label_column: ColumnName, guidance: Guidance
+def find_unlinked_keys(
+    tables: Sequence[Table], links: Links, label_column: ColumnName, guidance: InitOptions
 ) -> dict[ColumnName, str]:
     """Maps each unlinked integer column that looks like a foreign key to a note."""
     tables_by_name = {table.name: table for table in tables}
@@ -39,11 +39,11 @@ def unnamed_keys(
         *guidance.unlinked,
         *guidance.ids,
     }
-    reachable_tables, notes = links.reachable(label_column[0]), {}
+    reachable_tables, notes = links.reachable_tables(label_column[0]), {}
     self_links = [pair for table in tables for pair in _self_references(table)]
     for source, target in (*_foreign_keys(tables_by_name, links), *self_links):
         column, label = as_key(tables_by_name[source[0]].columns[source[1]]), ".".join(source)
-        is_number = column.dtype == "int" and not (is_named_id(column) or is_row_id(column))
+        is_number = column.dtype == "int" and not (looks_like_id(column) or is_row_id(column))
         if is_number and source[0] in reachable_tables and source not in resolved_columns:
             notes[source] = (
                 f"{label} is not used as a number, because its values match "
@@ -67,14 +67,14 @@ def _foreign_keys(
         if not target.is_unique or source.is_unique:
             continue
         has_similar_name = any(stem[:4] in source.name for stem in table_stems(link.target[0]))
-        coverage = source.distinct / target.distinct
-        has_large_values = target.dtype == "int" and numbers(target).min() > target.distinct
+        coverage = source.distinct_count / target.distinct_count
+        has_large_values = target.dtype == "int" and to_floats(target).min() > target.distinct_count
         if link.is_likely and has_large_values:
             yield link.source, link.target
         elif link.target not in linked_columns and (
-            link.is_likely or has_similar_name or coverage >= _NEARLY_ALL
+            link.is_likely or has_similar_name or coverage >= _NEAR_TOTAL_FRACTION
         ):
-            match_score = has_similar_name or is_named_id(source), coverage
+            match_score = has_similar_name or looks_like_id(source), coverage
             match_scores.setdefault(link.target, {})[link.source] = match_score
     for key, sources in match_scores.items():
         yield from (
@@ -85,7 +85,7 @@ def _foreign_keys(
 
 
 def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
-    keys = [as_key(c) for name, c in table.columns.items() if is_own_key(name, table.name)]
+    keys = [as_key(c) for name, c in table.columns.items() if is_primary_key_name(name, table.name)]
     key = next((each for each in keys if each.dtype == "int" and each.is_unique), None)
     if key is None or table.rows < _MIN_ROWS:
         return
@@ -94,34 +94,37 @@ def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
             yield (table.name, column.name), (table.name, key.name)
 
 
-def _is_hierarchy(column: Column, key: Column) -> bool:
+def _is_hierarchy(column: DraftColumn, key: DraftColumn) -> bool:
     """Checks whether a column is an acyclic parent reference, with nulls as roots.
 
     An ordinary quantity passes with a probability equal to its null fraction. Nulls must therefore
     be rare, unless the keys are too large to match by accident.
     """
     row_count, root_count = len(key.values), column.values.null_count
-    if not root_count or column.distinct < 2:
+    if not root_count or column.distinct_count < 2:
         return False
-    if root_count > max(1, _MAX_ROOT_FRACTION * row_count) and numbers(key).min() <= row_count:
+    if root_count > max(1, _MAX_ROOT_FRACTION * row_count) and to_floats(key).min() <= row_count:
         return False
     parents = np.append(matching_rows([column], [key]), -1)
-    if (parents >= 0).sum() < column.known:
+    if (parents >= 0).sum() < column.non_null_count:
         return False
     for _ in range(row_count.bit_length()):
         parents = parents[parents]
     return bool((parents < 0).all())
 
 
-def code_assumptions(
-    views: Sequence[History | Facts], routes: Routes, screening: Screening, guidance: Guidance
+def possible_code_notes(
+    views: Sequence[HistoryView | LookupView],
+    routes: JoinPaths,
+    screening: Screening,
+    guidance: InitOptions,
 ) -> Iterator[str]:
     """Reports averaged columns with values 1, 2, 3, …, which may be codes rather than counts."""
     columns = []
     for view in views:
-        if isinstance(view, History):
+        if isinstance(view, HistoryView):
             columns += [screening.origin(view.table.name, name) for name in view.numbers]
-        elif any(isinstance(step, AddUp) for step in view.table.steps):
+        elif any(isinstance(step, AggregateByKey) for step in view.table.steps):
             columns += [screening.origin(view.table.name, name) for name in view.features]
     label = screening.evidence.outcome.column
     names = [
@@ -139,15 +142,15 @@ def code_assumptions(
 
 def quantity_notes(
     inputs: Sequence[ColumnName],
-    views: Sequence[History | Facts],
-    routes: Routes,
+    views: Sequence[HistoryView | LookupView],
+    routes: JoinPaths,
     screening: Screening,
-    guidance: Guidance,
+    guidance: InitOptions,
 ) -> Iterator[str]:
     """Lists the integer columns treated as quantities, so the user can spot any ids."""
     columns = [*inputs]
     for view in views:
-        used_columns = view.numbers if isinstance(view, History) else view.features
+        used_columns = view.numbers if isinstance(view, HistoryView) else view.features
         columns += [
             screening.origin(view.table.name, n) for n in used_columns if n not in view.categories
         ]
@@ -157,10 +160,12 @@ def quantity_notes(
         if (table, name) not in guidance.keep | guidance.unlinked
         if name != screening.evidence.outcome.column.name and name in routes.tables[table].columns
         if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
-        if column.distinct > 2
+        if column.distinct_count > 2
     }
     likely_ids = [
-        n for n, c in integer_columns.items() if _ROLE.search(c.name) or _looks_like_ids(c)
+        n
+        for n, c in integer_columns.items()
+        if _ROLE_NAME_PATTERN.search(c.name) or _looks_like_ids(c)
     ]
     if likely_ids:
         yield (
@@ -171,17 +176,17 @@ def quantity_notes(
         yield f"Read as quantities: {', '.join(quantities)}. For an id or a code, add --id COLUMN."
 
 
-def _looks_like_ids(column: Column) -> bool:
+def _looks_like_ids(column: DraftColumn) -> bool:
     """Checks for long, unrounded numbers that repeat too often to be measurements."""
-    if not _MAX_CODES < column.distinct <= column.known / 3:
+    if not _MAX_CODES < column.distinct_count <= column.non_null_count / 3:
         return False
     values = np.unique(np.asarray(column.values.drop_null()))
     has_fixed_width = len(str(values[0])) == len(str(values[-1]))
-    return bool(values[0] >= _LONG_NUMBER and has_fixed_width and len(np.unique(values % 10)) > 5)
+    return bool(values[0] >= _MIN_ID_VALUE and has_fixed_width and len(np.unique(values % 10)) > 5)
 
 
-def _may_be_codes(column: Column) -> bool:
-    if column.dtype != "int" or not 2 < column.distinct <= _MAX_CODES:
+def _may_be_codes(column: DraftColumn) -> bool:
+    if column.dtype != "int" or not 2 < column.distinct_count <= _MAX_CODES:
         return False
-    values = numbers(column)
-    return bool(np.nanmin(values) == 1 and np.nanmax(values) == column.distinct)
+    values = to_floats(column)
+    return bool(np.nanmin(values) == 1 and np.nanmax(values) == column.distinct_count)

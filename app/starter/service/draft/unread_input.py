@@ -11,7 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import TextTableReader
-from tondo.features.reading.names import is_index
+from tondo.features.reading.names import is_pandas_index
 from tondo.features.reading.piece import FileReader
 from tondo.features.reading.table import open_file
 
@@ -60,7 +60,7 @@ def _unread_parts(reader: FileReader) -> Iterator[tuple[str, str]]:
     if column_numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
         description = f"column{'s' if column_numbers[1:] else ''} {_format_names(column_numbers)}"
         yield description, "no name in the header. If it contains data, add a name"
-    if any(map(is_index, reader.names)):
+    if any(map(is_pandas_index, reader.names)):
         yield "the pandas index", "it has no name. If you need it, save it with reset_index()"
     if isinstance(reader, TextTableReader):
         lines_above_header = (

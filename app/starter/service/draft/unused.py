@@ -7,18 +7,18 @@ from collections.abc import Iterator, Sequence
 
 from tondo.app.starter.service.draft.guidance import LINK_BY_REGION_HINT
 from tondo.app.starter.service.draft.ids import as_key
-from tondo.app.starter.service.draft.key_names import stem, table_stems
+from tondo.app.starter.service.draft.key_names import key_stem, table_stems
 from tondo.app.starter.service.draft.links import Link, Links
-from tondo.app.starter.service.draft.routes import Routes, time_of_events
-from tondo.app.starter.service.draft.snapshots import stamped_period
+from tondo.app.starter.service.draft.routes import JoinPaths, linked_event_time
+from tondo.app.starter.service.draft.snapshots import aligned_period
 from tondo.app.starter.service.draft.tables import Table
 
 
-def unused_tables(
-    tables: Sequence[Table], main: str, links: Links, routes: Routes
+def explain_unused_tables(
+    tables: Sequence[Table], main: str, links: Links, routes: JoinPaths
 ) -> dict[str, str]:
     """Maps each unused table to the reason why it is unused."""
-    reachable_tables = links.reachable(main)
+    reachable_tables = links.reachable_tables(main)
     reasons = {}
     for table in tables:
         name = merge_target = table.name
@@ -66,7 +66,7 @@ def _unlinked_reason(table: Table, main: str, links: Links, reachable_tables: se
         return name in link.tables and bool(link.tables & reachable_tables)
 
     for owner, column in sorted(links.unlinked):
-        if owner == name or column in table.columns or stem(column) in table_stems(name):
+        if owner == name or column in table.columns or key_stem(column) in table_stems(name):
             return f"--link {owner}.{column}=none disconnects it"
     for link, reason in links.mismatched.items():
         if would_connect(link):
@@ -79,15 +79,15 @@ def _unlinked_reason(table: Table, main: str, links: Links, reachable_tables: se
         )
         return f"its keys may match those of another table only by chance. If not, add {options}"
     option = f"--link {main}.COLUMN={name}.COLUMN"
-    if other_tables := sorted(links.reachable(name) - {name}):
+    if other_tables := sorted(links.reachable_tables(name) - {name}):
         table_list = " and ".join(other_tables)
         return f"it is linked to {table_list}, but not to {main}. Add a link with {option}"
-    time = time_of_events(table)
-    has_keys = any(as_key(column).is_key for column in table.columns.values())
+    time = linked_event_time(table)
+    has_keys = any(as_key(column).has_key_type for column in table.columns.values())
     is_calendar = (
         time
         and table.columns[time].is_unique
-        and stamped_period(table.columns[time], table.format.zone or "UTC")
+        and aligned_period(table.columns[time], table.format.zone or "UTC")
     )
     if is_calendar or (time and not has_keys):
         return (
@@ -101,7 +101,7 @@ def _unlinked_reason(table: Table, main: str, links: Links, reachable_tables: se
 
 def link_notes(main: str, links: Links) -> Iterator[str]:
     """Suggests additional links between tables that are already connected."""
-    reachable_tables, linked_columns = links.reachable(main), links.columns()
+    reachable_tables, linked_columns = links.reachable_tables(main), links.columns()
     for link, other_column in links.parallel.items():
         if link.tables <= reachable_tables:
             linked_columns.add(link.source)

@@ -8,20 +8,22 @@ from dataclasses import replace
 
 from tondo.features.reading.format import Format
 
-_UTC = re.compile(r"(^|_)(gmt|zulu)(_|$)|(^|_)utc|utc(_|$)")
-_OTHER_ZONE = re.compile(
+_UTC_NAME_PATTERN = re.compile(r"(^|_)(gmt|zulu)(_|$)|(^|_)utc|utc(_|$)")
+_OTHER_ZONE_PATTERN = re.compile(
     r"(?:^|_)([pmce][sd]?t|[cew]es?t|[bijk]st|a[ecw][sd]t|nz[sd]t|sgt|hkt|msk|brt|local|lcl|lt"
     r"|pacific|eastern|central|mountain|london|berlin|paris|tokyo|sydney|nyc?|new_york"
     r"|(?:utc|gmt)_?(?:plus_?|minus_?)?[1-9]\d?)(?:_|$)"
 )
 
 
-def with_utc_columns(
+def infer_utc_from_names(
     table: str, time_columns: Sequence[str], format: Format
 ) -> tuple[Format, list[str]]:
     """Returns the format and notes, switching to UTC if every time column's name indicates UTC."""
     utc_columns = [
-        name for name in time_columns if _UTC.search(name) and not _OTHER_ZONE.search(name)
+        name
+        for name in time_columns
+        if _UTC_NAME_PATTERN.search(name) and not _OTHER_ZONE_PATTERN.search(name)
     ]
     if not utc_columns or format.zone in (None, "UTC"):
         return format, []
@@ -40,7 +42,7 @@ def with_utc_columns(
 def other_zone_notes(table: str, time_columns: Sequence[str], format: Format) -> Iterator[str]:
     """Warns about zones in names like created_at_pst, which are too ambiguous to apply."""
     for name in time_columns if format.zone else ():
-        if match := _OTHER_ZONE.search(name):
+        if match := _OTHER_ZONE_PATTERN.search(name):
             yield (
                 f"Check: the name of {table}.{name} suggests a time zone ({match[1]}), but its "
                 f"values are read as {format.zone}. If the zones differ, events may be out of "

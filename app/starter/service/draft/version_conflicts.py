@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from tondo.app.starter.service.draft.event_times import Validity
-from tondo.app.starter.service.draft.measures import key_codes, numbers
+from tondo.app.starter.service.draft.event_times import ValidityPeriod
+from tondo.app.starter.service.draft.measures import key_codes, to_floats
 from tondo.app.starter.service.draft.tables import Table
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
@@ -25,10 +25,12 @@ def expiry_note(table: str, end: str, overdue_us: Floats) -> str:
     )
 
 
-def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:
+def version_conflict_notes(
+    table: Table, keys: Sequence[str], period: ValidityPeriod
+) -> Iterator[str]:
     """Warns about validity periods that share a start time, are nested or overlap."""
-    codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
-    ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
+    codes, starts = key_codes(table, keys), to_floats(table.columns[period.start])
+    ends = np.nan_to_num(to_floats(table.columns[period.end]), nan=np.inf)
     order = np.lexsort((starts, codes))
     previous_rows, next_rows = order[:-1], order[1:]
     is_same_key = (codes[previous_rows] == codes[next_rows]) & (codes[next_rows] >= 0)

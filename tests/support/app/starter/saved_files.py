@@ -12,7 +12,7 @@ from typing import Any
 
 import tondo.features as f
 from tondo.app.starter.service.draft.project import draft_project
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
 
@@ -66,6 +66,6 @@ def loaded(project: Path) -> list[Row]:
     """The rows that the project's source reads from the project's data."""
     definitions = runpy.run_path(str(project / "definitions.py")).values()
     (source,) = (each for each in definitions if isinstance(each, f.Source))
-    files = data_files((project / "data").iterdir())
-    opened = [TypedRows.of(file, source.given_columns, source.format) for file in files]
+    files = list_data_files((project / "data").iterdir())
+    opened = [TypedRows.from_file(file, source.given_columns, source.format) for file in files]
     return [row for rows in opened for table in rows.tables() for row in table.to_pylist()]

@@ -16,20 +16,20 @@ from tondo.app.alerts.policy.outages import ComponentProblems
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
-from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
-from tondo.app.automation.service.chores import MonitorScheduler, PeriodicTasks
+from tondo.app.alerts.service.unchecked import coverage_gap_rows, outage_rows
+from tondo.app.automation.service.periodic_tasks import MonitorScheduler, PeriodicTasks
 from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
+from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.catalog.platform_parts import CHECKS
-from tondo.app.catalog.resources import Condition, Status, make
-from tondo.app.catalog.run_status import run_status, save_run
+from tondo.app.catalog.resources import Status, StatusCondition, make
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.check_failures import Unknown
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import JobOutcome
-from tondo.app.monitoring.service import acting
+from tondo.app.monitoring.service import monitor_checks
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import save_check
@@ -128,14 +128,14 @@ def test_waiting_too_long_for_a_version_alerts_until_deletion(bench: AlertBench)
 def test_a_served_version_that_no_longer_loads_alerts(steady: AlertBench) -> None:
     """The alert has the reason, and stays open while the replicas do not answer."""
     steady.world.unloadable[steady.gallery.get(FAMILY, 1).digest] = "its file is gone"
-    steady.world.forget()
+    steady.world.simulate_restart()
     assert steady.tick() == {}
     assert "its file is gone" in steady.tick(MINUTE)["unserved"].text
     steady.restart()
     steady.world.count = None
     assert steady.tick(SECOND).keys() == {"unserved"}
     steady.world.count, steady.world.unloadable = 2, {}
-    steady.world.forget()
+    steady.world.simulate_restart()
     assert steady.tick(SECOND) == {}
 
 
@@ -168,12 +168,12 @@ def test_a_validation_timeout_is_retried_with_backoff(steady: AlertBench) -> Non
 def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, kind: type[Exception]) -> None:
     """A crash or an error says something about the package, so it is final, whatever its words."""
 
-    def ask_child(*arguments: Any, timeout: float) -> bytes:
+    def run_in_subprocess(*arguments: Any, timeout: float) -> bytes:
         raise kind("it did not finish within 120 s")
 
-    monkeypatch.setattr("tondo.training.package.validation.ask_child", ask_child)
+    monkeypatch.setattr("tondo.training.package.validation.run_in_subprocess", run_in_subprocess)
     validate = validation.PackageValidator(SimpleNamespace(path=Path), lambda: None)
-    verdict = validate(FAMILY, Candidate(1, "digest"))
+    verdict = validate(FAMILY, VersionCandidate(1, "digest"))
     assert verdict.again == verdict.transient == (kind is not DamagedData)
 
 
@@ -212,7 +212,7 @@ def test_a_load_timeout_is_retried_under_one_alert(steady: AlertBench, monkeypat
 def run(bench: AlertBench, name: str, phase: str, by: str, **detail: Any) -> None:
     """Records a training."""
     bench.clock.moment += SECOND
-    status = run_status(phase, "no rows", bench.clock.moment, {"by": by, **detail})
+    status = build_run_status(phase, "no rows", bench.clock.moment, {"by": by, **detail})
     save_run(bench.catalog, f"{FAMILY}-{name}", {"model": FAMILY, "job": ""}, status)
 
 
@@ -248,7 +248,9 @@ def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
     """There is no run to look at, so the alert has the reason."""
     bench.put_family()
     bench.put("Rule", "again", given=FAMILY, when="alert", then="retrain")
-    failed = Condition("Acted", False, "Refused", f"{FAMILY}:1: no code", at=bench.clock.moment)
+    failed = StatusCondition(
+        "Acted", False, "Refused", f"{FAMILY}:1: no code", at=bench.clock.moment
+    )
     bench.catalog.set_status("Rule", "again", Status(1, "Watching", (failed,)))
     assert bench.tick()["training"].text.endswith(f"start training {FAMILY}: no code")
 
@@ -345,7 +347,7 @@ def test_only_a_comparison_ends_drift(tondo: Any, monkeypatch: Any) -> None:
                 raise Unavailable("it timed out")
             return result
 
-        monkeypatch.setattr(acting, "check_drift", check_drift)
+        monkeypatch.setattr(monitor_checks, "check_drift", check_drift)
         assert tondo("monitor", "check", "watch", "--act").code == (result is None)
         with platform.catalog() as catalog:
             detail = catalog.get("Monitor", "watch").status.detail
@@ -385,7 +387,7 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
         def may_see(address: str) -> bool:
             return is_operator
 
-        rows = unchecked_rows(steady.platform, may_see)
+        rows = coverage_gap_rows(steady.platform, may_see)
         rows += outage_rows(list_alerts(steady.platform.home, steady.platform.clock), may_see)
         return [f"{row['resource']}: {row['text']}" for row in rows]
 

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from tests.support.app.installation import assert_eventually
 from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertStore, Silence
+from tondo.app.alerts.service.alert_store import ActiveSilence, AlertStore
 from tondo.app.alerts.service.delivery import AlertDispatcher, delivery_states, send_test_alert
 from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.installation.compose import Platform
@@ -213,7 +213,7 @@ def test_alertmanager_is_reminded_of_open_alerts_every_minute(on_call):
     for _ in range(9):
         on_call.step(DRIFT)
     assert posts == posts[:1] * 4
-    on_call.book.silence(DRIFT.resource, Silence(on_call.clock.now() + HOUR))
+    on_call.book.silence(DRIFT.resource, ActiveSilence(on_call.clock.now() + HOUR))
     on_call.step(DRIFT, after=MINUTE)
     assert len(posts) == 4
     on_call.step(after=HOUR)

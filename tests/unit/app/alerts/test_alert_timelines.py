@@ -40,7 +40,7 @@ class World(AlertBench):
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.faults, self.blind = set[str](), set[str]()
-        monkeypatch.setattr(alerting, "stale_alerts", self.slow_check("stale"))
+        monkeypatch.setattr(alerting, "staleness_alerts", self.slow_check("stale"))
         monkeypatch.setattr(alerting, "expectation_alerts", self.slow_check("data"))
         monkeypatch.setattr(alerting, "skew_alerts", lambda platform: ())
         super().__init__(folder)
@@ -126,7 +126,7 @@ def test_a_slow_first_check_after_a_restart_ends_nothing(
     world, release = World(tmp_path, monkeypatch), threading.Event()
     world.faults = {"stale"}
     assert world.round() == {"stale"}
-    monkeypatch.setattr(alerting, "stale_alerts", lambda platform: release.wait() and [])
+    monkeypatch.setattr(alerting, "staleness_alerts", lambda platform: release.wait() and [])
     monkeypatch.setattr(alerting, "refresh", lambda *checks: refresh(*checks, wait=0))
     world.restart()
     assert set(world.tick(SECOND)) == set(world.tick(MINUTE)) == {"stale"}

@@ -14,8 +14,8 @@ import pytest
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.loopback import answering, mail_server
 from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.alert_store import ActiveSilence, AlertStore
 from tondo.app.alerts.service.alerting import Alerting, list_alerts
-from tondo.app.alerts.service.book import AlertStore, Silence
 from tondo.app.alerts.service.channels import SIGNATURE_HEADER
 from tondo.app.alerts.service.receivers import load_valid_receivers, try_send
 from tondo.app.catalog.changes import Put
@@ -87,7 +87,7 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     bench.alerting.delivery.wait()
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "will retry: webhook: responded with status 500"
-    silence = Silence(2 * SECOND, "a holiday", "ann")
+    silence = ActiveSilence(2 * SECOND, "a holiday", "ann")
     AlertStore(bench.platform.home.alerts).silence("Monitor/watch", silence)
     (row,) = list_alerts(bench.platform.home, bench.platform.clock)
     assert row["delivery"] == "silenced by ann until 1970-01-01T00:00:02Z: a holiday"
@@ -111,24 +111,24 @@ def test_people_are_told_once(tmp_path: Path) -> None:
     told = []
     for minute, found in enumerate([[DRIFT, BURN], [DRIFT, BURN], [], [DRIFT, BURN], []]):
         book.note(found, minute * MINUTE, deliver=True)
-        for alert in book.due(minute * MINUTE):
+        for alert in book.list_due(minute * MINUTE):
             told.append((minute, alert.kind, alert.ended is None))
             book.mark_queued([alert])
     both = [(0, True), (2, False), (3, True)]
     steps = [(minute, kind, begins) for minute, begins in both for kind in ("drift", "budget")]
     assert sorted(told) == sorted([*steps, (4, "drift", False)])
     book.note([], 4 * MINUTE + HOUR, deliver=True)
-    (ended,) = book.due(4 * MINUTE + HOUR)
+    (ended,) = book.list_due(4 * MINUTE + HOUR)
     assert (ended.kind, ended.ended) == ("budget", 4 * MINUTE), "it does not flicker any more"
     book.mark_queued([ended])
     rollouts = [replace(ROLLOUT, version=version) for version in (2, 3)]
     for rollout in rollouts:
         book.note([rollout], HOUR, deliver=True)
-    assert [alert.version for alert in book.due(HOUR)] == [2, 3]
-    for alert in book.due(HOUR):
+    assert [alert.version for alert in book.list_due(HOUR)] == [2, 3]
+    for alert in book.list_due(HOUR):
         book.mark_queued([alert])
     book.note([BURN], 2 * HOUR, deliver=True)
-    assert [a.kind for a in book.due(2 * HOUR) if a.ended is None] == ["budget"]
+    assert [a.kind for a in book.list_due(2 * HOUR) if a.ended is None] == ["budget"]
 
 
 def test_another_cause_is_told_and_another_number_is_not(tmp_path: Path) -> None:
@@ -137,8 +137,8 @@ def test_another_cause_is_told_and_another_number_is_not(tmp_path: Path) -> None
     texts = ["amount drifted by 0.3", "amount drifted by 0.4", "amount, age drifted by 0.4"]
     for minute, text in enumerate([*texts, "age, amount drifted by 0.5"]):
         book.note([replace(DRIFT, text=text)], minute * MINUTE, deliver=True)
-        told += [(alert.id, alert.text) for alert in book.due(minute * MINUTE)]
-        for alert in book.due(minute * MINUTE):
+        told += [(alert.id, alert.text) for alert in book.list_due(minute * MINUTE)]
+        for alert in book.list_due(minute * MINUTE):
             book.mark_queued([alert])
         assert book.read(HOUR)[0][0].text == text
     assert told == [(1, texts[0]), (1, texts[2])]
@@ -147,27 +147,27 @@ def test_another_cause_is_told_and_another_number_is_not(tmp_path: Path) -> None
 def test_a_silenced_resource_is_left_alone(tmp_path: Path) -> None:
     """What still goes on afterwards is told then."""
     book = AlertStore(tmp_path / "alerts.db")
-    book.silence(DRIFT.resource, Silence(HOUR))
-    book.silence(BURN.resource, Silence(HOUR))
+    book.silence(DRIFT.resource, ActiveSilence(HOUR))
+    book.silence(BURN.resource, ActiveSilence(HOUR))
     book.note([DRIFT, BURN], 0, deliver=True)
     book.note([DRIFT], MINUTE, deliver=True)
-    assert book.due(MINUTE) == []
-    assert [alert.kind for alert in book.due(HOUR)] == ["drift"]
+    assert book.list_due(MINUTE) == []
+    assert [alert.kind for alert in book.list_due(HOUR)] == ["drift"]
 
 
 def test_what_nobody_heard_of_is_told_when_it_returns(tmp_path: Path) -> None:
     """It ended while it was silenced, or there was no receiver yet."""
     book = AlertStore(tmp_path / "alerts.db")
-    book.silence(BURN.resource, Silence(10 * MINUTE))
+    book.silence(BURN.resource, ActiveSilence(10 * MINUTE))
     book.note([BURN], 0, deliver=True)
     book.note([], MINUTE, deliver=True)
     book.note([BURN], 20 * MINUTE, deliver=True)
-    assert [alert.kind for alert in book.due(20 * MINUTE)] == ["budget"]
+    assert [alert.kind for alert in book.list_due(20 * MINUTE)] == ["budget"]
     late = AlertStore(tmp_path / "late.db")
     late.note([DRIFT], 0, deliver=False)
-    assert late.due(MINUTE) == []
+    assert late.list_due(MINUTE) == []
     late.note([DRIFT], MINUTE, deliver=True)
-    assert [alert.kind for alert in late.due(MINUTE)] == ["drift"]
+    assert [alert.kind for alert in late.list_due(MINUTE)] == ["drift"]
 
 
 def test_alerts_from_the_command_line(tondo: Any, applied: Path, webhook: Webhook) -> None:

@@ -13,14 +13,14 @@ from tests.support.loopback import answering
 from tests.support.ports import free_port
 from tondo.app.alerts.policy.findings import NO_RESULT_YET, Alert
 from tondo.app.alerts.policy.outages import (
-    KINDS,
+    OUTAGE_KINDS,
     ComponentProblems,
     component_findings,
     stream_findings,
     streaming_sources,
 )
 from tondo.app.alerts.service import outages as module
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
@@ -85,12 +85,12 @@ def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
     drift = Alert("Monitor/watch", "drift", "3 of 8 columns drifted")
     book.note([drift], 0, deliver=False)
     (outage,) = outage_alerts(ComponentProblems(store="away"), SOURCES)
-    book.note([outage], 1, deliver=False, kinds=KINDS)
+    book.note([outage], 1, deliver=False, kinds=OUTAGE_KINDS)
     book.note([drift], 2, deliver=False)
     assert {alert.kind: alert.ended for alert in book.read(3)[0]} == {"drift": None, "store": None}
-    book.note([], 4, deliver=False, kinds=KINDS)
+    book.note([], 4, deliver=False, kinds=OUTAGE_KINDS)
     assert {alert.kind: alert.ended for alert in book.read(5)[0]} == {"drift": None, "store": 4}
-    book.note([outage], MINUTE, deliver=False, kinds=KINDS)
+    book.note([outage], MINUTE, deliver=False, kinds=OUTAGE_KINDS)
     assert len(book.read(MINUTE)[0]) == 2, "it flickers"
 
 
@@ -130,7 +130,7 @@ def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkey
     running, health = [worker], {}
     monkeypatch.setattr(module, "running_workers", lambda: running)
     monkeypatch.setattr(module, "worker_health", lambda names: health)
-    monkeypatch.setattr(module, "unhealthy", lambda: 1 / 0)
+    monkeypatch.setattr(module, "describe_unhealthy_apps", lambda: 1 / 0)
     outages, unknown = OutageDetector(platform, None), {"landings": Unknown(why=NO_RESULT_YET)}
 
     def after(seconds: int) -> Any:

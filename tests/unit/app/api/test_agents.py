@@ -150,7 +150,7 @@ def test_tools_are_described_for_agents() -> None:
     """Names that every model's API takes, arguments on one level, and no user's text."""
     for name, tool in TOOLS.items():
         assert re.fullmatch("[a-z_]{1,64}", name)
-        assert tool.about
+        assert tool.description
         schema = tool.arguments.model_json_schema()
         assert ("confirm" in schema["properties"]) == tool.operation.changes
     properties = TOOLS["models_promote"].arguments.model_json_schema()["properties"]

@@ -16,14 +16,14 @@ from starlette.testclient import TestClient
 from tests.servers.identity_provider import CLIENT, identity_provider
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Role
-from tondo.app.api import entrance, ray_jobs
+from tondo.app.api import auth_middleware, ray_jobs
 from tondo.app.api.application import ROUTE_GROUPS, build_app
-from tondo.app.api.entrance import MAX_BODY_BYTES
-from tondo.app.audit.service.log import changes
+from tondo.app.api.auth_middleware import MAX_BODY_BYTES
+from tondo.app.audit.service.log import list_changes
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
-from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
+from tondo.app.catalog.run_status import SUCCEEDED, build_run_status, save_run
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope
@@ -132,7 +132,7 @@ def platform(tondo: Any, shop: Path, tmp_path: Path) -> Platform:
             gallery.create(ModelVersion("shop.fraud", "0" * 64, "fraud", metrics=metrics))
         gallery.move_alias("shop.fraud", "champion", 1, None)
     with installation.catalog_writer("a test") as catalog:
-        status = run_status(SUCCEEDED, "done", 1, {"version": 1})
+        status = build_run_status(SUCCEEDED, "done", 1, {"version": 1})
         save_run(catalog, "shop.fraud-1", {"model": "shop.fraud"}, status)
     return installation
 
@@ -201,7 +201,7 @@ def test_an_operator_is_answered(
     client: TestClient, key: Key, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """With all rights, no valid request fails for a reason of the server's own."""
-    monkeypatch.setattr(work, "_MOST", 0)  # commands would go on after the test
+    monkeypatch.setattr(work, "_MAX_OPERATIONS", 0)  # commands would go on after the test
     operator = key("operator")
     for route in sorted(ROUTES, key=lambda route: route[0] == "DELETE"):
         answer = ask(client, route, operator)
@@ -228,7 +228,7 @@ def test_resources_go_out_and_come_back(client: TestClient, platform: Platform, 
     ]
     assert change["fields"] == [{"field": "spec.tier", "old": 2, "new": 3}]
     assert client.post("/api/v1/apply", json=wanted, headers=owner).status_code == 200
-    latest = changes(platform, "Project/shop")[-1]
+    latest = list_changes(platform, "Project/shop")[-1]
     assert (latest["actor"], latest["reason"]) == ("key:owner-shop", "it matters less")
     with platform.catalog() as catalog:
         stored = catalog.get("Project", "shop")
@@ -254,7 +254,7 @@ def test_nobody_changes_what_is_of_others(client: TestClient, key: Key, platform
         .json()["detail"]
         .startswith("project shop is listed in the `whole` field")
     )
-    assert changes(platform, "Deployment/fraud")[-1]["action"] == "create"
+    assert list_changes(platform, "Deployment/fraud")[-1]["action"] == "create"
 
 
 def test_no_definition_reaches_into_projects_of_others(
@@ -413,7 +413,7 @@ def test_what_is_wrong_is_said(
     body = b"x" * (MAX_BODY_BYTES + 1)
     assert client.post("/api/v1/plan", content=body, headers=header).status_code == 413
     with monkeypatch.context() as patch:
-        patch.setattr(entrance, "MAX_BUFFERED_BYTES", 50_000)
+        patch.setattr(auth_middleware, "MAX_BUFFERED_BYTES", 50_000)
         crowded = client.post("/api/v1/plan", content=body[:60_000], headers=header)
         assert (crowded.status_code, "too many uploads" in crowded.text) == (503, True)
     assert client.post("/api/v1/plan", content=body[:60_000], headers=header).status_code == 400

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from tests.support.ports import free_port
-from tondo.app.api.readiness import await_route
+from tondo.app.api.readiness import wait_for_route
 
 
 @contextmanager
@@ -32,12 +32,12 @@ def test_the_wait_ends_when_the_route_is_listed():
     listed = (200, '{"/": "tondo", "/api/v1": "tondo-api"}')
     answers = [(503, "draining"), (200, "starting"), (200, '{"/": "tondo"}'), listed]
     with proxy(answers) as url:
-        assert await_route(url, "/api/v1", timeout_s=60)
+        assert wait_for_route(url, "/api/v1", timeout_s=60)
     assert answers == [listed]
 
 
 def test_the_wait_gives_up():
     """It does so if the route never appears, and if nothing listens."""
     with proxy([(200, '{"/": "tondo"}')]) as url:
-        assert not await_route(url, "/api/v1", timeout_s=0.2)
-    assert not await_route(f"http://127.0.0.1:{free_port()}", "/api/v1", timeout_s=0)
+        assert not wait_for_route(url, "/api/v1", timeout_s=0.2)
+    assert not wait_for_route(f"http://127.0.0.1:{free_port()}", "/api/v1", timeout_s=0)

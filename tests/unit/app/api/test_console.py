@@ -18,10 +18,10 @@ from tests.support.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.log import list_changes
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.acting import save_result
 from tondo.app.monitoring.service.drift import DriftResult
+from tondo.app.monitoring.service.monitor_checks import save_drift_result
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 
@@ -110,7 +110,7 @@ def test_buttons_are_for_who_may_use_them(browser: TestClient, platform: Platfor
     sign_in(browser, platform, "owner", "shop")
     assert "Promote" in browser.get(f"{CONSOLE_PATH}/deployments/fraud").text
     assert browser.post(f"{CONSOLE_PATH}/deployments/fraud", data=order).status_code == 200
-    latest = changes(platform, "Deployment/fraud")[-1]
+    latest = list_changes(platform, "Deployment/fraud")[-1]
     assert (latest["actor"], latest["what"], latest["reason"]) == ("key:owner-1", "pause", "lunch")
     answer = browser.post(f"{CONSOLE_PATH}/models/shop.fraud:2", data={"reason": "better"})
     assert '<span class="badge good">champion</span>' in answer.text
@@ -125,7 +125,7 @@ def test_other_sites_cannot_use_a_session(browser: TestClient, platform: Platfor
             f"{CONSOLE_PATH}/deployments/fraud", data=order, headers={"Origin": origin}
         )
         assert answer.status_code == 403, origin
-    assert changes(platform, "Deployment/fraud")[-1]["what"] != "pause"
+    assert list_changes(platform, "Deployment/fraud")[-1]["what"] != "pause"
 
 
 def test_without_access_control_only_the_own_pages_give_orders(platform: Platform) -> None:
@@ -229,7 +229,7 @@ def test_drift_shows_expected_new_values_and_columns_without_psi(
         FeatureDrift("blank", 0.0, math.inf, 1.0, 0.0, 0.1, 500),
     )
     span, report = (0, platform.clock.now()), DriftReport(columns, ())
-    save_result(platform.home, DriftResult("watch", "shop.fraud", 1, span, 500, report))
+    save_drift_result(platform.home, DriftResult("watch", "shop.fraud", 1, span, 500, report))
     sign_in(browser, platform, "operator")
     rows = re.findall("<tr>.*?</tr>", browser.get(f"{CONSOLE_PATH}/drift/watch").text, re.DOTALL)
     header, *cells = (re.findall('class="number">(.*?)</t', row) for row in rows)

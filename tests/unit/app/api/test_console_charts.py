@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from tests.support.training.learnable_flights import flights_library
-from tondo.app.api.console.charts import TimeAxis, merge_lines, slo_charts, time_chart
+from tondo.app.api.console.charts import TimeAxis, build_slo_charts, build_time_chart, merge_lines
 from tondo.app.api.console.deployment_charts import histogram_median
 from tondo.app.api.console.drift_table import drift_table
-from tondo.app.api.console.lineage_picture import layout_lineage
+from tondo.app.api.console.lineage_layout import layout_lineage
 from tondo.app.api.recent_metrics import (
+    RESOLUTION,
     RETENTION,
-    STEP,
     MetricLine,
     RecentMetrics,
     estimate_quantile,
@@ -27,7 +27,7 @@ from tondo.features.durations import MINUTE
 from tondo.training.package import Bins
 
 REQUESTS, LATENCY, BUSY = "tondo_requests_total", "tondo_latency_ms", "tondo_busy_share"
-NOW = 1_800_000_000_000_000 // STEP * STEP
+NOW = 1_800_000_000_000_000 // RESOLUTION * RESOLUTION
 
 
 def recent() -> RecentMetrics:
@@ -44,28 +44,32 @@ def test_counters_become_rates_over_all_processes() -> None:
     """What was counted before the first look is not new, and a process that restarts loses none."""
     metrics = recent()
     metrics.add([counted("a", 200, 1_000), "# HELP other", 'ray_other{status="200"} 9'], NOW)
-    metrics.add([counted("a", 200, 1_060), counted("b", 200, 60)], NOW + STEP)
+    metrics.add([counted("a", 200, 1_060), counted("b", 200, 60)], NOW + RESOLUTION)
     metrics.add(
-        [counted("a", 200, 30), counted("b", 200, 90), counted("b", 500, 6)], NOW + 2 * STEP
+        [counted("a", 200, 30), counted("b", 200, 90), counted("b", 500, 6)], NOW + 2 * RESOLUTION
     )
-    assert metrics.lines(REQUESTS, NOW + 3 * STEP) == [
-        MetricLine(("200",), ((NOW, 0.0), (NOW + STEP, 2.0), (NOW + 2 * STEP, 1.0))),
-        MetricLine(("500",), ((NOW + 2 * STEP, 0.1),)),
+    assert metrics.lines(REQUESTS, NOW + 3 * RESOLUTION) == [
+        MetricLine(("200",), ((NOW, 0.0), (NOW + RESOLUTION, 2.0), (NOW + 2 * RESOLUTION, 1.0))),
+        MetricLine(("500",), ((NOW + 2 * RESOLUTION, 0.1),)),
     ]
-    assert metrics.lines(REQUESTS, NOW + STEP)[0].points == ((NOW, 0.0),), "a minute is not over"
-    metrics.add([counted("a", 200, 30)], NOW + RETENTION + 2 * STEP)
+    assert metrics.lines(REQUESTS, NOW + RESOLUTION)[0].points == ((NOW, 0.0),), (
+        "a minute is not over"
+    )
+    metrics.add([counted("a", 200, 30)], NOW + RETENTION + 2 * RESOLUTION)
     assert [at for at, _ in metrics.lines(REQUESTS, NOW + 2 * RETENTION)[0].points] == [
-        NOW + RETENTION + 2 * STEP
+        NOW + RETENTION + 2 * RESOLUTION
     ]
 
 
-@pytest.mark.parametrize("gap", [STEP, 2 * RETENTION])
+@pytest.mark.parametrize("gap", [RESOLUTION, 2 * RETENTION])
 def test_the_first_counts_after_an_idle_time_are_charted(gap: int) -> None:
     """Ray exports no counter before its first increase, so that increase is not a baseline."""
     metrics = recent()
     metrics.add([], NOW)
     metrics.add([counted("a", 200, 120)], NOW + gap)
-    assert metrics.lines(REQUESTS, NOW + gap + STEP) == [MetricLine(("200",), ((NOW + gap, 2.0),))]
+    assert metrics.lines(REQUESTS, NOW + gap + RESOLUTION) == [
+        MetricLine(("200",), ((NOW + gap, 2.0),))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -87,16 +91,18 @@ def test_histograms_become_quantiles_and_gauges_keep_the_worst() -> None:
         return [*used, f'ray_{LATENCY}_bucket{{route="q",le="+Inf"}} 0', f"ray_{BUSY} {few / 100}"]
 
     metrics.add(exported(0, 0), NOW)
-    metrics.add(exported(50, 100), NOW + STEP)
-    metrics.add(exported(10, 100), NOW + STEP + 1)
-    median, slow = metrics.lines(LATENCY, NOW + 2 * STEP)
+    metrics.add(exported(50, 100), NOW + RESOLUTION)
+    metrics.add(exported(10, 100), NOW + RESOLUTION + 1)
+    median, slow = metrics.lines(LATENCY, NOW + 2 * RESOLUTION)
     assert (median.labels, slow.labels) == (("median",), ("p99",))
     assert slow.points[0][1] == pytest.approx(4.92, abs=0.2)
-    assert {line.labels for line in metrics.lines(LATENCY, NOW + 2 * STEP, by=1)} == {
+    assert {line.labels for line in metrics.lines(LATENCY, NOW + 2 * RESOLUTION, by=1)} == {
         ("p", "median"),
         ("p", "p99"),
     }
-    assert metrics.lines(BUSY, NOW + 2 * STEP) == [MetricLine((), ((NOW, 0.0), (NOW + STEP, 0.5)))]
+    assert metrics.lines(BUSY, NOW + 2 * RESOLUTION) == [
+        MetricLine((), ((NOW, 0.0), (NOW + RESOLUTION, 0.5)))
+    ]
 
 
 @pytest.mark.parametrize(
@@ -119,11 +125,11 @@ def test_time_has_round_marks() -> None:
 def test_charts_show_the_highest_lines() -> None:
     """At most as many as there are colours; one point is no line."""
     lines = [MetricLine((f"m{n}",), ((0, n), (MINUTE, n))) for n in range(10)]
-    chart = time_chart("Requests", "per second", lines)
+    chart = build_time_chart("Requests", "per second", lines)
     assert chart is not None
     assert [series.name for series in chart.series] == ["m9", "m8", "m7", "m6", "m5", "m4"]
     assert len({series.kind for series in chart.series}) == 6
-    assert time_chart("Requests", "per second", [MetricLine((), ((0, 1.0),))]) is None
+    assert build_time_chart("Requests", "per second", [MetricLine((), ((0, 1.0),))]) is None
     assert merge_lines(lines, lambda labels: str(int(labels[0][1:]) // 5))[1].points[0] == (0, 35)
 
 
@@ -132,7 +138,7 @@ def test_levels_are_shares_of_all_requests() -> None:
     course = [
         (5 * n * MINUTE, counts) for n, counts in enumerate([SloCounts(90, 10, 9), SloCounts()])
     ]
-    requests, shares = slo_charts([*course, (10 * MINUTE, SloCounts(1))], 11 * MINUTE)
+    requests, shares = build_slo_charts([*course, (10 * MINUTE, SloCounts(1))], 11 * MINUTE)
     assert requests.series[0].points == [(0.0, 20.0), (5.0, 0.0)]
     assert {each.name: each.points[0][1] for each in shares.series} == {"late": 0.1, "failed": 0.1}
 

@@ -15,7 +15,7 @@ from tondo.app.client.connection import Connection
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.jobs.work import OperationStore
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 
 PARTITIONS = ("card=a/day=1", "card=b%2Fc d/day=1", "card=é&+/day=__HIVE_DEFAULT_PARTITION__")
 
@@ -41,8 +41,11 @@ def test_uploads_keep_their_partitions(folder: Path, monkeypatch: pytest.MonkeyP
         api = Connection(f"http://127.0.0.1:{port}", key)
         for path in (folder, *map(Path, (".", "..", "day=1", "day=1/part-0.csv"))):
             here, there = (
-                [(file.name, file.folders, file.path.read_bytes()) for file in data_files([each])]
-                for each in (path, desk.rows("key:me", api.send_rows(path)))
+                [
+                    (file.name, file.folders, file.path.read_bytes())
+                    for file in list_data_files([each])
+                ]
+                for each in (path, desk.rows("key:me", api.upload_rows(path)))
             )
             assert here == there
             assert all(folders for _, folders, _ in there)
@@ -69,9 +72,9 @@ def test_a_file_stays_inside_its_folder(tmp_path: Path, path: str) -> None:
     """And a folder is only for its sender, and only where rows are expected."""
     desk = OperationStore(tmp_path / "work")
     id = desk.start_folder_upload("me", "a")
-    desk.extend_folder("me", id, "a/x.csv", 0, b"1")
+    desk.append_folder_chunk("me", id, "a/x.csv", 0, b"1")
     with pytest.raises(BadInput):
-        desk.extend_folder("me", id, path, 0, b"1")
+        desk.append_folder_chunk("me", id, path, 0, b"1")
     with pytest.raises(NotFound):
         desk.rows("you", id)
     with pytest.raises(NotFound):

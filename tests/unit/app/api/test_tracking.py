@@ -14,9 +14,9 @@ from tests.support.app.installation import wait_until
 from tests.support.app.tracking import Server
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.entrance import Tracking
+from tondo.app.api.tracking.proxy import Tracking
 from tondo.app.api.tracking.recording import record_finished_run
-from tondo.app.api.tracking.workspaces import workspace_of
+from tondo.app.api.tracking.workspaces import workspace_for_project
 from tondo.app.installation.compose import open_platform
 
 
@@ -59,8 +59,8 @@ def test_each_project_has_its_workspace(ask: Any, server: Server) -> None:
 def test_names_that_mlflow_refuses_have_workspaces_too() -> None:
     """No two projects share one, and none has that of those without a project."""
     names = ["shop", "Shop", "big bank", "x", "default", "api", "a" * 64, ""]
-    assert len({workspace_of(name) for name in names}) == len(names)
-    assert all(len(workspace_of(name)) < 64 for name in names)
+    assert len({workspace_for_project(name) for name in names}) == len(names)
+    assert all(len(workspace_for_project(name)) < 64 for name in names)
 
 
 def test_others_are_refused_as_mlflow_refuses(ask: Any, tondo: Any) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tondo.app.access.roles import Identity, Role
-from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.log import list_changes
 from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.installation.compose import open_platform
 
@@ -22,13 +22,13 @@ from functools import partial
 from tests.support.loopback import on_port
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.entrance import Tracking
+from tondo.app.api.tracking.proxy import Tracking
 from tondo.app.api.tracking.recording import record_finished_run
-from tondo.app.api.tracking.server import open_server
+from tondo.app.api.tracking.server import create_mlflow_app
 from tondo.app.installation.compose import open_platform
 
 platform = open_platform()
-server, refusals = open_server(platform.home.tracking), Refusals(platform)
+server, refusals = create_mlflow_app(platform.home.tracking), Refusals(platform)
 on_run_end = partial(record_finished_run, platform)
 app = Tracking(server, platform, Callers(platform), refusals, on_run_end)
 with on_port(app) as port:
@@ -77,7 +77,7 @@ def test_changes_are_recorded_with_their_outcome() -> None:
         check=False,
     )
     assert done.returncode == 0, done.stderr
-    run, rows = done.stdout.split()[-1], changes(platform, "mlflow", "key:mia")
+    run, rows = done.stdout.split()[-1], list_changes(platform, "mlflow", "key:mia")
     assert [
         (row["action"], row["subject"].removeprefix("MLflow/shop/"), row["what"]) for row in rows
     ] == [
@@ -95,7 +95,7 @@ def test_changes_are_recorded_with_their_outcome() -> None:
         ("delete", f"run/{run}", ""),
         ("delete", "experiment/1", ""),
     ]
-    (failure,) = changes(platform, "Access")
+    (failure,) = list_changes(platform, "Access")
     assert (failure["outcome"], failure["subject"][-13:]) == ("failed", "log-parameter")
     for project, seen in (("shop", len(rows)), ("bank", 0)):
         assert len(visible_entries(platform, Identity("kim", {project: Role.VIEWER}), rows)) == seen

@@ -17,13 +17,13 @@ from starlette.testclient import TestClient
 
 from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.entrance import Tracking
-from tondo.app.api.tracking.server import open_server
+from tondo.app.api.tracking.proxy import Tracking
+from tondo.app.api.tracking.server import create_mlflow_app
 from tondo.app.installation.compose import open_platform
 
 platform, ended = open_platform(), []
 platform.home.make()
-server, refusals = open_server(Path(sys.argv[1])), Refusals(platform, 0.0)
+server, refusals = create_mlflow_app(Path(sys.argv[1])), Refusals(platform, 0.0)
 entrance = Tracking(server, platform, Callers(platform), refusals, lambda *run: ended.append(run))
 client = TestClient(entrance)
 experiments = set()

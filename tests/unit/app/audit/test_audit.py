@@ -12,7 +12,7 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.api.agents.tools import TOOLS
-from tondo.app.audit.service.record_marks import checkpoint_audit_logs
+from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.installation.audit_log import record as change_record
@@ -147,5 +147,5 @@ SELF_RECORDING = {
 def test_no_operation_changes_anything_without_a_record() -> None:
     """A new one has to say how the audit learns of it."""
     changing = {tool.operation for tool in TOOLS.values() if tool.operation.changes}
-    silent = {operation.name for operation in changing if not operation.is_always_recorded}
+    silent = {operation.name for operation in changing if not operation.is_always_audited}
     assert silent == SELF_RECORDING

@@ -8,7 +8,7 @@ import pytest
 
 import tondo as python_api
 from tests.conftest import Tondo
-from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.log import list_changes
 from tondo.app.backup.service.restoring import backup_locations
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
@@ -24,7 +24,7 @@ def platform() -> Platform:
 
 
 def entries(platform: Platform, of: str = "Platform") -> list[tuple[str, str]]:
-    return [(row["action"], row["outcome"]) for row in changes(platform, of, whoami())]
+    return [(row["action"], row["outcome"]) for row in list_changes(platform, of, whoami())]
 
 
 @pytest.mark.parametrize(

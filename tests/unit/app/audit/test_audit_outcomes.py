@@ -13,7 +13,7 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.audit.commands.watch import _format_change
-from tondo.app.audit.service.log import NOW, changes, changes_since, verify
+from tondo.app.audit.service.log import NOW_TOKEN, changes_since, list_changes, verify_logs
 from tondo.app.catalog import run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.installation.audit_log import record as change_record
@@ -21,15 +21,15 @@ from tondo.app.installation.audit_log.record import audit_attempt, record_change
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations.audit_entries import call_outcome
 from tondo.app.terminal.output import Output
-from tondo.genai_gateway.records.chain import chained_line
+from tondo.genai_gateway.records.chain import encode_chained_line
 from tondo.serving.errors import Forbidden
 
 BLOCKED = """
 import sys
-from tondo.app.installation.audit_log.record import current_work, audit_attempt
+from tondo.app.installation.audit_log.record import current_operation_id, audit_attempt
 from tondo.app.installation.compose import open_platform
 
-current_work.set(sys.argv[1])
+current_operation_id.set(sys.argv[1])
 with audit_attempt(open_platform(), "Source", "orders", "ingest"):
     print(flush=True)
     input()
@@ -45,7 +45,7 @@ def platform() -> Platform:
 
 
 def outcomes(platform: Platform, of: str = "") -> list[tuple[str, str]]:
-    return [(row["action"], row["outcome"]) for row in changes(platform, of)]
+    return [(row["action"], row["outcome"]) for row in list_changes(platform, of)]
 
 
 @pytest.mark.parametrize(
@@ -64,7 +64,7 @@ def test_an_attempt_that_raises_is_one_row_with_its_outcome(
     platform: Platform, tondo: Tondo, error: BaseException, outcome: str
 ) -> None:
     """In the JSON, in the table and in the watch; readers of ``action`` alone see it too."""
-    token = changes_since(platform, NOW)["next"]
+    token = changes_since(platform, NOW_TOKEN)["next"]
     with pytest.raises(type(error)), audit_attempt(platform, "Key", "ci", "grant", "owner"):  # noqa: PT012
         assert outcomes(platform) == [("grant", "running")]
         assert changes_since(platform, token)["changes"] == []
@@ -115,14 +115,14 @@ def test_operations_have_their_true_outcomes(tondo: Tondo, shop: Path, tmp_path:
     """Also dry runs, and the failures of those whose success leaves its own entry."""
     tondo("apply", shop, "--yes")
     platform, store = open_platform(), api.open()
-    before = len(changes(platform))
+    before = len(list_changes(platform))
     tondo("lake", "maintain", "--dry-run")
     tondo("lake", "maintain")
     with pytest.raises(NotFound):
         store.delete("Deployment", "absent")
     (tmp_path / "a-file").touch()
     assert tondo("backup", tmp_path / "a-file" / "backups").code != 0
-    rows = changes(platform)[before:]
+    rows = list_changes(platform)[before:]
     assert [(row["subject"], row["outcome"]) for row in rows] == [
         ("Table/all", "dry run"),
         ("Table/all", "done"),
@@ -155,7 +155,7 @@ def test_a_training_has_the_outcome_of_its_run(platform: Platform) -> None:
     with platform.catalog_writer("a test") as catalog:
         for end in ends:
             for phase in (run_status.PENDING, end):
-                status = run_status.run_status(phase, "", 1, {})
+                status = run_status.build_run_status(phase, "", 1, {})
                 run_status.save_run(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
     assert outcomes(platform) == [("create", outcome) for outcome in ends.values()]
 
@@ -174,23 +174,23 @@ def test_lines_of_format_1_are_read_and_continued(platform: Platform) -> None:
     with platform.home.changes.open("wb") as file:
         for at, entry in enumerate(old, 1):
             record = dict(zip(("action", "kind", "name", "what"), entry, strict=True))
-            hashed, line = chained_line(hashed, {"at": at, "actor": "ann", **record})
+            hashed, line = encode_chained_line(hashed, {"at": at, "actor": "ann", **record})
             file.write(line)
     record_change(platform, "Platform", "backup", "restore")
-    assert [(r["outcome"], r["what"], r["reason"], r["count"]) for r in changes(platform)] == [
+    assert [(r["outcome"], r["what"], r["reason"], r["count"]) for r in list_changes(platform)] == [
         ("unknown", "rows=a.csv", "", 1),
         ("failed", "rows=b.csv", "a column is missing", 1),
         ("dry run", "dryRun=True", "", 1),
         ("refused", "GET: Forbidden, 1,200 times", "", 1200),
         ("done", "", "", 1),
     ]
-    assert {row["problem"] for row in verify(platform)} == {""}
+    assert {row["problem"] for row in verify_logs(platform)} == {""}
 
 
 def test_tokens_of_earlier_releases_still_resume(platform: Platform) -> None:
     """They have no third part; one with a wrong third part is from another log."""
     record_change(platform, "Platform", "backup", "restore")
-    token = changes_since(platform, NOW)["next"]
+    token = changes_since(platform, NOW_TOKEN)["next"]
     assert changes_since(platform, token.rpartition("-")[0]) == {"changes": [], "next": token}
     with pytest.raises(Conflict):
         changes_since(platform, f"{token}1")

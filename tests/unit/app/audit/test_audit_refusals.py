@@ -20,7 +20,7 @@ from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
 from tondo.app.api.application import ROUTE_GROUPS, build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
-from tondo.app.audit.service.log import changes, verify
+from tondo.app.audit.service.log import list_changes, verify_logs
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.installation.audit_log import refusal_limits
 from tondo.app.installation.audit_log.record import flush_audit_log, record_refusals
@@ -28,7 +28,7 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.call import Call
-from tondo.serving.refusals import Refusal, RefusalBuffer
+from tondo.serving.refusals import RefusalBuffer, RejectedRequest
 from tondo.serving.rpc import RpcServer
 
 
@@ -61,7 +61,7 @@ def bearer(platform: Platform, name: str, role: str = "", *projects: str, **more
 def counted(platform: Platform, outcome: str = "refused") -> Counter[tuple[str, str]]:
     """The number of attempts with an outcome, by actor and subject."""
     counts = Counter[tuple[str, str]]()
-    for row in changes(platform):
+    for row in list_changes(platform):
         if row["outcome"] == outcome:
             counts[row["actor"], row["subject"].removeprefix("Access/")] += row["count"]
     return counts
@@ -196,7 +196,7 @@ def test_mcp_records_refusals(platform: Platform, client: Any) -> None:
     call = {"name": "people_verify_audit", "arguments": {}}
     body = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": call}
     assert client.post("/api/v1/mcp", json=body, headers=headers).json()["result"]["isError"]
-    (row,) = changes(platform, "Access")
+    (row,) = list_changes(platform, "Access")
     assert (row["actor"], row["what"]) == ("key:agent", "GET via MCP: Forbidden")
 
 
@@ -233,12 +233,12 @@ def test_a_flood_is_bounded_counted_exactly_and_hides_nobody(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For a day, with varying paths, from any number of processes: they share only the home."""
-    monkeypatch.setattr(refusal_limits, "MOST_PER_DAY", 20)
+    monkeypatch.setattr(refusal_limits, "MAX_REFUSALS_PER_DAY", 20)
     clock, rng = ManualClock(20_000 * DAY), random.Random(seed)
     platform, sent = replace(open_platform(), clock=clock), Counter[str]()
     for step in range(24 * 3):
         flood = {
-            Refusal(
+            RejectedRequest(
                 actor, "serving", f"/{rng.randrange(10 ** rng.randint(1, 6))}", "", "", denied
             ): n
             for actor in ("unknown", "key:noisy")
@@ -248,7 +248,10 @@ def test_a_flood_is_bounded_counted_exactly_and_hides_nobody(
         for refusal, count in flood.items():
             sent[refusal.actor] += count
         if step == 70:
-            quiet = [Refusal("key:bob", "serving", "/b", ""), Refusal("unknown", "API", "/a", "")]
+            quiet = [
+                RejectedRequest("key:bob", "serving", "/b", ""),
+                RejectedRequest("unknown", "API", "/a", ""),
+            ]
             record_refusals(platform, dict.fromkeys(quiet, 1))
             sent.update(["key:bob", "unknown"])
         clock.advance(20 * MINUTE - 1)
@@ -261,9 +264,9 @@ def test_a_flood_is_bounded_counted_exactly_and_hides_nobody(
         assert (counts["key:bob", "/b"], counts["unknown", "/a"]) == (1, 1)
     assert flush_audit_log(platform) == []
     assert len(platform.home.changes.read_text().splitlines()) <= 2 * 2 * (20 + 2 * 24) + 2
-    assert {row["problem"] for row in verify(platform)} == {""}
+    assert {row["problem"] for row in verify_logs(platform)} == {""}
     clock.advance(DAY)
-    record_refusals(platform, {Refusal("key:noisy", "serving", "/again", ""): 1})
+    record_refusals(platform, {RejectedRequest("key:noisy", "serving", "/again", ""): 1})
     assert counted(platform)["key:noisy", "/again"] == 1
 
 
@@ -276,9 +279,9 @@ def test_the_buffer_is_bounded_and_keeps_what_it_cannot_write() -> None:
         if len(batches) == 1:
             raise OSError("the disk is full")
 
-    buffer, bob = RefusalBuffer(write, wait_s=3_600), Refusal("key:bob", "API", "/b", "")
+    buffer, bob = RefusalBuffer(write, wait_s=3_600), RejectedRequest("key:bob", "API", "/b", "")
     for number in range(5_000):
-        buffer.add(Refusal("unknown", "API", f"/{number}", ""))
+        buffer.add(RejectedRequest("unknown", "API", f"/{number}", ""))
     buffer.add(bob)
     assert (buffer.flush(), buffer.flush()) == (False, True)
     assert (len(batches[1]), sum(batches[1].values()), batches[1][bob]) == (502, 5_001, 1)

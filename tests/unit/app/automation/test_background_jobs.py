@@ -16,7 +16,7 @@ from tondo.app import cli
 from tondo.app.alerts.service.automation_alerts import job_alerts
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.catalog.resources import Status
-from tondo.app.check_failures import failure_of
+from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform, open_platform
@@ -169,4 +169,4 @@ def test_a_job_that_hangs_is_reported(tondo_home, monkeypatch, metadata, status,
         return
     with pytest.raises(Unavailable) as caught:
         check_for_stuck_jobs(platform)
-    assert failure_of(caught.value).why.endswith("run: ray job stop materialize-buying")
+    assert to_inconclusive_check(caught.value).why.endswith("run: ray job stop materialize-buying")

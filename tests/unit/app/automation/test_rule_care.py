@@ -14,7 +14,7 @@ from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.runs.service.request import RunRequest
@@ -322,7 +322,7 @@ def test_a_refused_action_does_not_count(bench: Ruled) -> None:
     """It uses up neither the cool-down nor the budget."""
     for run, held in (("bad", "auc 0.5"), ("good", "")):
         put(bench, "Run", run, {"model": FAMILY})
-        bench.catalog.set_status("Run", run, run_status("Succeeded", "", 1, {"held": held}))
+        bench.catalog.set_status("Run", run, build_run_status("Succeeded", "", 1, {"held": held}))
     bench.rule(when="version", then="promote", cool_down="1d", budget=1)
     bench.register(champion=False, run="bad")
     bench.look()

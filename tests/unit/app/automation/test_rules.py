@@ -14,13 +14,13 @@ from tests.support.app.control_bench import FAMILY
 from tests.support.app.rule_bench import Ruled
 from tests.support.deadly import Deadly, Killed
 from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.alerts.service.alerting import list_alerts
-from tondo.app.alerts.service.book import AlertStore
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.resources import Resource, make, read_yaml
-from tondo.app.catalog.run_status import run_status
-from tondo.app.projects.service.references import unknown_references
+from tondo.app.catalog.run_status import build_run_status
+from tondo.app.projects.service.references import unknown_reference_warnings
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.training.gallery import Lineage, Metric, ModelVersion
@@ -75,11 +75,13 @@ def test_a_rule_serves_no_version_that_was_held(action: str, bench: Ruled) -> No
     bench.deploy(version=1)
     bench.rule(when="version", then=action)
     bench.catalog.write([Put(make("Run", "run-1", {"model": FAMILY}), 0)])
-    bench.catalog.set_status("Run", "run-1", run_status("Running", "", 1, {}))
+    bench.catalog.set_status("Run", "run-1", build_run_status("Running", "", 1, {}))
     bench.register(champion=False, run="run-1")
     for _ in range(2):
         assert not bench.look()
-    bench.catalog.set_status("Run", "run-1", run_status("Succeeded", "", 1, {"held": "auc 0.5"}))
+    bench.catalog.set_status(
+        "Run", "run-1", build_run_status("Succeeded", "", 1, {"held": "auc 0.5"})
+    )
     bench.restart()
     assert bench.look()
     assert EFFECTS[action](bench) == []
@@ -249,7 +251,7 @@ def test_what_a_rule_names_should_exist(bench: Ruled, tmp_path: Path) -> None:
     head = "apiVersion: tondo/v1\nkind: Rule\nmetadata: {name: r%s}\nspec: %s\n"
     file = tmp_path / "rules.yaml"
     file.write_text("---\n".join(head % each for each in enumerate(specs)))
-    found = unknown_references(bench.platform, read_yaml(file.read_text(), str(file)))
+    found = unknown_reference_warnings(bench.platform, read_yaml(file.read_text(), str(file)))
     assert [line.removeprefix(f"{file}:") for line in found] == [
         "9:8: Rule/r1 references ModelFamily/shop.frod, which does not exist. "
         "Did you mean shop.fraud?",
@@ -267,9 +269,9 @@ def test_a_model_is_kept_while_a_rule_needs_it(bench: Ruled) -> None:
     family = make("ModelFamily", FAMILY, {"service": "s"})
     specs = [{"when": "version"}, {"given": "shop.*", "when": "version"}, {}]
     rules = [make("Rule", f"r{n}", {"given": FAMILY, **spec}) for n, spec in enumerate(specs)]
-    assert dependents_of(family, rules) == ["Rule/r0"]
+    assert find_dependents(family, rules) == ["Rule/r0"]
     monitor = make("Monitor", FAMILY, {"family": FAMILY})
-    assert dependents_of(monitor, rules) == ["Rule/r2"]
+    assert find_dependents(monitor, rules) == ["Rule/r2"]
 
 
 def test_a_rule_keeps_within_its_limits(bench: Ruled) -> None:

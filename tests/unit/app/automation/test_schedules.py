@@ -17,9 +17,9 @@ from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.cron import latest_time, times_after, times_between
+from tondo.app.catalog.cron import latest_occurrence, occurrences_after, occurrences_between
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
@@ -48,14 +48,14 @@ NEW_YORK, LORD_HOWE = "America/New_York", "Australia/Lord_Howe"
 def test_daylight_saving(cron: str, day: str, times: list[str]) -> None:
     """Skipped times of day come late, repeated ones once; hourly schedules keep their pace."""
     first = parse_time(day)
-    found = times_between(cron, NEW_YORK, first, first + 5 * HOUR)
+    found = occurrences_between(cron, NEW_YORK, first, first + 5 * HOUR)
     assert [format_time(at)[11:16] for at in found] == times
 
 
 @functools.cache
 def all_times(cron: str, zone: str) -> list[int]:
     """The times of more than a year, found one after the other."""
-    return times_between(cron, zone, BEGAN - 40 * DAY, BEGAN + 420 * DAY)
+    return occurrences_between(cron, zone, BEGAN - 40 * DAY, BEGAN + 420 * DAY)
 
 
 @given(
@@ -66,8 +66,10 @@ def all_times(cron: str, zone: str) -> list[int]:
 def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) -> None:
     """From any moment, also in a repeated hour, the next time is the next of all times."""
     every = all_times(cron, zone)
-    assert next(times_after(cron, zone, moment)) == next(at for at in every if at > moment)
-    assert latest_time(cron, zone, every[0], moment) == [at for at in every if at <= moment][-1]
+    assert next(occurrences_after(cron, zone, moment)) == next(at for at in every if at > moment)
+    assert (
+        latest_occurrence(cron, zone, every[0], moment) == [at for at in every if at <= moment][-1]
+    )
 
 
 @pytest.mark.parametrize(
@@ -113,7 +115,7 @@ class World:
     def end(self, phase: str = "Succeeded") -> None:
         """Ends the last run."""
         run = self.catalog.get("Run", self.asked[-1].run_id)
-        status = run_status(phase, "version 3", self.clock.now(), run.status.detail)
+        status = build_run_status(phase, "version 3", self.clock.now(), run.status.detail)
         self.catalog.set_status("Run", run.resource.name, status)
 
     def why(self) -> str:

@@ -16,7 +16,7 @@ from tests.support.app.backup import shop as shop
 from tests.support.app.edges import up
 from tests.support.app.released_answers import ANSWERS, check_holds
 from tondo.app.installation.compose import open_platform
-from tondo.genai_gateway.records.chain import chained_line
+from tondo.genai_gateway.records.chain import encode_chained_line
 
 
 def test_a_restored_home_answers_as_before(shop: Path, tondo: Tondo) -> None:
@@ -199,7 +199,7 @@ def test_a_restore_does_not_launder_an_altered_entry(shop: Path, tondo: Tondo) -
     home.changes.write_text(home.changes.read_text().replace('"first"', '"forged"'))
     requests = home.root / "llm/audit/replica.jsonl"
     requests.parent.mkdir(parents=True, exist_ok=True)
-    requests.write_bytes(line := chained_line("0" * 64, {})[1])
+    requests.write_bytes(line := encode_chained_line("0" * 64, {})[1])
     assert "damaged" in tondo("restore", "../backups").out
     keys = tondo("audit", "--of", "Key", "--since", "1h").out
     assert ("forged" in keys, "second" in keys) == (False, True)

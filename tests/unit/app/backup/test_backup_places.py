@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tondo.app.backup.service.restoring import backup_locations
-from tondo.app.installation.audit_log.record import PLATFORM, record_change
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, record_change
 from tondo.app.installation.compose import open_platform
 
 
@@ -16,5 +16,5 @@ from tondo.app.installation.compose import open_platform
 def test_the_place_of_a_backup_is_not_masked_as_a_secret(place: str) -> None:
     """Azure writes its container where other URLs have a user and password."""
     platform = open_platform()
-    record_change(platform, PLATFORM, "backup", "back up", place)
+    record_change(platform, PLATFORM_KIND, "backup", "back up", place)
     assert backup_locations(platform) == [place]

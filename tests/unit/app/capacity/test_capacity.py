@@ -11,25 +11,25 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.support.app.capacity import LOAD
-from tondo.app.capacity.service.measured import load_measurements
+from tondo.app.capacity.service.measurements import load_measurements
 from tondo.app.capacity.service.nodes import (
     cluster_availability,
     replication_factor,
     spare_node_count,
 )
-from tondo.app.capacity.service.plan import Plan, make_plan
+from tondo.app.capacity.service.plan import CapacityEstimate, plan_capacity
 from tondo.app.capacity.service.prices import load_prices
 from tondo.app.capacity.service.workload import Workload
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import load_settings
 
 
-def planned(load: Workload = LOAD) -> Plan:
+def planned(load: Workload = LOAD) -> CapacityEstimate:
     """A plan with the figures and nodes that Tondo has by itself."""
-    return make_plan(load, load_measurements(), load_prices(), load_settings(environ={}))
+    return plan_capacity(load, load_measurements(), load_prices(), load_settings(environ={}))
 
 
-def number(plan: Plan, kind: str) -> int:
+def number(plan: CapacityEstimate, kind: str) -> int:
     """How many nodes of a kind it has."""
     return {each.kind: each.number for each in plan.nodes}[kind]
 

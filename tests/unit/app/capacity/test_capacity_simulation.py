@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from tests.support.app.capacity import LOAD
-from tondo.app.capacity.service.caches import Popularity
-from tondo.app.capacity.service.measured import load_measurements
-from tondo.app.capacity.service.serving import REPLICA_CACHE_S, SHARED_CACHE_S, plan_reads
+from tondo.app.capacity.service.caches import PopularityDistribution
+from tondo.app.capacity.service.measurements import load_measurements
+from tondo.app.capacity.service.serving import REPLICA_CACHE_TTL_S, SHARED_CACHE_TTL_S, plan_reads
 
 ENTITIES, RATE, WARM_S, LASTS_S = 3_000, 250.0, 60.0, 600.0
 
@@ -24,12 +24,12 @@ def played(views: int, replicas: int) -> tuple[float, float]:
     """
     random = np.random.default_rng([views, replicas])
     weights = np.arange(1, ENTITIES + 1) ** -LOAD.exponent
-    in_time = RATE * SHARED_CACHE_S * weights / weights.sum()
+    in_time = RATE * SHARED_CACHE_TTL_S * weights / weights.sum()
     times = random.exponential(1 / RATE, int(RATE * (WARM_S + LASTS_S))).cumsum()
     asked = random.choice(ENTITIES, (len(times), views), p=weights / weights.sum()).tolist()
     own = [dict[tuple[int, int], float]() for _ in range(replicas)]
     shared = {
-        (view, entity): SHARED_CACHE_S * random.random()
+        (view, entity): SHARED_CACHE_TTL_S * random.random()
         for view in range(views)
         for entity in np.flatnonzero(random.random(ENTITIES) < in_time / (1 + in_time)).tolist()
     }
@@ -39,8 +39,8 @@ def played(views: int, replicas: int) -> tuple[float, float]:
         cache = own[replica]
         missing = [key for key in enumerate(entities) if cache.get(key, 0) <= now]
         unknown = [key for key in missing if shared.get(key, 0) <= now]
-        shared.update(dict.fromkeys(unknown, now + SHARED_CACHE_S))
-        cache.update({key: min(now + REPLICA_CACHE_S, shared[key]) for key in missing})
+        shared.update(dict.fromkeys(unknown, now + SHARED_CACHE_TTL_S))
+        cache.update({key: min(now + REPLICA_CACHE_TTL_S, shared[key]) for key in missing})
         if now > WARM_S:
             beyond, stored, counted = beyond + bool(missing), stored + bool(unknown), counted + 1
     return beyond / counted, stored / counted
@@ -52,7 +52,7 @@ def test_reads_are_as_in_a_simulation(views: int, replicas: int) -> None:
     """The share of predictions that reach each tier, for any number of views and replicas."""
     load = replace(LOAD, predictions_per_s=RATE, entities=ENTITIES, views=views, hit_rate=None)
     found = plan_reads(
-        load, Popularity.zipf(ENTITIES, LOAD.exponent), load_measurements(), replicas
+        load, PopularityDistribution.zipf(ENTITIES, LOAD.exponent), load_measurements(), replicas
     )
     beyond, stored = played(views, replicas)
     assert found.cache.read_by == pytest.approx(beyond, rel=0.05)

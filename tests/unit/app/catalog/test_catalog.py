@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.databases import change
 from tondo.app.catalog.changes import Delete, Put
-from tondo.app.catalog.resources import Condition, Resource, Status, make
+from tondo.app.catalog.resources import Resource, Status, StatusCondition, make
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.testing import ManualClock
@@ -78,7 +78,7 @@ def test_not_found_suggests_existing_names(catalog: Catalog) -> None:
 def test_status_update_leaves_desired_state_unchanged(catalog: Catalog) -> None:
     """The platform's findings leave version and generation alone; a new phase is an event."""
     catalog.write([Put(project("p"), 0)], "me")
-    ready = Status(1, "Steady", (Condition("Ready", True, "Steady", "m"),), {"n": 1})
+    ready = Status(1, "Steady", (StatusCondition("Ready", True, "Steady", "m"),), {"n": 1})
     for _ in range(2):
         stored = catalog.set_status("Project", "p", ready)
     assert (stored.version, catalog.get("Project", "p").status) == (1, ready)
@@ -165,7 +165,7 @@ def test_a_page_goes_on_after_an_address(catalog: Catalog) -> None:
     catalog.write([Put(make("ModelFamily", "q", {"service": "s"}), 0)])
 
     def pages(**more: str) -> list[str]:
-        page = catalog.page("Project", "ModelFamily", limit=4, **more)
+        page = catalog.list_page("Project", "ModelFamily", limit=4, **more)
         return [stored.resource.address.removeprefix("Project/") for stored in page]
 
     assert pages() == ["ModelFamily/q", "Bad", "a", "a_b"]

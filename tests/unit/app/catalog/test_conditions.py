@@ -6,7 +6,11 @@ import pytest
 
 from tondo.app.catalog.conditions import MAX_CONDITION_LENGTH, evaluate
 from tondo.app.catalog.resources import make, read_yaml
-from tondo.app.catalog.version_facts import condition_variables, example_facts, referenced_metrics
+from tondo.app.catalog.version_facts import (
+    condition_variables,
+    example_variables,
+    referenced_metrics,
+)
 from tondo.app.errors import BadInput
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
@@ -155,4 +159,4 @@ spec:
 def test_the_metrics_of_a_condition_are_known() -> None:
     """So that a misspelt one can be reported."""
     assert referenced_metrics("metrics.auc > champion.metrics['f1'] and gain > 0") == {"auc", "f1"}
-    assert set(example_facts()) == set(condition_variables(NEW, OLD, 0))
+    assert set(example_variables()) == set(condition_variables(NEW, OLD, 0))

@@ -14,7 +14,7 @@ from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import DamagedData
 from tondo.features.testing import ManualClock
-from tondo.training.gallery.database import Connection, Database
+from tondo.training.gallery.database import Database, SqlConnection
 
 
 def fill(place: Path | Database) -> None:
@@ -57,7 +57,7 @@ def test_a_writer_is_no_tampering(database: Database, monkeypatch: pytest.Monkey
     clock, digests = ManualClock(1_000_000), event_chain._digests
     with Catalog(database, clock) as writer, Catalog(database, clock, read_only=True) as reader:
 
-        def meanwhile(db: Connection) -> dict[str, str]:
+        def meanwhile(db: SqlConnection) -> dict[str, str]:
             writer.write([Put(make("Project", "new", {}), 0)])
             return digests(db)
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
-from tondo.app.catalog.names import Names, full_name, with_own_names
+from tondo.app.catalog.names import Names, assign_stored_names, full_name
 from tondo.app.catalog.resources import make
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.data.operations.features import read_values
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
@@ -131,19 +131,19 @@ def test_names_are_found_by_who_asks() -> None:
         make("Monitor", "x.a", about, project="x"),
     ]
     names = Names([*given, make("Monitor", "bob.watch", about, project="bob")])
-    assert [names.meant("Monitor", "watch", who) for who in ("ann", "bob")] == [
+    assert [names.resolve_reference("Monitor", "watch", who) for who in ("ann", "bob")] == [
         "watch",
         "bob.watch",
     ]
-    assert names.meant("Monitor", "bob/watch", "ann") == "bob.watch"
-    assert names.meant("Monitor", "a") == "x.a"
-    assert names.meant("Monitor", "nobody") == "nobody"
+    assert names.resolve_reference("Monitor", "bob/watch", "ann") == "bob.watch"
+    assert names.resolve_reference("Monitor", "a") == "x.a"
+    assert names.resolve_reference("Monitor", "nobody") == "nobody"
     with pytest.raises(BadInput, match="ann/watch and bob/watch"):
-        names.meant("Monitor", "watch", "x")
+        names.resolve_reference("Monitor", "watch", "x")
     with pytest.raises(NotFound, match="'watch' not found in project 'x'"):
-        names.meant("Monitor", "x/watch")
+        names.resolve_reference("Monitor", "x/watch")
     assert full_name("my-team", "lake.orders") == "lake.my_team.orders"
-    (new,) = with_own_names([make("Monitor", "watch", about, project="x")], given)
+    (new,) = assign_stored_names([make("Monitor", "watch", about, project="x")], given)
     assert new.name == "x.watch"
 
 
@@ -155,7 +155,7 @@ def test_the_second_of_two_that_apply_at_once_gets_names_of_its_own(tondo: Tondo
     resources, whole, _ = load_paths([Path("bob")], ())
     with open_change(platform, resources, whole, "bob") as late:
         resources, whole, _ = load_paths([Path("ann")], ())
-        late.commands.ask("apply", {**apply_arguments(resources, whole), "actor": "ann"})
+        late.commands.ask("apply", {**build_apply_arguments(resources, whole), "actor": "ann"})
         done = late.apply()
     named = {each["name"] for each in done["changes"] if each["kind"] == "FeatureView"}
     assert named == {"bob.buying", "bob.returning"}

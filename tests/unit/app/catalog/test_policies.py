@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.app.policies import resources
-from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.resources import Resource, make
 from tondo.app.catalog.served_models import serving_policies
 from tondo.app.control.plan import plan
@@ -67,8 +67,10 @@ def test_vectors_have_no_substitute() -> None:
 def test_fallback_model_is_a_dependency() -> None:
     """Its deployment cannot be deleted under the one that counts on it."""
     found = {resource.address: resource for resource in resources(fraud={"model": "simple"})}
-    assert dependents_of(found["Deployment/the-simple"], found.values()) == ["Deployment/the-fraud"]
-    assert dependents_of(found["Deployment/the-fraud"], found.values()) == []
+    assert find_dependents(found["Deployment/the-simple"], found.values()) == [
+        "Deployment/the-fraud"
+    ]
+    assert find_dependents(found["Deployment/the-fraud"], found.values()) == []
 
 
 def test_replicas_receive_non_default_policies() -> None:

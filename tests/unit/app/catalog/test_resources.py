@@ -14,7 +14,14 @@ from tondo.app.catalog.documents import (
     to_resource_document,
 )
 from tondo.app.catalog.kinds import parse_kind
-from tondo.app.catalog.resources import Condition, Resource, Status, StoredResource, make, read_yaml
+from tondo.app.catalog.resources import (
+    Resource,
+    Status,
+    StatusCondition,
+    StoredResource,
+    make,
+    read_yaml,
+)
 from tondo.app.errors import BadInput
 
 HEAD = "apiVersion: tondo/v1\nkind: {kind}\nmetadata: {{name: x}}\nspec: {spec}\n"
@@ -182,7 +189,7 @@ def test_metadata_changes_are_not_semantic() -> None:
         phase=texts,
         conditions=st.lists(
             st.builds(
-                Condition,
+                StatusCondition,
                 type=texts,
                 status=st.booleans(),
                 reason=texts,

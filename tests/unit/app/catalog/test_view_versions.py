@@ -12,7 +12,11 @@ import pytest
 from tests.support.app.online_jobs import nothing
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.definitions import build_library
-from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_from_progress
+from tondo.app.catalog.deployment_status import (
+    RolloutProgress,
+    VersionCandidate,
+    status_from_progress,
+)
 from tondo.app.catalog.experiment_status import (
     RUNNING,
     ExperimentState,
@@ -22,7 +26,7 @@ from tondo.app.catalog.experiment_status import (
 from tondo.app.catalog.resources import Status, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import ActiveDefinitions, view_version_consumers
-from tondo.app.data.service.online import bring_online
+from tondo.app.data.service.online import materialize_with_older_versions
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -40,7 +44,7 @@ from tondo.features import (
 )
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import HOUR
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import Lineage, MemoryGallery, ModelVersion
 
@@ -86,7 +90,7 @@ def gallery() -> MemoryGallery:
 
 def deploy(catalog: Catalog, **versions: int) -> None:
     """A deployment with these versions as its target, serving or previous one."""
-    held = {role: Candidate(version, "d") for role, version in versions.items()}
+    held = {role: VersionCandidate(version, "d") for role, version in versions.items()}
     deployment = make("Deployment", "fraud", {"family": "shop.fraud"})
     known = {stored.resource.name: stored.version for stored in catalog.list("Deployment")}
     catalog.write([Put(deployment, known.get("fraud", 0))])
@@ -120,7 +124,9 @@ def test_an_experiment_keeps_what_its_versions_have_learned(
     """Their features are kept up to date until it stops."""
     arms = [{"name": "now"}, {"name": "old", "version": 1}]
     catalog.write([Put(make("Experiment", "e", {"model": "fraud", "arms": arms}), 0)])
-    versions = tuple(Candidate(each.version, each.digest) for each in gallery.list("shop.fraud"))
+    versions = tuple(
+        VersionCandidate(each.version, each.digest) for each in gallery.list("shop.fraud")
+    )
     course = ExperimentState(RUNNING, 1, versions[::-1])
     for now, views in ((course, [OLD]), (mark_stopped(course, "its end time has passed", 1), [])):
         catalog.set_status("Experiment", "e", to_experiment_status(now, Status(), 0))
@@ -223,7 +229,7 @@ def test_a_pin_that_nobody_knows_is_refused() -> None:
 def test_one_command_brings_both_meanings_online(tondo_home: Path) -> None:
     """The view of now, and with it the one that a service pins; one alone by its fingerprint."""
     platform = Platform(load_settings(None), ManualClock(NOON))
-    platform.lake().create(source_table(PAID))
+    platform.lake().create(source_table_spec(PAID))
     pin = f"spending@{OLD.fingerprint}"
     with platform.catalog_writer("the test") as catalog:
         *_, view = catalog.write(
@@ -231,14 +237,14 @@ def test_one_command_brings_both_meanings_online(tondo_home: Path) -> None:
         )
         catalog.write([Put(resource_from_definition(NOW), view.version)])
         with pytest.raises(BadInput, match=f"{pin} is not used by any"):
-            bring_online(platform, pin, NOON, nothing)
-        assert "kept" not in bring_online(platform, "spending", NOON, nothing)
+            materialize_with_older_versions(platform, pin, NOON, nothing)
+        assert "kept" not in materialize_with_older_versions(platform, "spending", NOON, nothing)
         catalog.write([Put(resource_from_definition(FeatureService("pinned", [f"{pin}:mean"])), 0)])
-    done = bring_online(platform, "spending", NOON, nothing)
+    done = materialize_with_older_versions(platform, "spending", NOON, nothing)
     assert done["view"] == f"spending@{NOW.fingerprint}"
     assert [each["view"] for each in done["kept"]] == [pin]
-    again = bring_online(platform, pin, NOON - 1, nothing)
+    again = materialize_with_older_versions(platform, pin, NOON - 1, nothing)
     assert (again["view"], again["version"], again["earlierThan"]) == (pin, 2, 1)
-    assert "earlierThan" not in bring_online(platform, pin, NOON, nothing)
+    assert "earlierThan" not in materialize_with_older_versions(platform, pin, NOON, nothing)
     with pytest.raises(NotFound, match="spending@abc not found"):
-        bring_online(platform, "spending@abc", NOON, nothing)
+        materialize_with_older_versions(platform, "spending@abc", NOON, nothing)

@@ -12,11 +12,11 @@ import yaml
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.installation.current_project import detect_project
-from tondo.app.installation.settings import CONFIGS, recorded_settings, reload_settings
+from tondo.app.installation.settings import CONFIG_DIR, parse_saved_settings, reload_settings
 from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import GraderConfig, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
-from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features.values.yaml_text import parse_unquoted, read_yaml_text
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.serving.models.chain import Chain
@@ -86,8 +86,8 @@ def test_typed_fields_get_booleans_numbers_and_times() -> None:
 )
 def test_conditions_of_chains_match_what_was_written(allowed: str, holds: Any, fails: Any) -> None:
     """Codes are text, ranges are numbers, and yes matches both the word and the boolean."""
-    part = Chain.of(chain(f"{{x: {allowed}}}")).parts[1]
-    assert (part.is_asked({"x": holds}), part.is_asked({"x": fails})) == (True, False)
+    part = Chain.from_data(chain(f"{{x: {allowed}}}")).parts[1]
+    assert (part.should_run({"x": holds}), part.should_run({"x": fails})) == (True, False)
 
 
 def test_a_repeated_key_is_refused_with_both_lines() -> None:
@@ -102,7 +102,7 @@ def test_a_repeated_key_is_refused_with_both_lines() -> None:
 
 def test_ordinary_yaml_is_read_as_before() -> None:
     """PyYAML is the reference for every file that ships with the product."""
-    for file in (*CONFIGS.glob("*.yaml"), *CONFIGS.glob("capacity/*.yaml")):
+    for file in (*CONFIG_DIR.glob("*.yaml"), *CONFIG_DIR.glob("capacity/*.yaml")):
         assert parse_unquoted(read_yaml_text(file.read_text())) == yaml.safe_load(
             file.read_text()
         ), file
@@ -110,7 +110,7 @@ def test_ordinary_yaml_is_read_as_before() -> None:
 
 def test_settings_and_project_names(tmp_path: Path) -> None:
     """Switches accept every spelling, text stays text, and a second group is not dropped."""
-    usual = recorded_settings({}, tmp_path)
+    usual = parse_saved_settings({}, tmp_path)
     text = "http: {auth: yes}\nstream: {kafka_tls: on, kafka_user: 010}\nserving: {grpc_port: off}"
     _, applied, waiting = reload_settings(usual, written(tmp_path, text), {})
     assert "stream.kafka_tls" in applied + waiting
@@ -170,10 +170,10 @@ def test_values_on_the_command_line() -> None:
     """Numbers are decimal, names are names, and nothing is dropped or rounded."""
     texts = {"seed": "010", "eta": "1e-3", "without": "no", "at": "12:30", "int8": "yes"}
     values = {"seed": 10, "eta": 0.001, "without": "no", "at": "12:30", "int8": True}
-    assert read_settings(texts) == values
+    assert parse_training_settings(texts) == values
     for setting in ({"eta": ""}, {"rounds": "2.5"}):
         with pytest.raises(BadInput):
-            read_settings(setting)
+            parse_training_settings(setting)
     assert read_space({"eta": "1e-3,0.10"})[0]["eta"].ends() == (0.001, 0.1)
 
 

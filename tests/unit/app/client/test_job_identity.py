@@ -18,17 +18,17 @@ from tests.support.paths import ROOT
 from tondo.app.api.application import build_app
 from tondo.app.api.callers import Callers
 from tondo.app.catalog.documents import serialize_status
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.client import session
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
-from tondo.app.installation.audit_log.record import recorded_changes
+from tondo.app.installation.audit_log.record import read_audit_entries
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.ray_jobs import unfinished_user_jobs
 from tondo.app.installation.jobs.submitters import (
-    Delegate,
+    DelegatedIdentity,
     job_token,
-    submitter_for,
+    resolve_submitter,
     submitter_variables,
 )
 from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings
@@ -122,7 +122,9 @@ def test_direct_access_is_refused_by_default(world: World) -> None:
     world.enter()
     with session.new_session("tondo new"), pytest.raises(Forbidden, match="acts as key:bob"):
         session.platform()
-    assert ("key:bob", "tondo new") in {(c.actor, c.what) for c in recorded_changes(world.platform)}
+    assert ("key:bob", "tondo new") in {
+        (c.actor, c.what) for c in read_audit_entries(world.platform)
+    }
     sources = [file for folder in ("app", "examples") for file in (ROOT / folder).rglob("*.py")]
     interfaces = {"cli", "client", "command", "commands", "terminal"}
     opening = {
@@ -167,14 +169,18 @@ def test_rays_job_list_has_no_credential(world: World) -> None:
 
 def test_a_persons_job_has_the_roles_that_they_have_now(world: World) -> None:
     """Their own token expires long before a job ends, so their groups are kept instead."""
-    person = Delegate("kim@example.com", {}, groups=("risk",))
-    sealed = submitter_variables(submitter_for(world.platform, person, "shop"))[SUBMITTER_VARIABLE]
+    person = DelegatedIdentity("kim@example.com", {}, groups=("risk",))
+    sealed = submitter_variables(resolve_submitter(world.platform, person, "shop"))[
+        SUBMITTER_VARIABLE
+    ]
     world.monkeypatch.setenv(SUBMITTER_VARIABLE, sealed)
     callers = Callers(world.platform)
     for members, roles in (({"group:risk": "owner"}, {"shop": 3}), ({}, {})):
         world.put("Project", "shop", {"members": members})
         assert callers.authenticate_job(job_token()).roles == roles
-    other = submitter_variables(submitter_for(world.platform, replace(person, name="ann"), "shop"))
+    other = submitter_variables(
+        resolve_submitter(world.platform, replace(person, name="ann"), "shop")
+    )
     edited = f"{other[SUBMITTER_VARIABLE].partition('.')[0]}.{sealed.partition('.')[2]}"
     world.monkeypatch.setenv(SUBMITTER_VARIABLE, edited)
     with pytest.raises(Unauthorized):
@@ -216,7 +222,7 @@ def test_a_run_that_has_ended_frees_its_place_at_once(world: World, phase: str) 
     with pytest.raises(Conflict, match="1 of 1"):
         bob.start_training(FAMILY, {})
     with world.platform.catalog_writer("a test") as catalog:
-        catalog.set_status("Run", name, run_status(phase, "", 1, {}))
+        catalog.set_status("Run", name, build_run_status(phase, "", 1, {}))
     assert bob.start_training(FAMILY, {}) != name
 
 
@@ -225,7 +231,9 @@ def test_accepting_a_run_never_undoes_what_its_job_has_recorded(world: World) ->
     run = {"name": "r", "spec": RunRequest(FAMILY, {}).spec("train-r")}
     with control_in_this_process(world.platform, "a test") as commands:
         for command, phase in (("record_run", "Running"), ("accept_run", "Pending")):
-            commands.ask(command, {**run, "status": serialize_status(run_status(phase, "", 1, {}))})
+            commands.ask(
+                command, {**run, "status": serialize_status(build_run_status(phase, "", 1, {}))}
+            )
         assert commands.catalog.get("Run", "r").status.phase == "Running"
 
 

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.catalog.specs import read_duration as from_yaml
+from tondo.app.catalog.specs import coerce_duration as from_yaml
 from tondo.app.client.session import parse_pairs
 from tondo.app.data.service.ingest import parse_typed_value
 from tondo.app.errors import BadInput, Usage, usage
-from tondo.app.times import format_time, parse_time, read_as_of, read_duration, read_span
+from tondo.app.times import format_time, parse_as_of, parse_duration, parse_time, parse_time_range
 from tondo.features.durations import DAY, MINUTE
 
 FIRST, LAST = (
@@ -53,8 +53,8 @@ def test_the_hint_for_a_date_is_a_moment() -> None:
     shown = caught.value.hint.split()[1]
     assert format_time(parse_time(shown)) == "2013-11-01T00:00:00Z"
     assert parse_time("2013-11-01Z") == parse_time(shown)
-    assert read_span("2013-11-01Z") == read_span("2013-11-01")
-    assert read_as_of("2013-11-01Z") == read_as_of("2013-11-01")
+    assert parse_time_range("2013-11-01Z") == parse_time_range("2013-11-01")
+    assert parse_as_of("2013-11-01Z") == parse_as_of("2013-11-01")
 
 
 @pytest.mark.parametrize(
@@ -63,15 +63,15 @@ def test_the_hint_for_a_date_is_a_moment() -> None:
 )
 def test_a_length_of_time_is_the_same_everywhere(text: str, micros: int) -> None:
     """Options and YAML take the same units."""
-    assert read_duration(text) == from_yaml(text) == micros
+    assert parse_duration(text) == from_yaml(text) == micros
 
 
 @pytest.mark.parametrize("text", ["", "7", "0d", "-1d", "1.5h", "2y", "999999999999d"])
 def test_invalid_durations_are_rejected(text: str) -> None:
     """The hint shows lengths that are taken."""
     with pytest.raises(BadInput, match="invalid duration") as caught:
-        read_duration(text)
-    assert read_duration(caught.value.hint.split()[5].strip(","))
+        parse_duration(text)
+    assert parse_duration(caught.value.hint.split()[5].strip(","))
 
 
 def test_texts_take_their_declared_types() -> None:

@@ -13,7 +13,7 @@ import pytest
 from tondo.app.client.arguments import TimeRangeLike, format_range_arg
 from tondo.app.client.python_wording import rewrite_errors_for_python
 from tondo.app.errors import TondoError
-from tondo.app.times import read_span
+from tondo.app.times import parse_time_range
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
@@ -40,7 +40,7 @@ def test_suggested_options_are_valid_in_a_shell_and_in_python(
     path = tmp_path / "rows.csv"
     path.write_bytes(b"key;value\na;" + value + b"\n")
     with pytest.raises(BadInput) as caught:
-        [*TypedRows.of(data_file(path), {"key": "str", "value": dtype}, Format()).tables()]
+        [*TypedRows.from_file(data_file(path), {"key": "str", "value": dtype}, Format()).tables()]
     printed = caught.value.hint
     with pytest.raises(BadInput), rewrite_errors_for_python(is_in_memory=False):
         raise caught.value
@@ -71,7 +71,7 @@ def test_a_sheet_is_suggested_as_an_argument() -> None:
 )
 def test_days_in_a_range_are_utc(span: TimeRangeLike) -> None:
     """The end is excluded."""
-    assert read_span(str(format_range_arg(span))) == read_span(
+    assert parse_time_range(str(format_range_arg(span))) == parse_time_range(
         "2025-03-01T00:00Z/2025-03-02T00:00Z"
     )
 
@@ -80,4 +80,4 @@ def test_days_in_a_range_are_utc(span: TimeRangeLike) -> None:
 def test_a_time_is_not_taken_for_a_day(span: TimeRangeLike) -> None:
     """A single time is no range, and a time of day needs a zone."""
     with pytest.raises(TondoError):
-        read_span(str(format_range_arg(span)))
+        parse_time_range(str(format_range_arg(span)))

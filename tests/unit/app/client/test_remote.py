@@ -35,7 +35,7 @@ from tondo.app.runs.service import training
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
 from tondo.features import BadInput, Conflict, NotFound, TondoError
-from tondo.serving.web.problem import headers_of, status_of
+from tondo.serving.web.problem import error_headers, error_status
 from tondo.training.gallery import Lineage, ModelVersion
 
 LISTING = {
@@ -167,7 +167,7 @@ def test_an_error_of_the_prediction_service_keeps_its_status(status: int, may_re
     """The control API passes it on, and does not invite a retry of what a model cannot answer."""
     error = error_from_response(httpx.Response(status, json={"detail": "the model failed"}))
     assert isinstance(error, Unavailable), "what callers of earlier releases catch"
-    assert (status_of(error)[0], bool(headers_of(error))) == (status, may_retry)
+    assert (error_status(error)[0], bool(error_headers(error))) == (status, may_retry)
 
 
 def test_work_that_was_killed_says_so(platform: Platform) -> None:
@@ -205,7 +205,7 @@ def test_a_training_that_never_begins_is_given_up(
     remote: Remote, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its job may end before the run is on record; whoever waits would do so for ever."""
-    monkeypatch.setattr(remote_module, "_BEGINS_S", 0.0)
+    monkeypatch.setattr(remote_module, "_START_TIMEOUT_S", 0.0)
     with pytest.raises(Unavailable, match=r"shop\.fraud-1 did not start") as given_up:
         remote.await_training("shop.fraud-1")
     assert "train-shop.fraud-1" in given_up.value.hint
@@ -325,7 +325,7 @@ def test_files_leave_room_for_the_platform(
     """Its catalog and its lake are on the same disk, and any viewer may send files."""
     desk = OperationStore(platform.home.work)
     id = desk.receive("me", "rows.csv", b"a")
-    monkeypatch.setattr(work, "_SPARE", 10**15)
+    monkeypatch.setattr(work, "_RESERVED_BYTES", 10**15)
     with pytest.raises(Unavailable, match="disk is almost full"):
         desk.extend("me", id, 1, b"b")
     with pytest.raises(Unavailable, match="disk is almost full"):

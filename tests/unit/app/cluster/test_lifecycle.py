@@ -25,7 +25,7 @@ from tests.conftest import Tondo
 from tests.support.app.installation import wait_until
 from tests.support.paths import ROOT
 from tests.support.ports import free_port
-from tondo.app.access.keys import ensure_operator_key, write_private
+from tondo.app.access.keys import ensure_operator_key, write_private_file
 from tondo.app.access.provider_secrets import load_provider_secrets
 from tondo.app.cluster.service.down import down
 from tondo.app.cluster.service.head import head_environment
@@ -41,7 +41,7 @@ from tondo.app.cluster.service.processes import (
     terminate_processes,
 )
 from tondo.app.cluster.service.up import up
-from tondo.app.diagnostics.service.doctor import Finding, run_doctor_checks
+from tondo.app.diagnostics.service.doctor import CheckOutcome, run_doctor_checks
 from tondo.app.diagnostics.service.status import ClusterSnapshot, _actor_rows, _serving_rows, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.installation.cluster import (
@@ -387,7 +387,7 @@ def test_only_the_gateway_gets_the_secrets_of_its_providers(
     """Trainings get those that the settings name, and all other variables."""
     for name in ("PROVIDER_KEY", "EMBEDDING_KEY", "WEATHER_KEY"):
         monkeypatch.setenv(name, name.lower())
-    write_private(platform.home.gateway, "a: {secret: env:PROVIDER_KEY}, b: env:EMBEDDING_KEY")
+    write_private_file(platform.home.gateway, "a: {secret: env:PROVIDER_KEY}, b: env:EMBEDDING_KEY")
     assert {"WEATHER_KEY"} == _keys_in(head_environment(platform, "c0ffee"))
     monkeypatch.setenv("TONDO_TRAINING_VARIABLES", "EMBEDDING_KEY")
     shared = head_environment(open_platform(), "c0ffee")
@@ -479,7 +479,7 @@ def test_the_doctor_sees_a_key_that_others_can_read(platform: Platform) -> None:
     assert {f.check: f for f in run_doctor_checks(platform)}["operator key"].state == "broken"
 
 
-def _mended(platform: Platform, finding: Finding) -> list[Finding]:
+def _mended(platform: Platform, finding: CheckOutcome) -> list[CheckOutcome]:
     """What the doctor says of the same after a shell has run the command in its hint."""
     command = re.split(r"[Rr]un: ", finding.hint)[1]
     look = shlex.join([sys.executable, "-m", "tondo", "doctor", "-o", "json"])
@@ -490,7 +490,7 @@ def _mended(platform: Platform, finding: Finding) -> list[Finding]:
         text=True,
         check=False,
     )
-    found = [Finding(**row) for row in json.loads(done.stdout)]
+    found = [CheckOutcome(**row) for row in json.loads(done.stdout)]
     return [each for each in found if each.check == finding.check and each.state != "ok"]
 
 

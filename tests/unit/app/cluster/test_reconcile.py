@@ -11,9 +11,9 @@ from tests.support.app.control_bench import FAMILY
 from tests.support.app.control_bench import ControlBench as Bench
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import (
-    Candidate,
     RolloutProgress,
     ValidationVerdict,
+    VersionCandidate,
     progress_from_status,
     status_from_progress,
 )
@@ -29,7 +29,7 @@ from tondo.app.cluster.policy.reconcile import (
 )
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable
-from tondo.app.installation.actor_names import PREDICTIONS
+from tondo.app.installation.actor_names import PREDICTION_WRITER_NAME
 from tondo.app.monitoring.service.served_check import save_check
 from tondo.training.gallery import ModelVersion
 
@@ -217,7 +217,7 @@ def test_a_target_that_moves_mid_flight_supersedes(bench: Bench) -> None:
 
 def test_replicas_that_forgot_are_told_again(steady: Bench) -> None:
     """A replaced replica that holds nothing gets the desired state once more."""
-    steady.world.forget()
+    steady.world.simulate_restart()
     steady.plane.step()
     assert (steady.phase, steady.served) == ("Steady", {1})
 
@@ -257,12 +257,12 @@ def test_a_restarted_plane_goes_on_where_the_last_one_was(steady: Bench) -> None
 def test_the_committer_of_predictions_always_runs(bench: Bench) -> None:
     """The writer of prediction logs is started even before anything is applied."""
     bench.plane.step()
-    assert bench.world.actors() == {PREDICTIONS}
+    assert bench.world.actors() == {PREDICTION_WRITER_NAME}
 
 
 def test_two_deployments_of_one_name_do_not_fight() -> None:
     """The first deployment by name owns a model's public name; the other one is told."""
-    a = Candidate(1, "a" * 64)
+    a = VersionCandidate(1, "a" * 64)
     wanted = tuple(Deployment(name, "m", "shop.m", 1) for name in ("b", "a"))
     observed = ObservedCluster(targets={"a": a, "b": a}, replicas=())
     actions = reconcile(DesiredCluster(wanted), observed, 0)
@@ -291,8 +291,8 @@ def test_progress_survives_the_catalog() -> None:
     progress = RolloutProgress(
         phase="Degraded",
         generation=3,
-        target=Candidate(2, "b" * 64),
-        serving=Candidate(1, "a" * 64),
+        target=VersionCandidate(2, "b" * 64),
+        serving=VersionCandidate(1, "a" * 64),
         verdict=ValidationVerdict("why", "hint", again=True),
         since=5,
         message="m",

@@ -8,22 +8,22 @@ from dataclasses import replace
 from tondo.app.alerts.policy.outages import ComponentProblems, component_findings
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.check_failures import Unknown
-from tondo.app.cluster.service.optional_services import _resume, resume_services
+from tondo.app.cluster.service.optional_services import _resume_service, resume_services
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import open_platform
-from tondo.app.installation.services import GATEWAY, MLFLOW, set_started, started_services
+from tondo.app.installation.services import GATEWAY, MLFLOW, enabled_services, set_service_enabled
 from tondo.features.durations import MINUTE
 from tondo.features.testing import ManualClock
-from tondo.genai_gateway.on_ray import APP
+from tondo.genai_gateway.on_ray import APP_NAME
 
 
 def test_a_service_can_be_stopped_while_the_platform_is_down(tondo):
     """Otherwise the only way to be rid of a broken one would be to start it."""
     home = open_platform().home
-    set_started(home, GATEWAY, True)
-    set_started(home, MLFLOW, True)
+    set_service_enabled(home, GATEWAY, True)
+    set_service_enabled(home, MLFLOW, True)
     assert tondo("llm", "stop").code == 0
-    assert started_services(home) == [MLFLOW]
+    assert enabled_services(home) == [MLFLOW]
     assert tondo("mlflow", "stop").code == 0
     assert resume_services(open_platform()) == []
 
@@ -31,7 +31,7 @@ def test_a_service_can_be_stopped_while_the_platform_is_down(tondo):
 def test_a_damaged_record_is_reported_and_does_not_stop_the_platform(tondo):
     """Predictions matter more than the optional services."""
     platform = open_platform()
-    set_started(platform.home, GATEWAY, True)
+    set_service_enabled(platform.home, GATEWAY, True)
     platform.home.services.write_text("{")
     (line,) = resume_services(platform)
     assert "services.json is damaged" in line
@@ -40,7 +40,7 @@ def test_a_damaged_record_is_reported_and_does_not_stop_the_platform(tondo):
 def test_a_service_that_cannot_be_imported_does_not_stop_the_platform(tondo, monkeypatch):
     """After an upgrade without its extra, `tondo up` must still serve predictions."""
     monkeypatch.setitem(sys.modules, "tondo.app.api.tracking.on_ray", None)
-    line = _resume(open_platform(), Cluster("x", "", "", "", {}, 0, 0.0), MLFLOW)
+    line = _resume_service(open_platform(), Cluster("x", "", "", "", {}, 0, 0.0), MLFLOW)
     assert line.startswith("warning: the MLflow server is down: ModuleNotFoundError")
     assert line.endswith("run: tondo mlflow start")
 
@@ -51,8 +51,8 @@ def test_a_service_that_stays_down_raises_an_alert(tondo):
     running = [MLFLOW]
     check = ServiceCheck(platform, lambda: running)
     assert check() == ""
-    set_started(platform.home, GATEWAY, True)
-    set_started(platform.home, MLFLOW, True)
+    set_service_enabled(platform.home, GATEWAY, True)
+    set_service_enabled(platform.home, MLFLOW, True)
     assert check() == Unknown()
     platform.clock.advance(2 * MINUTE)
     (alert,) = component_findings(ComponentProblems(services=check()))["service"]
@@ -64,4 +64,4 @@ def test_a_service_that_stays_down_raises_an_alert(tondo):
 
 def test_the_gateway_is_looked_for_under_its_real_name():
     """The record cannot import the name without importing Ray."""
-    assert GATEWAY.application == APP
+    assert GATEWAY.application == APP_NAME

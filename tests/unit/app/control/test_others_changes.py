@@ -13,7 +13,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.plan import edit
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.service import ControlService, apply_arguments
+from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
@@ -41,7 +41,7 @@ class Person:
         return dict(self._service.ask("apply", {**self._arguments(), **about}))
 
     def _arguments(self) -> Data:
-        return apply_arguments(load_path(self.project).resources, ["shop"])
+        return build_apply_arguments(load_path(self.project).resources, ["shop"])
 
 
 @pytest.fixture

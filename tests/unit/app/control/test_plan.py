@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from tests.support.app.plan import edit
-from tondo.app.catalog.dependents import dependencies_of
+from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.resources import StoredResource, make, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
-from tondo.app.control.service import ControlService, apply_arguments
+from tondo.app.control.service import ControlService, build_apply_arguments
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
 from tondo.app.installation.table_size import TableSize
 from tondo.app.projects.service.loading.paths import LoadedPath, load_path
@@ -39,7 +39,7 @@ def service(catalog: Catalog) -> ControlService:
 def apply(service: ControlService, loaded: LoadedPath) -> dict[str, str]:
     """Applies what was loaded; address → action of what changed."""
     whole = [loaded.project] if loaded.whole else []
-    done = service.ask("apply", {**apply_arguments(loaded.resources, whole), "actor": "me"})
+    done = service.ask("apply", {**build_apply_arguments(loaded.resources, whole), "actor": "me"})
     return {
         f"{c['kind']}/{c['name']}": c["action"]
         for c in done["changes"]
@@ -69,7 +69,7 @@ def test_consequences_list_affected_resources(service: ControlService, shop: Pat
     apply(service, load_path(shop))
     edit(shop / "definitions.py", "hours(3)), ", "hours(6)), ")
     loaded = load_path(shop)
-    planned = service.ask("plan", apply_arguments(loaded.resources, ["shop"]))
+    planned = service.ask("plan", build_apply_arguments(loaded.resources, ["shop"]))
     view = next(c for c in planned["changes"] if c["name"] == "spending")
     assert view["consequences"] == [
         "run tondo features materialize spending (lake.payments: 1,234 rows, 56.7 kB)",
@@ -85,7 +85,7 @@ def test_an_old_meaning_ends_with_its_source(service: ControlService, shop: Path
     """What cannot be computed any more is not promised to be kept up to date."""
     apply(service, load_path(shop))
     edit(shop / "definitions.py", 'table="lake.payments"', 'table="lake.paid"')
-    planned = service.ask("plan", apply_arguments(load_path(shop).resources, ["shop"]))
+    planned = service.ask("plan", build_apply_arguments(load_path(shop).resources, ["shop"]))
     view = next(c for c in planned["changes"] if c["name"] == "spending")
     (told,) = (text for text in view["consequences"] if text.startswith("deployment"))
     assert "no longer updated because its source changed" in told
@@ -102,13 +102,13 @@ def test_a_deprecated_view_that_is_read_is_a_warning(service: ControlService, sh
 
 
 def _warnings(service: ControlService, project: Path) -> Any:
-    arguments = apply_arguments(load_path(project).resources, [])
+    arguments = build_apply_arguments(load_path(project).resources, [])
     return service.ask("plan", arguments)["warnings"]
 
 
 def test_planning_changes_nothing(catalog: Catalog, service: ControlService, shop: Path) -> None:
     """A plan is only looked at."""
-    service.ask("plan", apply_arguments(load_path(shop).resources, ["shop"]))
+    service.ask("plan", build_apply_arguments(load_path(shop).resources, ["shop"]))
     assert catalog.list() == ()
 
 
@@ -175,7 +175,7 @@ def test_a_project_cannot_take_away_what_another_needs(
 def test_a_request_view_needs_the_views_that_it_reads() -> None:
     """A feature computed from another view's keeps that view."""
     view = RequestView("risk", {"amount": float}, {"twice": ref("spending:mean_3h") * 2.0})
-    assert "FeatureView/spending" in dependencies_of(resource_from_definition(view))
+    assert "FeatureView/spending" in direct_dependencies(resource_from_definition(view))
 
 
 def test_definitions_that_do_not_fit_are_refused_whole(

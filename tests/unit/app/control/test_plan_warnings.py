@@ -29,7 +29,7 @@ from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.paths import load_paths
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
-from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features import BadInput, days
 from tondo.training.gallery import ModelVersion
 
@@ -244,8 +244,8 @@ def test_options_that_do_not_fit_a_model(shop: Path, options: str, warning: str)
 def test_a_half_life_setting_takes_a_unit() -> None:
     """The hint for a number of milliseconds works as printed."""
     with pytest.raises(BadInput, match="Write 30d"):
-        read_settings({"half_life": "2592000000"})
-    assert read_settings({"half_life": "30d"}) == {"half_life": 30 * 86_400 * 10**6}
+        parse_training_settings({"half_life": "2592000000"})
+    assert parse_training_settings({"half_life": "30d"}) == {"half_life": 30 * 86_400 * 10**6}
 
 
 def test_a_unit_is_reported_as_lost_exactly_if_python_drops_it() -> None:

@@ -14,7 +14,7 @@ from tests.support.features.durations import IDLE, LATE, RIGHT_WITH_A_WARNING, S
 from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.control.plan import plan
-from tondo.app.control.warnings.units import UnitCheck, bare_number_warnings
+from tondo.app.control.warnings.units import UnitChecker, bare_number_warnings
 from tondo.features.language.expressions import Lit
 
 OLD_WEEK = Lit(WEEK_US, "int")
@@ -37,8 +37,8 @@ def test_a_request_view_is_reported_through_a_reference() -> None:
     (warning,) = unit_warnings(applied, applied)
     assert warning.startswith("RequestView/r: x")
     planned = resources(view(), f.RequestView("r", {}, {"x": f.ref("v:late") / f.days(7)}))
-    assert UnitCheck(applied, planned).changes_values("RequestView/r")
-    assert not UnitCheck(planned, planned).changes_values("RequestView/r")
+    assert UnitChecker(applied, planned).changes_values("RequestView/r")
+    assert not UnitChecker(planned, planned).changes_values("RequestView/r")
 
 
 def test_right_definitions_are_not_reported() -> None:
@@ -227,7 +227,7 @@ def test_a_duration_is_followed_to_other_definitions() -> None:
     second = replace(first, name="w", source=source, features={"x": f.last(f.col("v__term") > 7)})
     request = f.RequestView("r", {}, {"x": f.ref("v:term") > 7})
     service = f.FeatureService("s", [first], defaults={"v:term": 86_400})
-    check = UnitCheck([], resources(first, second, request, service))
+    check = UnitChecker([], resources(first, second, request, service))
     warnings = [*check.warnings(), *check.expression_warnings("m", {"x": f.col("v__term") > 7}, {})]
     assert ["is in microseconds" in each for each in warnings] == [True] * 4
 

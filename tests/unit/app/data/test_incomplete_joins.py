@@ -8,7 +8,7 @@ import pytest
 
 import tondo
 from tondo.features.errors import TondoError
-from tondo.features.offline import upkeep
+from tondo.features.offline import maintenance
 
 DEFINITIONS = """
 from datetime import datetime
@@ -46,7 +46,7 @@ def test_rows_whose_windows_were_deleted_are_counted(store, tmp_path, monkeypatc
     before, loaded_at = store.join(SPINE, "v:n")["v__n"].to_pylist(), datetime.now(UTC)
     assert not remarks(SPINE)
     if not has_mark:
-        monkeypatch.setattr(upkeep, "EXPIRED", "unused")
+        monkeypatch.setattr(maintenance, "EXPIRED", "unused")
     store.maintain()
     after = store.join(SPINE, "v:n")["v__n"].to_pylist()
     intact = [row for row, old, new in zip(SPINE, before, after, strict=True) if old == new]

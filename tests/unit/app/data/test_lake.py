@@ -14,7 +14,7 @@ from tests.conftest import Tondo
 from tests.unit.conftest import create_table
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.lake import maintain, referenced_snapshots, tables
+from tondo.app.data.service.lake import list_tables, maintain, referenced_snapshots
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
@@ -22,9 +22,9 @@ from tondo.features.durations import DAY
 from tondo.features.errors import NotFound
 from tondo.features.offline.training_set import (
     build_training_set,
+    create_local_join,
     load_training_set,
-    local_join,
-    rebuild,
+    rebuild_training_set,
 )
 from tondo.features.online.materialize import materialize
 from tondo.features.testing import ManualClock
@@ -140,10 +140,12 @@ def test_snapshots_in_use_are_retained(paid: Tondo, shop: Path, tmp_path: Path) 
     assert referenced_snapshots(platform) == {first, tail.snapshot}
     for days in (1_000, 1_100):
         maintain(later(platform, days * DAY), Library(), None, False, lambda *_: None)
-    assert tables(platform)[0]["snapshots"] == 3
+    assert list_tables(platform)[0]["snapshots"] == 3
     out = tmp_path / "again.parquet"
-    assert rebuild(load_training_set(made.folder), out, local_join(lake)).rows == 1
+    assert (
+        rebuild_training_set(load_training_set(made.folder), out, create_local_join(lake)).rows == 1
+    )
     moved = Path(made.folder).rename(tmp_path / "moved")
     maintain(later(platform, 1_104 * DAY), Library(), None, False, lambda *_: None)
     with pytest.raises(NotFound, match=r"cannot be rebuilt: table lake\.payments has no snapshot"):
-        rebuild(load_training_set(moved), out, local_join(lake))
+        rebuild_training_set(load_training_set(moved), out, create_local_join(lake))

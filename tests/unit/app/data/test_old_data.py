@@ -12,7 +12,7 @@ from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.features.durations import DAY
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 
 SOURCE = f.Source("sales", table="lake.sales", event_time="at", schema={"k": str, "at": "time"})
@@ -33,7 +33,7 @@ LIBRARY = f.Library.from_definitions([VIEW])
 @pytest.fixture
 def lake() -> Lake:
     """Sales on the days 1 and 100."""
-    lake, layout = MemoryLake(), source_table(SOURCE)
+    lake, layout = MemoryLake(), source_table_spec(SOURCE)
     lake.create(layout)
     rows = [{"k": "a", "at": day * DAY} for day in (1, 100)]
     lake.append(SOURCE.table, pa.Table.from_pylist(rows, layout.schema))

@@ -26,11 +26,11 @@ from tests.support.logged import logged
 from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
 from tondo.app.data.service.ingest import ingest_source
-from tondo.app.data.service.online import flush_to_lake, get_online, materialize
+from tondo.app.data.service.online import flush_to_lake, materialize, read_online_features
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.served_check import check, get_prediction_record
+from tondo.app.monitoring.service.served_check import check_consistency, get_prediction_record
 from tondo.features import (
     FeatureService,
     FeatureView,
@@ -43,15 +43,15 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head
 from tondo.features.testing import ManualClock
 from tondo.features.values.dtypes import to_arrow
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import LoadedModel, ScoreResult, Version
+from tondo.serving.models.model import LoadedModel, RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 
@@ -63,7 +63,7 @@ def platform(tondo_home: Path) -> Platform:
     """An installation at noon, with four events in its lake."""
     made = Platform(load_settings(None), ManualClock(NOON))
     lake = made.lake()
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     lake.append("lake.src", events_table(SOURCE, EVENTS))
     return made
 
@@ -77,7 +77,7 @@ def online(platform: Platform) -> Platform:
 
 def get(platform: Platform, q: int | None = None, explain: bool = False, **row: Any) -> Any:
     """Online values of a row."""
-    return get_online(platform, plan(), {**ROW, **row}, q, explain)
+    return read_online_features(platform, plan(), {**ROW, **row}, q, explain)
 
 
 def test_from_the_lake_to_values(platform: Platform) -> None:
@@ -215,12 +215,12 @@ def served_and_logged(platform: Platform, spoil: float | None = None, at: int = 
     """Three answers in the prediction log; the last one's mean may be another."""
     shape = request_shape(plan())
     reader = FeatureReader(plan(), platform.online(), cache_us=0, clock=platform.clock)
-    loaded = LoadedModel(Version("f", 1), "d", shape, reader, lambda rows: None, None)  # type: ignore
+    loaded = LoadedModel(RespondingVersion("f", 1), "d", shape, reader, lambda rows: None, None)  # type: ignore
     rows: list[dict[str, Any]] = [ROW, {**ROW, "k": "z"}, {**ROW, "k": "c", "prev_k": None}]
     served = reader.read(rows, [at] * 3)
     if spoil is not None:
         served[2].values[1] = spoil
-    scored = ScoreResult([0.5] * 3, served, degradation_of(shape.outputs, served))
+    scored = ScoreResult([0.5] * 3, served, compute_degradation(shape.outputs, served))
     records = logged(PredictionEntry("r", loaded.version, loaded.plan, rows, at, scored, 7))
     create_table(platform.lake(), "lake.predictions_f", records)
 
@@ -228,7 +228,7 @@ def served_and_logged(platform: Platform, spoil: float | None = None, at: int = 
 def test_what_was_served_is_checked(online: Platform) -> None:
     """All of it is what offline makes of the same position; errors are not compared."""
     served_and_logged(online)
-    found = check(online, LIBRARY, "svc", nothing)
+    found = check_consistency(online, LIBRARY, "svc", nothing)
     assert (found["service"], found["rows"], found["mismatches"]) == ("svc", 3, 0)
     assert found["values"] == 3 * 12 - 1
     assert found["differences_at_q"] == 0
@@ -239,7 +239,7 @@ def test_what_was_served_is_checked(online: Platform) -> None:
 def test_a_mismatched_value_is_reported(online: Platform) -> None:
     """The column, and how far it is off."""
     served_and_logged(online, spoil=24.0)
-    found = check(online, LIBRARY, "svc", nothing)
+    found = check_consistency(online, LIBRARY, "svc", nothing)
     assert found["mismatches"] == found["differences_at_q"] == 1
     (wrong,) = [column for column in found["columns"] if column["different"]]
     assert (wrong["column"], wrong["differences_at_q"]) == ("spent__mean", 1)
@@ -253,9 +253,9 @@ def test_a_model_is_checked_against_its_training_definitions(online: Platform) -
     now = FeatureView(VIEW.name, entity=VIEW.entity, source=SOURCE, features=doubled)
     service = FeatureService("svc", [now, now.as_("prev", key={"k": "prev_k"}), ASKED])
     library = Library.from_definitions([service])
-    assert check(online, library, "svc", nothing)["mismatches"] > 0
+    assert check_consistency(online, library, "svc", nothing)["mismatches"] > 0
     register(online)
-    found = check(online, library, "svc", nothing)
+    found = check_consistency(online, library, "svc", nothing)
     assert (found["rows"], found["values"], found["mismatches"]) == (3, 3 * 12 - 1, 0)
 
 
@@ -291,12 +291,12 @@ def test_replaced_history_is_no_mismatch(online: Platform) -> None:
     span = (NOON - 3 * HOUR, NOON - HOUR)
     done = ingest_source(online, LIBRARY, SOURCE.name, [right], span=span, advance=nothing)
     assert (done["rows"], done["replaced"]) == (1, 1)
-    found = check(online, LIBRARY, "svc", nothing)
+    found = check_consistency(online, LIBRARY, "svc", nothing)
     assert (found["values"], found["mismatches"]) == (0, 0)
     online.clock.advance(MINUTE)  # type: ignore[attr-defined]
     materialize(online, VIEW, NOON + MINUTE, nothing)
     served_and_logged(online, at=NOON + MINUTE)
-    found = check(online, LIBRARY, "svc", nothing)
+    found = check_consistency(online, LIBRARY, "svc", nothing)
     assert (found["values"], found["mismatches"]) == (3 * 12 - 1, 0)
 
 
@@ -305,7 +305,7 @@ def test_nothing_to_check(platform: Platform) -> None:
     with pytest.raises(
         NotFound, match="no predictions have been logged for service 'svc'"
     ) as error:
-        check(platform, LIBRARY, "svc", nothing)
+        check_consistency(platform, LIBRARY, "svc", nothing)
     assert "Send a request" in error.value.hint
     assert flush_to_lake(platform, LIBRARY) == {}
 

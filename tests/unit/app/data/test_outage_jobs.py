@@ -9,8 +9,8 @@ from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.online_commands import installation
 from tondo.app.catalog.deployment_status import (
     STEADY,
-    Candidate,
     RolloutProgress,
+    VersionCandidate,
     status_from_progress,
 )
 from tondo.app.catalog.resources import Status, make, resource_from_definition
@@ -19,7 +19,7 @@ from tondo.app.data.service.outage_snapshots import is_snapshot_due, take_snapsh
 from tondo.features import FeatureService, count
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import Definition
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.online.materialize import view_id
 from tondo.training.gallery import Lineage, ModelVersion
 
@@ -56,9 +56,11 @@ def test_a_model_of_the_first_tier_keeps_what_it_has_learned(tmp_path: Path) -> 
             service = FeatureService("s", [view])
             parts = [resource_from_definition(each) for each in (PAIR, SOURCE, view, service)]
             catalog.write(plan(catalog.list(), [*parts, tier, family, deployment]).writes, "test")
-        serving = RolloutProgress(phase=STEADY, serving=Candidate(1, "d"), target=Candidate(1, "d"))
+        serving = RolloutProgress(
+            phase=STEADY, serving=VersionCandidate(1, "d"), target=VersionCandidate(1, "d")
+        )
         catalog.set_status("Deployment", "d", status_from_progress(serving, 0, Status()))
-    platform.lake().create(source_table(SOURCE))
+    platform.lake().create(source_table_spec(SOURCE))
     learned = Lineage(features={"v": VIEW.fingerprint})
     with platform.gallery_writer("test") as gallery:
         gallery.create(ModelVersion("shop.f", "d" * 64, "s", lineage=learned))

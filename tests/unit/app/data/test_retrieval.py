@@ -125,7 +125,7 @@ def test_a_large_spine_is_not_held_in_memory(
     spine = asked([(f"c{i % 5}", i % HOURS) for i in range(5_000)], paid / "spine.parquet")
     command = ["features", "join", "--features", "fraud", "--spine", spine, "--out"]
     assert tondo(*command, paid / "held.parquet").code == 0
-    monkeypatch.setattr("tondo.features.offline.join.MOST_SPINE", 1_000)
+    monkeypatch.setattr("tondo.features.offline.join.MAX_IN_MEMORY_SPINE_ROWS", 1_000)
     monkeypatch.setattr("tondo.features.offline.join.join_table", None)
     assert tondo(*command, paid / "staged.parquet").code == 0
     assert pq.read_table(paid / "staged.parquet").equals(pq.read_table(paid / "held.parquet"))

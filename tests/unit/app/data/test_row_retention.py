@@ -36,4 +36,4 @@ def test_a_short_keep_on_a_table_of_another_project(
     short = source("short", table=table, event_time=time, keep=DAY)
     apply(platform, "bob", *[short] * is_applied)
     for library in (Library.from_definitions([short]), *[platform.library()] * is_applied):
-        assert RowRetention(platform, library).of(table) == expected
+        assert RowRetention(platform, library).for_table(table) == expected

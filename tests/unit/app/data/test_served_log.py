@@ -16,7 +16,11 @@ from tests.unit.conftest import create_table
 from tondo.app.data.service import served_log
 from tondo.app.data.service.served_log import read_logged_rows, served_versions, spine_from_log
 from tondo.app.errors import BadInput
-from tondo.app.runs.service.served_training import SERVED_AT, SERVED_BY, served_frame
+from tondo.app.runs.service.served_training import (
+    SERVED_AT_COLUMN,
+    SERVED_BY_COLUMN,
+    build_served_frame,
+)
 from tondo.features import (
     Entity,
     FeatureService,
@@ -35,10 +39,10 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import NOWHERE, Position, Served
-from tondo.features.online.consistency import AT, LoggedRows
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import LoadedModel, ScoreResult, Version
+from tondo.serving.models.model import LoadedModel, RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
@@ -79,7 +83,7 @@ class NoReader:
 def model(family: str, of: ServicePlan) -> LoadedModel:
     """A model that reads a service."""
     return LoadedModel(
-        Version(family, 1),
+        RespondingVersion(family, 1),
         "d",
         request_shape(of),
         NoReader(),
@@ -98,7 +102,9 @@ def log(
     """Logs one answer with these rows, as a replica does."""
     loaded = model(family, plan(name))
     served = [one for _, one in rows]
-    scored = ScoreResult([0.5] * len(rows), served, degradation_of(loaded.plan.outputs, served))
+    scored = ScoreResult(
+        [0.5] * len(rows), served, compute_degradation(loaded.plan.outputs, served)
+    )
     entry = PredictionEntry(
         id, loaded.version, loaded.plan, [row for row, _ in rows], 101, scored, 7
     )
@@ -125,9 +131,14 @@ def test_rows_come_back_as_they_were_served() -> None:
     log(lake, "f", (ROW, served(VALUES, 100)), (EMPTY_ROW, served(NOTHING, 101, position=None)))
     logged = gathered(lake)
     assert logged is not None
-    spine = logged.spine.set_column(5, AT, logged.spine.column(AT).cast(pa.int64()))
+    spine = logged.spine.set_column(
+        5, REQUEST_TIME_COLUMN, logged.spine.column(REQUEST_TIME_COLUMN).cast(pa.int64())
+    )
     spine = spine.set_column(3, "due", spine.column("due").cast(pa.int64()))
-    assert spine.to_pylist() == [{**ROW, AT: 100}, {**EMPTY_ROW, AT: 101}]
+    assert spine.to_pylist() == [
+        {**ROW, REQUEST_TIME_COLUMN: 100},
+        {**EMPTY_ROW, REQUEST_TIME_COLUMN: 101},
+    ]
     assert logged.positions == {"v": [SOMEWHERE, NOWHERE]}
     columns = list(logged.values.values())
     assert [c[1].as_py() for c in columns] == NOTHING
@@ -141,7 +152,14 @@ def test_a_new_field_is_null_in_older_rows() -> None:
     """Requests from before the service had it can still be read."""
     older = {"entities": ['{"k": "a", "b": 1}'], "request": ['{"limit": 0.5}'], "at": [100]}
     (row,) = spine_from_log(pa.table(older), plan()).to_pylist()
-    assert row == {"k": "a", "b": 1, "limit": 0.5, "due": None, "hard": None, AT: 100}
+    assert row == {
+        "k": "a",
+        "b": 1,
+        "limit": 0.5,
+        "due": None,
+        "hard": None,
+        REQUEST_TIME_COLUMN: 100,
+    }
 
 
 def test_only_what_was_computed_is_checked() -> None:
@@ -176,7 +194,11 @@ def test_all_models_that_read_the_service_are_gathered() -> None:
     create_table(lake, "lake.predictions_h", without_features)
     logged = gathered(lake)
     assert logged is not None
-    assert sorted(logged.spine.column(AT).cast(pa.int64()).to_pylist()) == [100, 300, 301]
+    assert sorted(logged.spine.column(REQUEST_TIME_COLUMN).cast(pa.int64()).to_pylist()) == [
+        100,
+        300,
+        301,
+    ]
     assert len(logged.positions["v"]) == 3
     assert {len(column) for column in logged.values.values()} == {3}
 
@@ -194,19 +216,19 @@ def test_a_training_set_of_what_was_served_holds_the_very_values(tmp_path: Path)
         family="f.f", service="svc", spine=Spine("lake.paid", "t", "good", served="answer"),
         split=TimeSplit((0, 1), (1, 2), (2, 3)),
     )  # fmt: skip
-    frame = served_frame(model, plan(), lake, {("f", 1)}, tmp_path)
+    frame = build_served_frame(model, plan(), lake, {("f", 1)}, tmp_path)
     rows = pq.read_table(frame.paths[0])
     assert rows.column("answer").to_pylist() == ["both/1", "both"]
     assert rows.column(LABEL).to_pylist() == [0.0, 2.0]
-    assert rows.column(SERVED_AT).cast(pa.int64()).to_pylist() == [101, 100]
-    assert rows.column(SERVED_BY).to_pylist() == [1, 1]
+    assert rows.column(SERVED_AT_COLUMN).cast(pa.int64()).to_pylist() == [101, 100]
+    assert rows.column(SERVED_BY_COLUMN).to_pylist() == [1, 1]
     logged = lake.scan(table_name("f")).slice(0, 2)
     for output in plan().outputs:
         kept = rows.column(output.column).to_pylist()
         assert kept == logged.column(output.column).to_pylist()[::-1], output.column
     assert set(frame.record["snapshots"]) == {"lake.paid", table_name("f"), table_name("g")}
     with pytest.raises(BadInput, match="matches a logged request"):
-        served_frame(model, plan(), lake, set(), tmp_path)
+        build_served_frame(model, plan(), lake, set(), tmp_path)
 
 
 def _outcomes(lake: MemoryLake, ids: list[str | None]) -> None:
@@ -232,10 +254,10 @@ def test_a_large_log_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is spread over the whole time."""
     lake = MemoryLake()
     log(lake, "fam", *((ROW, served(VALUES, at=1_000 * number)) for number in range(200)))
-    monkeypatch.setattr(served_log, "MOST_ROWS", 40)
+    monkeypatch.setattr(served_log, "MAX_ROWS", 40)
     found = gathered(lake)
     assert found is not None
-    times = found.spine.column(AT).cast(pa.int64()).to_pylist()
+    times = found.spine.column(REQUEST_TIME_COLUMN).cast(pa.int64()).to_pylist()
     assert 20 <= len(times) <= 80
     assert min(times) < 20_000
     assert max(times) > 150_000

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pytest
 
 from tondo.app.data.commands.statistics import format_statistics
-from tondo.features.offline.statistics import statistics_of
+from tondo.features.offline.statistics import compute_statistics
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ from tondo.features.offline.statistics import statistics_of
 def test_each_column_reads_well(values: list[Any], shown: str) -> None:
     """0% and 100% are exact, values stay on one line, and NaN and list lengths are shown."""
     column = pa.array(values, None if values else pa.int64())
-    feature = asdict(statistics_of("x", pa.chunked_array([column])))
+    feature = asdict(compute_statistics("x", pa.chunked_array([column])))
     about = {"rows": len(values), "table": "t", "start": None, "until": None, "at": None}
     line = format_statistics({**about, "features": [feature]}).splitlines()[-1]
     assert " ".join(line.split()) == f"x {shown}"

@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.control_bench import ControlBench
 from tests.support.app.policies import resources
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.dependents import find_dependents
 from tondo.app.catalog.resources import Resource, make
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, DefinitionError
@@ -89,8 +89,8 @@ def test_parts_read_only_earlier_ones(parts: list[dict[str, Any]], why: str) -> 
 def test_a_part_cannot_be_deleted() -> None:
     """While a chain asks it."""
     found = {each.address: each for each in [*resources(), chain()]}
-    assert dependents_of(found["Deployment/the-fraud"], found.values()) == ["Chain/limit"]
-    assert dependents_of(found["ModelFamily/shop.fraud"], found.values()) == [
+    assert find_dependents(found["Deployment/the-fraud"], found.values()) == ["Chain/limit"]
+    assert find_dependents(found["ModelFamily/shop.fraud"], found.values()) == [
         "Deployment/the-fraud"
     ]
 
@@ -106,4 +106,7 @@ def test_replicas_are_told_of_chains(tmp_path: Path) -> None:
     state = load_state(tmp_path / "serving.json")
     assert state is not None
     (policy,) = state.policies
-    assert (policy.model, Chain.of(policy.chain).parts[1].when) == ("limit", {"fraud": [0.4, 0.6]})
+    assert (policy.model, Chain.from_data(policy.chain).parts[1].when) == (
+        "limit",
+        {"fraud": [0.4, 0.6]},
+    )

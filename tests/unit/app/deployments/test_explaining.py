@@ -17,9 +17,9 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.errors import NotFound
 from tondo.features.online import Served
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.spine import LABEL
 from tondo.training.trainers.lightgbm import LightGBMTrainer
@@ -99,9 +99,11 @@ def test_a_shadow_is_no_answer(tmp_path: Path) -> None:
     platform, shape = served(package), request_shape(package.plan)
     count = len(package.plan.outputs)
     row = Served([None] * count, ["value"] * count, ["none"] * count, {}, START)
-    scored = ScoreResult([0.5], [row], degradation_of(shape.outputs, [row]))
+    scored = ScoreResult([0.5], [row], compute_degradation(shape.outputs, [row]))
     asked = [dict.fromkeys((*package.plan.key_columns, *package.plan.request_columns))]
-    shadow = PredictionEntry("s0", Version(FAMILY, 1, "shadow"), shape, asked, START, scored, 1)
+    shadow = PredictionEntry(
+        "s0", RespondingVersion(FAMILY, 1, "shadow"), shape, asked, START, scored, 1
+    )
     LakePredictions(platform.lake()).append(TABLE, logged(shadow), "shadow")
     with pytest.raises(NotFound, match="request 's0' not found"):
         explain(platform, "s0")

@@ -93,7 +93,7 @@ def test_replicas_that_need_something_else_are_replaced(bench: ControlBench) -> 
     bench.deploy(replicas="own", gpus=0.5, gpu_type="A10G", memory_gb=8)
     bench.plane.step()
     assert bench.own.moves[2:] == [(FAMILY, stage) for stage in (THERE, NONE, THERE, ASKED)]
-    assert bench.own.there()[FAMILY].needs == ReplicaResources(0.5, "A10G", 8)
+    assert bench.own.list_replicas()[FAMILY].needs == ReplicaResources(0.5, "A10G", 8)
     own = {"family": FAMILY, "replicas": "own"}
     for wrong, said in (
         ({"family": FAMILY, "gpus": 1}, "add replicas: own"),

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.app.installation import wait_until
-from tondo.app.catalog.deployment_status import Replica, ReplicaModelReport
+from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.cluster.service.loop.world import MemoryClusterRuntime
 from tondo.features.durations import HOUR
 from tondo.serving.models.desired import DesiredState
@@ -27,7 +27,7 @@ class Replicas(MemoryClusterRuntime):
         super().__init__()
         self.benches = benches
 
-    def replicas(self) -> Sequence[Replica]:
+    def replicas(self) -> Sequence[ReplicaReports]:
         """What each replica says about its models."""
         names = ("serving", "digest", "ready", "reason", "evidence", "generation")
         told = [[s.data() for s in b.replica.slots.status()] for b in self.benches]

@@ -13,10 +13,14 @@ from tests.support.app.control_bench import FAMILY, ControlBench
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.production import production_version
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import run_status, save_run
+from tondo.app.catalog.run_status import build_run_status, save_run
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService
-from tondo.app.deployments.policy.rollout import errors_are_larger, exceeds_rate, score_shift
+from tondo.app.deployments.policy.rollout import (
+    describe_score_shift,
+    exceeds_rate,
+    has_error_regression,
+)
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.durations import HOUR
@@ -137,10 +141,12 @@ def test_a_version_with_other_scores_is_stopped_by_the_shadow(bench: Rollouts) -
 def test_scores_that_differ_in_the_last_digit_are_the_same() -> None:
     """Trees give few distinct scores, and two seeds hardly ever the same ones."""
     current = np.random.default_rng(0).choice([0.12, 0.18, 0.31, 0.55], 150)
-    assert score_shift(tuple(current + 0.004), tuple(current), 0.1) == ""
-    assert score_shift(tuple(current + 1), tuple(current), 0.5) != ""
-    assert score_shift((0.32,) * 50, (0.31,) * 50, 0.5) == "", "one request asked again and again"
-    assert score_shift((), (), 0.5) == ""
+    assert describe_score_shift(tuple(current + 0.004), tuple(current), 0.1) == ""
+    assert describe_score_shift(tuple(current + 1), tuple(current), 0.5) != ""
+    assert describe_score_shift((0.32,) * 50, (0.31,) * 50, 0.5) == "", (
+        "one request asked again and again"
+    )
+    assert describe_score_shift((), (), 0.5) == ""
 
 
 def test_too_few_requests_are_inconclusive(rolling: Rollouts) -> None:
@@ -295,7 +301,7 @@ def test_a_version_that_does_not_load_beside_is_taken_back(bench: Rollouts) -> N
 def test_a_held_version_is_not_rolled_out(bench: Rollouts) -> None:
     """What training refused to promote needs a forced promotion first."""
     bench.register(champion=False, run="r2")
-    status = run_status("Succeeded", "held", 1, {"held": "log loss 0.35 against 0.07"})
+    status = build_run_status("Succeeded", "held", 1, {"held": "log loss 0.35 against 0.07"})
     save_run(bench.catalog, "r2", {"model": FAMILY}, status)
     bench.deploy(version=2, rollout=ROLLOUT)
     bench.plane.step()
@@ -413,10 +419,12 @@ def test_errors_are_larger_only_if_that_is_certain() -> None:
         def alarms(new: Any, is_paired: bool = paired) -> int:
             rows = zip(new, usual, strict=True)
             return sum(
-                any(errors_are_larger(a[:n], b[:n], 0.05, is_paired=is_paired) for n in looks)
+                any(has_error_regression(a[:n], b[:n], 0.05, is_paired=is_paired) for n in looks)
                 for a, b in rows
             )
 
         assert alarms(same) == 0
         assert alarms(same * worse) > 190
-    assert not errors_are_larger(usual[0, :99] * 9, usual[0, :99], 0.05, is_paired=True), "too few"
+    assert not has_error_regression(usual[0, :99] * 9, usual[0, :99], 0.05, is_paired=True), (
+        "too few"
+    )

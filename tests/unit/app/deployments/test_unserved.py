@@ -14,10 +14,10 @@ from tondo.app.alerts.operations import alerts
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import (
-    Candidate,
     ReplicaModelReport,
     RolloutProgress,
     ValidationVerdict,
+    VersionCandidate,
 )
 from tondo.app.catalog.resources import make
 from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
@@ -87,19 +87,19 @@ def test_a_version_that_no_longer_loads_is_down(bench: AlertBench, successor: st
     bench.tick()
     assert looks_served(bench) == {True}
     bench.world.unloadable[digest] = "its backend is down"
-    bench.world.forget()
+    bench.world.simulate_restart()
     assert "unserved" not in bench.tick(HOUR)
     assert looks_served(bench) == {False}
     assert "its backend is down" in bench.tick(MINUTE)["unserved"].text
     del bench.world.unloadable[digest]
-    bench.world.forget()
+    bench.world.simulate_restart()
     assert "unserved" not in bench.tick(MINUTE)
     assert looks_served(bench) == {True}
 
 
 def test_a_replica_that_never_loaded_a_model_does_not_hide_its_failure() -> None:
     """Replicas of other tiers report every model as ready to be loaded on demand."""
-    progress = RolloutProgress(serving=Candidate(1, "a"))
+    progress = RolloutProgress(serving=VersionCandidate(1, "a"))
     failed, ready = (
         {"m": ReplicaModelReport(None, "", False, "no file")},
         {"m": ReplicaModelReport(1, "a", True)},

@@ -16,7 +16,7 @@ from tests.conftest import ROOT
 from tests.support.training.hostile_models import CHANGES, as_ubjson
 from tests.support.training.learnable_flights import flights_library
 from tests.support.training.made_packages import FAMILY, Stored, store
-from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
+from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
@@ -42,7 +42,7 @@ def with_view(tmp_path_factory: pytest.TempPathFactory) -> Stored:
 def verdict(root: Path, digest: str, library: Library, family: str = FAMILY) -> ValidationVerdict:
     """What is found about a candidate."""
     validate = PackageValidator(LocalArtifacts(root), lambda: library)
-    return validate(family, Candidate(1, digest))
+    return validate(family, VersionCandidate(1, digest))
 
 
 def test_a_whole_package_of_known_features_passes(stored: Stored) -> None:
@@ -104,7 +104,7 @@ def test_a_meaning_that_is_kept_will_do(with_view: Stored) -> None:
     assert verdict(*with_view, library) == ValidationVerdict()
     store = LocalArtifacts(with_view[0])
     validate = PackageValidator(store, lambda: library, is_online=lambda view: view != old)
-    found = validate(FAMILY, Candidate(1, with_view[1]))
+    found = validate(FAMILY, VersionCandidate(1, with_view[1]))
     assert "which is no longer online" in found.refused
     assert f"tondo features materialize carrier_delay@{old.fingerprint}" in found.hint
     assert found.again
@@ -116,10 +116,10 @@ def test_features_that_are_not_online_are_named(with_view: Stored) -> None:
     store = LocalArtifacts(with_view[0])
     validate = PackageValidator(store, flights_library, is_online=lambda view: view.name in online)
     command = "Run: tondo features materialize carrier_delay"
-    assert validate(FAMILY, Candidate(1, with_view[1])) == ValidationVerdict(hint=command)
+    assert validate(FAMILY, VersionCandidate(1, with_view[1])) == ValidationVerdict(hint=command)
     store.path = None  # it would be asked for the package again
     online.append("carrier_delay")
-    assert validate(FAMILY, Candidate(1, with_view[1])) == ValidationVerdict()
+    assert validate(FAMILY, VersionCandidate(1, with_view[1])) == ValidationVerdict()
 
 
 def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> None:
@@ -147,7 +147,7 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
 
     def judged(library: Library, root: Path = with_view[0], **seen: Any) -> str:
         validate = PackageValidator(LocalArtifacts(root), lambda: library, **seen)
-        found = validate(FAMILY, Candidate(1, with_view[1]))
+        found = validate(FAMILY, VersionCandidate(1, with_view[1]))
         return "is refused" if found.refused else "waits" if found.hint or found.unfamiliar else ""
 
     with pytest.raises(DamagedData):
@@ -180,7 +180,7 @@ def test_a_store_that_is_away_is_asked_again(stored: Stored) -> None:
         raise Unavailable("the catalog is away")
 
     validate = PackageValidator(LocalArtifacts(stored[0]), away)
-    found = validate(FAMILY, Candidate(1, stored[1]))
+    found = validate(FAMILY, VersionCandidate(1, stored[1]))
     assert (found.refused, found.again) == ("the catalog is away", True)
 
 

@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT
-from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.diagnostics.service.dashboards import load_metric_descriptions
 
 ROOMS = ("actors", "app", "features", "genai_gateway", "serving")
 IN_CODE = re.compile(r'"(tondo_[a-z_]+_(?:total|ms|share|loaded|bytes))"')
@@ -47,7 +47,7 @@ def test_the_table_has_every_metric_of_the_code() -> None:
     """And none that no line exports."""
     files = [path for room in ROOMS for path in (ROOT / room).rglob("*.py")]
     in_code = {name for path in files for name in IN_CODE.findall(path.read_text())}
-    in_table = {name for metrics in known_metrics().values() for name in metrics}
+    in_table = {name for metrics in load_metric_descriptions().values() for name in metrics}
     assert in_table == in_code | STREAMS
 
 
@@ -57,7 +57,7 @@ def test_prometheus_reads_what_is_written(written: Path) -> None:
     dashboard = json.loads((written / "tondo-dashboard.json").read_text())
     panels = [panel for panel in dashboard["panels"] if panel["type"] != "row"]
     queries = [target["expr"] for panel in panels for target in panel["targets"]]
-    assert len(panels) == sum(map(len, known_metrics().values()))
+    assert len(panels) == sum(map(len, load_metric_descriptions().values()))
     rules = [
         {"record": f"q{number}", "expr": query.replace("$__rate_interval", "5m")}
         for number, query in enumerate(queries)

@@ -11,11 +11,11 @@ import pytest
 
 from tests.support.training.learnable_flights import flights_library
 from tondo.app.control.client import control
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.discovery.policy.words import SearchQuery, correct_spelling
 from tondo.app.discovery.service.describe import describe
 from tondo.app.discovery.service.index import FeatureFilters
-from tondo.app.discovery.service.search import Discovery, index_library, open_applied_index
+from tondo.app.discovery.service.search import DiscoveryContext, index_library, open_applied_index
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
@@ -73,25 +73,25 @@ def library() -> Library:
 
 
 @pytest.fixture
-def payments() -> Iterator[Discovery]:
+def payments() -> Iterator[DiscoveryContext]:
     """Two views of cards, one of them deprecated, and a service that reads one feature."""
     fraud = FeatureService("fraud", ["spending:rise"])
     with index_library(Library.from_definitions([spending, old, fraud])) as known:
         yield known
 
 
-def found(known: Discovery, text: str, **wanted: Any) -> list[str]:
+def found(known: DiscoveryContext, text: str, **wanted: Any) -> list[str]:
     """The features that a search shows, in order."""
     return [
         row["ref"]
-        for row in known.index.page(FeatureFilters(**wanted), search=SearchQuery(text)).rows
+        for row in known.index.fetch_page(FeatureFilters(**wanted), search=SearchQuery(text)).rows
     ]
 
 
 def test_every_feature_is_one_row(library: Library) -> None:
     """Features of views come with their lineage, those of requests after them."""
     with index_library(library) as known:
-        rows = known.index.page(FeatureFilters()).rows
+        rows = known.index.fetch_page(FeatureFilters()).rows
     assert [row["ref"] for row in rows] == [
         *("carrier_delay:mean_3h", "carrier_delay:flights_3h"),
         *("leg:distance", "leg:evening", "leg:dest"),
@@ -105,7 +105,7 @@ def test_every_feature_is_one_row(library: Library) -> None:
     assert [row["dtype"] for row in rows[2:]] == ["float", "bool", "str"]
 
 
-def test_the_best_comes_first(payments: Discovery) -> None:
+def test_the_best_comes_first(payments: DiscoveryContext) -> None:
     """The very name, then names that begin so, then words elsewhere; deprecated ones last."""
     assert found(payments, "amount") == [
         "spending:amount",
@@ -124,10 +124,10 @@ def test_the_best_comes_first(payments: Discovery) -> None:
     ("typed", "known"),
     [("amuont", "amount"), ("spendin_rise", None), ("frad moeny", "fraud money"), ("zzzzz", None)],
 )
-def test_typos_are_corrected(payments: Discovery, typed: str, known: str | None) -> None:
+def test_typos_are_corrected(payments: DiscoveryContext, typed: str, known: str | None) -> None:
     """Each unknown word is replaced by the nearest that there is; what is right stays."""
     other = correct_spelling(
-        SearchQuery(typed), payments.index.holds, payments.index.spelling_candidates
+        SearchQuery(typed), payments.index.contains_word, payments.index.spelling_candidates
     )
     assert (other and other.text) == known
 
@@ -144,21 +144,25 @@ def test_typos_are_corrected(payments: Discovery, typed: str, known: str | None)
         ({"owner": "sales", "tag": "fraud"}, 0),
     ],
 )
-def test_filters_are_combined(payments: Discovery, wanted: dict[str, Any], count: int) -> None:
+def test_filters_are_combined(
+    payments: DiscoveryContext, wanted: dict[str, Any], count: int
+) -> None:
     """Every filter that is given must hold, in lists and in searches."""
-    assert payments.index.page(FeatureFilters(**wanted)).total == count
+    assert payments.index.fetch_page(FeatureFilters(**wanted)).total == count
     assert len(found(payments, "", **wanted)) == count
 
 
-def test_pages_make_up_the_whole(payments: Discovery) -> None:
+def test_pages_make_up_the_whole(payments: DiscoveryContext) -> None:
     """Pages of any size, one after another, are the list, and each knows how long that is."""
-    whole = payments.index.page(FeatureFilters())
-    pages = [payments.index.page(FeatureFilters(), 2, start) for start in range(0, whole.total, 2)]
+    whole = payments.index.fetch_page(FeatureFilters())
+    pages = [
+        payments.index.fetch_page(FeatureFilters(), 2, start) for start in range(0, whole.total, 2)
+    ]
     assert [row for page in pages for row in page.rows] == whole.rows
     assert {page.total for page in pages} == {5}
 
 
-def test_descriptions_list_inputs_and_users(payments: Discovery) -> None:
+def test_descriptions_list_inputs_and_users(payments: DiscoveryContext) -> None:
     """From a column to the services and back, through features that are made of features."""
     column = describe(payments, "payments.amount")
     assert column["features"] == ["spending:amount", "spending:amount_3h", "spending:rise"]
@@ -232,13 +236,19 @@ def test_the_index_follows_the_catalog(tmp_path: Path, shop: Path) -> None:
     with open_applied_index(platform) as known:
         assert found(known, "mean_6h") == ["spending:mean_6h"]
         assert found(known, "mean_3h") == []
-        kept = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
+        kept = (
+            known.index.fetch_page(FeatureFilters()),
+            known.index.downstream_nodes("column/payments.amount"),
+        )
         with platform.catalog() as catalog:
             assert known.index.refresh(catalog.resource_revisions(), _never) == 0
     for file in platform.home.features_index.parent.glob("features.db*"):
         file.unlink()
     with open_applied_index(platform) as known:
-        anew = (known.index.page(FeatureFilters()), known.index.readers("column/payments.amount"))
+        anew = (
+            known.index.fetch_page(FeatureFilters()),
+            known.index.downstream_nodes("column/payments.amount"),
+        )
     assert kept == anew
 
 
@@ -247,7 +257,7 @@ def _applied(root: Path, project: Path) -> Platform:
     platform = Platform(settings, ManualClock(1_000_000))
     loaded = load_path(project)
     with control(platform, "test") as commands:
-        commands.ask("apply", apply_arguments(loaded.resources, [loaded.project]))
+        commands.ask("apply", build_apply_arguments(loaded.resources, [loaded.project]))
     return platform
 
 

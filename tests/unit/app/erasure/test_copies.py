@@ -19,7 +19,7 @@ from tests.support.app.erasure_teams import apply, source, view
 from tests.support.app.erasure_world import NOON, held
 from tests.support.training.made_packages import put
 from tondo.app.catalog.resources import make
-from tondo.app.data.service.origins import CREATOR_PREFIX, Origin, record_origin
+from tondo.app.data.service.origins import CREATOR_PREFIX, RowLineage, record_origin
 from tondo.app.data.service.retrieval import JoinOptions, create_set
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.batch_predictions import predict_rows
@@ -27,7 +27,7 @@ from tondo.app.runs.service.rows import RowSource
 from tondo.features import Entity, FeatureService, RequestView, col, hours
 from tondo.features.definitions.library import resolve
 from tondo.features.offline.labels import Label
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.training_set import load_training_set
 from tondo.training import CanvasModel, Spine, TimeSplit
 from tondo.training.caching.cache import StepCache
@@ -68,7 +68,7 @@ class World:
         )
         rows = RowSource(self.platform, model, self.folder, self.folder, None, ignore)
         with self.platform.gallery() as gallery:
-            (frame,) = rows.frames(rows.plans(), None, gallery).values()
+            (frame,) = rows.build_frames(rows.resolve_plans(), None, gallery).values()
         return self.platform.home.training_sets / frame.record["id"]
 
     def label(self, service: str, table: str) -> Path:
@@ -121,7 +121,7 @@ def world(tondo_home: Path, tmp_path: Path) -> World:
         times = pa.array([NOON + n for n in range(60)], pa.timestamp("us", "UTC"))
         numbers = [n % 2 for n in range(60)]
         rows = pa.table({"card": cards, "shop": numbers, "note": notes, "y": numbers, "at": times})
-        made.platform.lake().create(source_table(events, buckets=1))
+        made.platform.lake().create(source_table_spec(events, buckets=1))
         made.platform.lake().append(events.table, rows)
         made.markers |= {(events.table, True): notes[:2], (events.table, False): notes[2:3]}
     return made
@@ -195,7 +195,7 @@ def test_a_row_without_the_key_stays_if_it_could_be_another_customers(
     lake.append(ANNS.table, rows.slice(0, 1).set_column(0, "card", [["c1"]]))
     (run := world.platform.home.training / "bob.by_shop-20131101-120000-abcd").mkdir(parents=True)
     pq.write_table(rows.drop_columns("card"), run / "served.parquet")
-    record_origin(run, Origin(ANNS.table, {"shop": "shop", "at": "at"}, "bob.by_shop"))
+    record_origin(run, RowLineage(ANNS.table, {"shop": "shop", "at": "at"}, "bob.by_shop"))
     assert tondo(*ACROSS).code == 0
     expected = pa.concat_tables([rows.slice(0, 1), rows.slice(2)]).drop_columns("card")
     assert pq.read_table(run / "served.parquet") == expected

@@ -37,23 +37,23 @@ from tests.support.app.erasure_world import (
 from tondo.app.backup.service.copying import list_backups
 from tondo.app.backup.service.rewriting import erase_in_backups
 from tondo.app.erasure.service.job import erase, parse_subject
-from tondo.app.erasure.service.places import erase_from_checkpoint
+from tondo.app.erasure.service.locations import erase_from_checkpoint
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.training_set import (
+    create_local_join,
     load_training_set,
-    local_join,
-    rebuild,
+    rebuild_training_set,
 )
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.checkpoint_metadata import (
-    QUARANTINE,
+    QUARANTINE_SPACE,
     load_quarantine,
     quarantine_changes,
 )
-from tondo.features.stream.snapshots import Snapshots
+from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts
@@ -131,15 +131,15 @@ def test_training_sets_say_that_they_are_erased(erased: Platform, tmp_path: Path
 
     A shop's features counted the card's events: that set held no key, but cannot be made again.
     """
-    join = local_join(erased.lake())
+    join = create_local_join(erased.lake())
     found = [load_training_set(path) for path in erased.home.training_sets.iterdir()]
     whole, of_shop, of_cards = sorted(found, key=lambda one: (one.erased, one.rows))
     assert (whole.erased, of_shop.erased, of_cards.erased) == (False, True, True)
     assert (of_shop.rows, of_cards.table()["card"].to_pylist()) == (1, ["c0", "c1"])
     for each in (of_shop, of_cards):
         with pytest.raises(Conflict, match="were erased"):
-            rebuild(each, tmp_path / "erased.parquet", join)
-    assert rebuild(whole, tmp_path / "whole.parquet", join).rows == 1
+            rebuild_training_set(each, tmp_path / "erased.parquet", join)
+    assert rebuild_training_set(whole, tmp_path / "whole.parquet", join).rows == 1
 
 
 def test_the_stream_goes_on(erased: Platform, tondo: Tondo, tmp_path: Path) -> None:
@@ -181,7 +181,7 @@ def test_a_failure_anywhere_is_finished_by_the_next_try(
     platform: Platform, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After each kind of place the process may end; the proof of the end is the same one."""
-    from tondo.app.erasure.service import places
+    from tondo.app.erasure.service import locations as places
 
     for place in PLACES:
         with monkeypatch.context() as patch:
@@ -386,7 +386,7 @@ def test_what_rows_are_joined_with_goes(tmp_path: Path) -> None:
     cells = [(KEY.encode(), b"1"), (b"other", b"2")]
     with Checkpoint(tmp_path / "0") as checkpoint:
         checkpoint.save(9, dict.fromkeys(spaces, cells))
-    snapshots = Snapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
+    snapshots = CheckpointSnapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
     mine = frozenset({KEY.encode()})
     events = SubjectEvents(TAPS, {0: frozenset()}, frozenset())
     assert erase_from_checkpoint(events, 0, tmp_path / "0", snapshots, lambda _: mine, mine) == (
@@ -400,8 +400,8 @@ def test_errors_about_events_that_the_log_has_no_more_go(tmp_path: Path) -> None
     """Why an event was put aside may name the key; whose it was cannot be found out any more."""
     reasons = quarantine_changes({3: f"cannot be computed: {KEY}", 7: "of somebody else"})
     with Checkpoint(tmp_path / "0") as checkpoint:
-        checkpoint.save(9, {QUARANTINE: reasons})
-    snapshots = Snapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
+        checkpoint.save(9, {QUARANTINE_SPACE: reasons})
+    snapshots = CheckpointSnapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
     events = SubjectEvents(TAPS, {0: frozenset()}, frozenset(), first={0: 5})
     none = frozenset[bytes]()
     assert erase_from_checkpoint(events, 0, tmp_path / "0", snapshots, lambda _: none, none) == (

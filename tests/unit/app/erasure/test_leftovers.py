@@ -16,8 +16,8 @@ from tests.support.app.erasure_teams import apply, ingest, source, view
 from tests.support.app.erasure_world import KEY, NOON, held
 from tests.support.logged import bare, kept
 from tondo.app.catalog.resources import make
-from tondo.app.erasure.policy.matching import KeyMatcher, Match
-from tondo.app.installation.audit_log.record import PLATFORM, record_change, recorded_changes
+from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, read_audit_entries, record_change
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService, FeatureView, col, count, histogram, last
 from tondo.features.definitions.library import Library, resolve
@@ -98,10 +98,12 @@ def test_the_key_is_erased_where_it_is_a_feature_value(
 
 def test_a_count_that_equals_the_key_is_not_the_key() -> None:
     """Only the keys of a histogram are compared, and no derived numbers."""
-    subject = Subject.of(SHOP, [7]).with_feature_columns({"each": False, "n": False, "who": True})
+    subject = Subject.from_key(SHOP, [7]).with_feature_columns(
+        {"each": False, "n": False, "who": True}
+    )
     each = pa.array([[("7", 1)], [("8", 7)], None], pa.map_(pa.string(), pa.int64()))
     rows = pa.table({"each": each, "n": [1, 7, 1], "who": [[1], None, [2, 7]]})
-    assert subject.rows_of(rows).to_pylist() == [True, False, True]
+    assert subject.row_mask(rows).to_pylist() == [True, False, True]
 
 
 def test_floats_are_erased_and_lists_are_undecided(
@@ -149,7 +151,7 @@ def test_a_backup_that_an_earlier_release_recorded_by_a_relative_path_is_named(
     """The erasure is incomplete until the hint is followed."""
     monkeypatch.chdir(tmp_path)
     (tmp_path / "old").mkdir()
-    record_change(platform, PLATFORM, "backup", "back up", "old")
+    record_change(platform, PLATFORM_KIND, "backup", "back up", "old")
     ran = tondo(*erase())
     assert (ran.code, "tondo backup" in ran.data["backups"][0]["left"]) == (1, True)
     assert tondo("backup", tmp_path / "old").code == 0
@@ -166,7 +168,7 @@ def test_every_attempt_is_in_the_audit_log_without_the_key(
     (folder := platform.home.training_sets / "abc").mkdir(parents=True)
     (folder / "record.json").write_text("{")
     assert f"Remove {folder}" in tondo(*erase(), "--across-projects").err
-    outcomes = [each.outcome for each in recorded_changes(platform) if each.action == "erase"]
+    outcomes = [each.outcome for each in read_audit_entries(platform) if each.action == "erase"]
     assert outcomes == ["dry run", "refused", "failed", "failed"]
     assert held(platform.home.root, KEY) == []
 
@@ -192,16 +194,18 @@ def test_a_longer_key_is_not_a_leftover(platform: Platform, tondo: Tondo, tmp_pa
 @pytest.mark.parametrize(
     ("data", "match"),
     [
-        (b'["c770"]', Match.OTHER),
-        (b"s\0\0\0\4c770", Match.OTHER),
-        (b"\xa4c770", Match.OTHER),
-        (b"\xa3c770", Match.KEY),
-        (b'["c770","c77"]', Match.KEY),
-        (b"c770", Match.UNSURE),
-        (b'"c771"', Match.UNSURE),
+        (b'["c770"]', KeyMatch.OTHER),
+        (b"s\0\0\0\4c770", KeyMatch.OTHER),
+        (b"\xa4c770", KeyMatch.OTHER),
+        (b"\xa3c770", KeyMatch.KEY),
+        (b'["c770","c77"]', KeyMatch.KEY),
+        (b"c770", KeyMatch.UNSURE),
+        (b'"c771"', KeyMatch.UNSURE),
     ],
 )
-def test_only_a_known_and_delimited_longer_key_explains_a_match(data: bytes, match: Match) -> None:
+def test_only_a_known_and_delimited_longer_key_explains_a_match(
+    data: bytes, match: KeyMatch
+) -> None:
     """The key followed by a byte that happens to be a digit is still the key."""
     assert KeyMatcher([b"c77"], [b"c770"]).match(data) is match
 

@@ -11,7 +11,7 @@ import pytest
 from tests.support.app.erasure_teams import SCHEMA, resources, source, view
 from tondo.app.catalog.resources import Resource, StoredResource, make
 from tondo.app.erasure.service.inventory import Inventory
-from tondo.app.erasure.service.lineage import Lineage
+from tondo.app.erasure.service.lineage import KeyLineage
 from tondo.features import Entity, FeatureService, RequestView, ref
 
 CARD, RIVAL = Entity("card", key="card"), Entity("rival", key="card")
@@ -22,15 +22,15 @@ AS_PAYEE = TAPPING.as_("payee", key={"card": "payee"})
 READER = FeatureService("reader", ["tapping:*"])
 
 
-def lineage_of(current: Sequence[Resource], former: Sequence[Resource] = ()) -> Lineage:
+def lineage_of(current: Sequence[Resource], former: Sequence[Resource] = ()) -> KeyLineage:
     """The lineage of ann's card, among more resources."""
     stored = [
         StoredResource(r, 1, 1, 0, 0) for r in (*resources("ann", CARD, TAPS, TAPPING), *current)
     ]
-    return Lineage(Inventory(stored, former), CARD, {})
+    return KeyLineage(Inventory(stored, former), CARD, {})
 
 
-def answer(lineage: Lineage, table: str, column: str = "card") -> str:
+def answer(lineage: KeyLineage, table: str, column: str = "card") -> str:
     """What happens to a column."""
     verdict = lineage.table(table)
     if (column,) in verdict.erased:
@@ -103,7 +103,7 @@ def test_a_composite_key_spares_the_tables_of_a_rival_of_its_part() -> None:
     """Pairs are made of cards, because both are looked up in one table."""
     current = ann(CARD, TAPS, TAPPING, PAIR, view("pairs", PAIR, TAPS), OTHER, RIVAL, BY_RIVAL)
     current += ann(source("third"), view("third", CARD, source("third")))
-    lineage = Lineage(Inventory([StoredResource(r, 1, 1, 0, 0) for r in current], []), PAIR, {})
+    lineage = KeyLineage(Inventory([StoredResource(r, 1, 1, 0, 0) for r in current], []), PAIR, {})
     verdicts = [lineage.table(f"lake.{name}") for name in ("taps", "third", "other")]
     assert [(len(v.erased), len(v.foreign)) for v in verdicts] == [(1, 0), (1, 0), (0, 1)]
 

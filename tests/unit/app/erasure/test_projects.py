@@ -26,7 +26,7 @@ from tests.support.app.erasure_teams import (
 )
 from tests.support.app.erasure_world import KEY, NOON, held
 from tondo.app.access.roles import Identity, Role
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.catalog.resources import make
 from tondo.app.erasure import routes as erasure_routes
 from tondo.app.erasure.routes import erasures
@@ -155,9 +155,9 @@ def test_the_alerts_are_queued_for_the_receivers(
         raise OSError("interrupted")
 
     monkeypatch.setenv("TONDO_ALERTS_RECEIVERS_FILE", str(tmp_path / "receivers.yaml"))
-    monkeypatch.setattr("tondo.app.erasure.service.places.spool", fail)
+    monkeypatch.setattr("tondo.app.erasure.service.locations.spool", fail)
     assert tondo(*ERASE, "--across-projects").code == 1
-    assert len(AlertStore(shared.home.alerts).due(shared.clock.now())) == 2
+    assert len(AlertStore(shared.home.alerts).list_due(shared.clock.now())) == 2
 
 
 def test_a_name_that_only_another_project_has_is_not_erased_by_accident(

@@ -14,16 +14,16 @@ from tests.support.app.erasure_teams import apply, ingest, source, view
 from tests.support.app.erasure_world import KEY, NOON, held
 from tests.support.result_types import mismatches
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.catalog.run_status import FAILED, run_status
-from tondo.app.check_failures import failure_of
+from tondo.app.catalog.run_status import FAILED, build_run_status
+from tondo.app.check_failures import to_inconclusive_check
 from tondo.app.erasure.results import ErasureResult
 from tondo.app.erasure.service.proof import write_proof
-from tondo.app.installation.audit_log.record import recorded_changes
+from tondo.app.installation.audit_log.record import read_audit_entries
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.row_values import without_any_values, without_row_values
+from tondo.app.row_values import redact_all_values, redact_row_values
 from tondo.features import Entity
 from tondo.features.online.materialize import materialize
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 
 CARD, TAPS = Entity("card", key="card"), source("taps")
 ERASE = "features", "erase", "card", "--key", f"card={KEY}", "--yes", "-o", "json"
@@ -49,7 +49,7 @@ def test_a_failed_ingest_leaves_no_value_in_the_home(
     path.write_text(f"id,card,shop,x,at,known\nb,c2,1,1.5,{AT},{AT}\n{row}\n")
     ran = tondo("features", "ingest", "taps", path)
     assert (ran.code, KEY in ran.err) == (1, True), ran.err
-    assert "shifted.csv" in list(recorded_changes(platform))[-1].reason
+    assert "shifted.csv" in list(read_audit_entries(platform))[-1].reason
     assert held(platform.home.root, KEY) == []
 
 
@@ -57,22 +57,25 @@ def test_a_failed_ingest_leaves_no_value_in_the_home(
 def test_values_are_removed_whatever_quotes_they_have(before: str, after: str) -> None:
     """From the audit log, statuses and alerts; storing a text again does not change it."""
     value = f"{before}4711{after}"
-    bad = [Column("a.csv", "x").bad_value(0, each, "is bad", "").what for each in (value, 4711)]
+    bad = [
+        ColumnContext("a.csv", "x").value_error(0, each, "is bad", "").what
+        for each in (value, 4711)
+    ]
     for text in (*bad, f"KeyError: {value!r}", f"ValueError: can't read {[value.encode()]!r}"):
-        status, alert = run_status(FAILED, text, 1, {}), Alert("Run/r", "job", text)
-        assert "4711" not in f"{status} {alert} {without_any_values(text)}"
-        assert without_row_values(alert.text) == alert.text
-    assert "4711" not in failure_of(KeyError(value)).why
-    assert without_any_values(f"card={value!r} is not an int") == "card='…' is not an int"
-    assert without_any_values(f"in train: OSError: {value}") == "in train: OSError"
+        status, alert = build_run_status(FAILED, text, 1, {}), Alert("Run/r", "job", text)
+        assert "4711" not in f"{status} {alert} {redact_all_values(text)}"
+        assert redact_row_values(alert.text) == alert.text
+    assert "4711" not in to_inconclusive_check(KeyError(value)).why
+    assert redact_all_values(f"card={value!r} is not an int") == "card='…' is not an int"
+    assert redact_all_values(f"in train: OSError: {value}") == "in train: OSError"
 
 
 def test_names_that_the_reader_needs_are_kept() -> None:
     """The audit log keeps columns, and a status all other names too."""
     missing = "a.csv has no column 'x'"
-    assert without_any_values(missing) == missing
+    assert redact_all_values(missing) == missing
     for text in ("there is no source 'taps'", "ModuleNotFoundError: No module named 'torch'"):
-        assert without_row_values(text) == text
+        assert redact_row_values(text) == text
 
 
 @pytest.mark.parametrize("name", ["bob.tapping", f"bob.{'t' * 80}"])
@@ -98,7 +101,7 @@ def test_leftovers_in_the_home_and_a_backup_are_one_failure(
     assert tondo("backup", tmp_path / "backups").code == 0
     ran = tondo(*ERASE)
     assert (ran.code, "was not fully erased" in ran.data["left"][-1]) == (1, True)
-    assert [c.outcome for c in recorded_changes(platform) if c.action == "erase"] == ["failed"]
+    assert [c.outcome for c in read_audit_entries(platform) if c.action == "erase"] == ["failed"]
     lost = tondo("restore", tmp_path / "backups", "-o", "json").data
     assert "erasure" in [row["what"] for row in lost]
 

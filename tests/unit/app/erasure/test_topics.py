@@ -20,7 +20,7 @@ from tondo.app.streams.service import feeds
 from tondo.app.streams.service.processors import open_local_processors
 from tondo.features import Entity
 from tondo.features.definitions.subject import Subject
-from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.conversion import KafkaMessage
 
 DEFINITIONS = """
 from datetime import datetime
@@ -56,7 +56,7 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, 
     ]
     topic = Topic(1, is_appended=place == "history")
     topic.produce("garbage", len(pairs))
-    topic.message = lambda _, at: Message(0, at, AT * 1_000, topic.is_appended, *pairs[at])
+    topic.message = lambda _, at: KafkaMessage(0, at, AT * 1_000, topic.is_appended, *pairs[at])
     monkeypatch.setattr(feeds, "kafka_topic", lambda *_: MemoryReader(topic))
     (tmp_path / "p").mkdir()
     (tmp_path / "p/definitions.py").write_text(DEFINITIONS)
@@ -94,5 +94,5 @@ def test_any_key_is_found_in_json_and_avro(key):
     values += [values[0].replace(b"/", b"\\/"), json.dumps({"after": values[0].decode()}).encode()]
     values += [json.dumps([["header", str(key).encode().decode("latin-1")]]).encode()]
     letters = pa.table({"__value": [*values, b"\0\0\0\0\1" + avro.getvalue()]})
-    subject = Subject.of(Entity("buyer", key="buyer", type=type(key)), [key])
+    subject = Subject.from_key(Entity("buyer", key="buyer", type=type(key)), [key])
     assert match_dead_letters(subject, letters).to_pylist() == [True] * 6

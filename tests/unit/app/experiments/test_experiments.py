@@ -14,7 +14,7 @@ import pytest
 from tests.support.training.learnable_flights import START, flights_frame, flights_plan
 from tests.support.training.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
-from tondo.app.catalog.deployment_status import Candidate
+from tondo.app.catalog.deployment_status import VersionCandidate
 from tondo.app.catalog.experiment_status import (
     RUNNING,
     STOPPED,
@@ -22,7 +22,7 @@ from tondo.app.catalog.experiment_status import (
     to_experiment_status,
 )
 from tondo.app.catalog.served_models import deployment_of
-from tondo.app.experiments.service.report import report
+from tondo.app.experiments.service.report import build_report
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.durations import DAY, HOUR, MINUTE
@@ -75,7 +75,7 @@ def begin(platform: Platform, **changes: Any) -> None:
     """The experiment has been running since the first answer."""
     with platform.catalog_writer("test") as catalog:
         stored = catalog.get("Experiment", "deeper-trees")
-        versions = (Candidate(1, "a"), Candidate(2, "b"))
+        versions = (VersionCandidate(1, "a"), VersionCandidate(2, "b"))
         known = {"phase": RUNNING, "versions": versions, "began": START, **changes}
         course = replace(current_experiment_state(stored), **known)
         catalog.set_status(
@@ -105,7 +105,7 @@ def fill(platform: Platform, effect: float = 0.0, lost: float = 0.0, before: flo
     random = np.random.default_rng(0)
     labels = {"deeper-trees.control": 0.5, "deeper-trees.deeper": 0.5}
     assignment = Assignment(Split("shop.fraud", "deeper-trees", shares=labels))
-    arm_of = [assignment.arm_of([{"card": f"c{i}"}], ["card"]) for i in range(CARDS)]
+    arm_of = [assignment.assign_arm([{"card": f"c{i}"}], ["card"]) for i in range(CARDS)]
     treated = np.array([arm.endswith("deeper") for arm in arm_of])
     card = random.integers(0, CARDS, ROWS)
     at = START + random.integers(0, 5 * DAY, ROWS)
@@ -129,7 +129,7 @@ def fill(platform: Platform, effect: float = 0.0, lost: float = 0.0, before: flo
 
 def told(platform: Platform, **options: Any) -> dict[str, Any]:
     """The report."""
-    return report(platform, "deeper-trees", lambda *_: None, **options)
+    return build_report(platform, "deeper-trees", lambda *_: None, **options)
 
 
 def test_a_planted_effect_is_found(platform: Platform, tondo: Any, tmp_path: Path) -> None:
@@ -202,7 +202,7 @@ def test_a_decision_deploys_the_version_of_an_arm(
             for number in (1, 2)
         ]
         gallery.move_alias("shop.fraud", "champion", 1, None)
-    begin(platform, versions=tuple(Candidate(each.version, each.digest) for each in made))
+    begin(platform, versions=tuple(VersionCandidate(each.version, each.digest) for each in made))
 
     assert "Did you mean deeper?" in tondo(*decide, "deper").err
     ran = tondo(*decide, "deeper", "-o", "json")
@@ -425,7 +425,7 @@ def test_a_part_of_a_model_has_a_report(
     query = put(made, plan, flights_frame(300), "leg__distance")
     shutil.copytree(LocalArtifacts(made).path(query), tmp_path / "whole" / "query")
     package = f"{platform.artifacts().put(tmp_path / 'whole')}/query"
-    begin(platform, versions=(Candidate(1, package), Candidate(2, package)))
+    begin(platform, versions=(VersionCandidate(1, package), VersionCandidate(2, package)))
     rows = np.arange(300)
     log = log_of(
         *(rows, np.where(rows % 2, "deeper-trees.deeper", "deeper-trees.control")),

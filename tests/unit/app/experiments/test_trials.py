@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.app.control_bench import FAMILY, ControlBench
 from tests.support.training.learnable_flights import flights_library
-from tondo.app.automation.service.chores import AdaptationScheduler
+from tondo.app.automation.service.periodic_tasks import AdaptationScheduler
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import ValidationVerdict
 from tondo.app.catalog.resources import make
@@ -80,7 +80,7 @@ def test_an_experiment_becomes_arms_of_a_split(bench: ControlBench) -> None:
     assert served(bench) == {"fraud": 1, "fraud@e.control": 1, "fraud@e.new": 2, "risk": 1}
     assert {m.arm for m in pushed(bench).models} == {"champion", "e.control", "e.new"}
     (split,) = pushed(bench).splits
-    found = [Assignment(split).arm_of([{"card": i}], ["card"]) for i in range(4_000)]
+    found = [Assignment(split).assign_arm([{"card": i}], ["card"]) for i in range(4_000)]
     shares = {arm: found.count(arm) / 4_000 for arm in set(found)}
     assert shares == pytest.approx({"champion": 0.5, "e.control": 0.25, "e.new": 0.25}, abs=0.03)
     count = len(bench.world.pushes)
@@ -94,7 +94,7 @@ def test_experiments_of_one_layer_share_no_unit(bench: ControlBench) -> None:
     ask(bench, "b", layer="checkout", model="risk")
     first, second = (Assignment(split) for split in pushed(bench).splits)
     units = [[{"card": i}] for i in range(2_000)]
-    both = [(first.arm_of(unit, ["card"]), second.arm_of(unit, ["card"])) for unit in units]
+    both = [(first.assign_arm(unit, ["card"]), second.assign_arm(unit, ["card"])) for unit in units]
     assert {pair for pair in both if "champion" not in pair} == set()
     assert len(set(both)) == 4
 
@@ -222,7 +222,7 @@ def test_the_next_experiment_mixes_the_arms(bench: ControlBench) -> None:
         name = f"e{number}"
         ask(bench, name, layer="checkout")
         (split,) = pushed(bench).splits
-        found.append([Assignment(split).arm_of([{"card": i}], ["card"]) for i in range(8_000)])
+        found.append([Assignment(split).assign_arm([{"card": i}], ["card"]) for i in range(8_000)])
         ask(bench, name, layer="checkout", stop=bench.clock.now())
     cells = Counter(zip(*found, strict=True))
     arms = [(f"e0.{first}", f"e1.{second}") for first in LABELS for second in LABELS]

@@ -17,7 +17,7 @@ from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
-from tondo.features.system.extras import EXTRAS, install_hint
+from tondo.features.system.extras import EXTRA_BY_MODULE, install_hint
 
 WITHOUT = """
 import sys
@@ -33,7 +33,7 @@ exec(sys.argv[2])
 TONDO = "from tondo.app.cli import run; sys.exit(run(sys.argv[3:]))"
 PARTS = """
 from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
-from tondo.app.llm.service.ledger import redis_location
+from tondo.app.llm.service.ledger import redis_ledger_config
 from tondo.app.cluster.service import replica
 from tondo.app.cluster.service.loop import on_ray
 from tondo.app.diagnostics.service import status
@@ -42,7 +42,7 @@ from tondo.training import run
 
 platform = open_platform()
 assert platform.shared_cache() is None
-assert redis_location(platform.settings) is None
+assert redis_ledger_config(platform.settings) is None
 assert platform.store_reads() is not None
 """
 
@@ -64,9 +64,13 @@ def test_the_table_is_that_of_the_package() -> None:
         if not requirement.startswith("tondo")
     }
     known = packages_distributions() | {"presidio_analyzer": ["presidio-analyzer"]}
-    told = {(_normal(name), extra) for module, extra in EXTRAS.items() for name in known[module]}
+    told = {
+        (_normal(name), extra)
+        for module, extra in EXTRA_BY_MODULE.items()
+        for name in known[module]
+    }
     assert declared <= told
-    assert {extra for _, extra in declared} == set(EXTRAS.values())
+    assert {extra for _, extra in declared} == set(EXTRA_BY_MODULE.values())
 
 
 def _normal(requirement: str) -> str:
@@ -76,7 +80,9 @@ def _normal(requirement: str) -> str:
 @pytest.mark.thorough
 def test_nothing_else_needs_an_extra() -> None:
     """An installation with its defaults has all of its parts without them."""
-    optional = ",".join(set(EXTRAS) - {"httptools", "opentelemetry"})  # Ray brings these two
+    optional = ",".join(
+        set(EXTRA_BY_MODULE) - {"httptools", "opentelemetry"}
+    )  # Ray brings these two
     ran = without(optional, PARTS)
     assert ran.returncode == 0, ran.stderr
 

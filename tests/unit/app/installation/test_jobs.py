@@ -13,15 +13,15 @@ from tests.support.loopback import answering
 from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
-from tondo.app.installation.jobs.outcomes import JobOutcome, outcome
+from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
 from tondo.app.installation.jobs.ray_jobs import (
     delete_job,
-    failure,
-    follow,
+    get_failure_message,
     stop,
     stop_chores,
     submit,
     unfinished_jobs,
+    wait_for_job,
 )
 
 
@@ -67,11 +67,11 @@ def answering_about_jobs(status: int) -> Iterator[Cluster]:
 @pytest.mark.parametrize(
     "ask",
     [
-        failure,
-        outcome,
+        get_failure_message,
+        get_job_outcome,
         delete_job,
         stop,
-        lambda cluster, job: follow(cluster, job, lambda: None),
+        lambda cluster, job: wait_for_job(cluster, job, lambda: None),
         lambda cluster, job: submit(cluster, job, ["train", "m"], {}),
     ],
 )
@@ -94,7 +94,7 @@ def test_a_closed_pipe_is_not_blamed_on_the_dashboard() -> None:
     with answering(lambda *_: (200, json.dumps(job).encode())) as url:
         cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
         with pytest.raises(BrokenPipeError):
-            follow(cluster, "train-m", tick)
+            wait_for_job(cluster, "train-m", tick)
 
 
 def test_a_job_that_ray_does_not_know_has_ended() -> None:
@@ -102,8 +102,10 @@ def test_a_job_that_ray_does_not_know_has_ended() -> None:
     with answering_about_jobs(404) as cluster:
         stop(cluster, "train-m")
         delete_job(cluster, "train-m")
-        assert failure(cluster, "train-m") == "the platform stopped before the job ended"
-        assert outcome(cluster, "train-m").was_stopped
+        assert (
+            get_failure_message(cluster, "train-m") == "the platform stopped before the job ended"
+        )
+        assert get_job_outcome(cluster, "train-m").was_stopped
 
 
 @pytest.mark.parametrize(
@@ -120,7 +122,7 @@ def test_the_exit_code_says_whether_a_job_may_succeed_later(code: Any, transient
         return 200, json.dumps(answer).encode()
 
     with answering(dashboard) as url:
-        ended = outcome(Cluster("x", "127.0.0.1:1", url, "/home", {}), "j")
+        ended = get_job_outcome(Cluster("x", "127.0.0.1:1", url, "/home", {}), "j")
     assert ended == JobOutcome("no column is named timed out", transient)
 
 

@@ -21,7 +21,7 @@ from tondo.app.installation.other_nodes import (
     sync_home,
     withdraw_cluster,
 )
-from tondo.serving.capacity.node_pools import FOR_SERVING
+from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 HEAD, OTHER = "10.0.0.1", "10.0.0.2"
 OPTIONS = {"num_cpus": 4, "num_gpus": 0}
@@ -82,7 +82,7 @@ def test_other_nodes_get_what_they_need(ray: Ray, homes: dict[str, Home]) -> Non
     assert homes["worker"].copied.exists()
     assert homes["worker"].keys.read_text() == "[1]"
     assert homes["worker"].keys.stat().st_mode & 0o777 == 0o600
-    follow = HomeFollower(homes["worker"]).look
+    follow = HomeFollower(homes["worker"]).poll
     homes["head"].keys.write_text("[1, 2]")
     follow()
     assert homes["worker"].keys.read_text() == "[1]"
@@ -99,7 +99,7 @@ def test_a_new_head_begins_with_copies(ray: Ray, homes: dict[str, Home]) -> None
     assert has_home(homes["later"])
     homes["later"].copied.unlink()
     homes["later"].keys.write_text("[3]")
-    HomeFollower(homes["later"]).look()
+    HomeFollower(homes["later"]).poll()
     sync_home(homes["later"])
     assert homes["later"].keys.read_text() == "[3]"
     assert not homes["later"].copied.exists()
@@ -134,7 +134,7 @@ def test_a_task_with_files_stays_where_they_are(ray: Ray, homes: dict[str, Home]
     ):
         with pytest.raises(Conflict, match=f"lacks {lacking}\n"):
             pin_to_home(home, OPTIONS | needed)
-    for selector in ({"pool": "head"}, {"pool": "!gpu"}, {"spot": "!true"}, FOR_SERVING):
+    for selector in ({"pool": "head"}, {"pool": "!gpu"}, {"spot": "!true"}, SERVING_NODE_SELECTOR):
         assert pin_to_home(home, OPTIONS | {"label_selector": selector})
     ray.notes.clear()
     assert pin_to_home(home, {"num_gpus": 8}) == {"num_gpus": 8}

@@ -10,10 +10,10 @@ import yaml
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import (
-    CONFIGS,
+    CONFIG_DIR,
     Settings,
     load_settings,
-    recorded_settings,
+    parse_saved_settings,
     reload_settings,
     single_node_settings,
     variables,
@@ -29,8 +29,11 @@ def load(tmp_path: Path, text: str = "", **environ: str) -> Settings:
 
 def test_every_file_of_the_project_is_valid(tmp_path: Path) -> None:
     """Each file in configs/ overlays the defaults without an error, but the gateway's and Ray's."""
-    servers, others = CONFIGS / "servers.yaml", {CONFIGS / "llm.yaml", CONFIGS / "on-premises.yaml"}
-    for file in sorted(set(CONFIGS.glob("*.yaml")) - {servers, *others}):
+    servers, others = (
+        CONFIG_DIR / "servers.yaml",
+        {CONFIG_DIR / "llm.yaml", CONFIG_DIR / "on-premises.yaml"},
+    )
+    for file in sorted(set(CONFIG_DIR.glob("*.yaml")) - {servers, *others}):
         assert load_settings(file, {}, tmp_path).http.port > 0, file.name
     with pytest.raises(SettingsError, match=r"the placeholder <\w+> in "):
         load_settings(servers, {}, tmp_path)
@@ -60,7 +63,7 @@ def test_home_is_absolute_and_relative_to_the_directory(tmp_path: Path) -> None:
 
 def test_every_default_can_be_set_by_a_variable(tmp_path: Path) -> None:
     """The variables name exactly the keys of the file with the defaults."""
-    base = yaml.safe_load((CONFIGS / "base.yaml").read_text())
+    base = yaml.safe_load((CONFIG_DIR / "base.yaml").read_text())
     keys = {
         f"{group}.{leaf}" if isinstance(values, dict) else group
         for group, values in base.items()
@@ -201,9 +204,9 @@ def test_settings_survive_the_record_of_the_cluster(tmp_path: Path) -> None:
     """What ``up`` writes down is read back the same, by a release with more settings, too."""
     found = load_settings(None, {"TONDO_HTTP_PORT": "1234"}, tmp_path)
     recorded = found.model_dump(mode="json")
-    assert recorded_settings(recorded, found.home) == found
+    assert parse_saved_settings(recorded, found.home) == found
     del recorded["training"], recorded["http"]["host"]
-    assert recorded_settings(recorded, found.home) == found
+    assert parse_saved_settings(recorded, found.home) == found
 
 
 def test_a_restart_applies_what_it_can(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from tests.support.app.hidden_projects import send, source
 from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
-from tondo.app.installation.table_owners import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.operations.declaring import local_identity
 from tondo.app.projects import operations
 from tondo.features import Entity, FeatureService, FeatureView, count
@@ -58,7 +58,7 @@ def test_batch_predictions_keep_their_table(table: str) -> None:
     _apply("bob")
     lake, rows = open_platform().lake(), pa.table({"prediction": [0.5]})
     lake.create(TableSpec(table, rows.schema))
-    lake.append(table, rows, summary={TABLE_PROJECT: "bob"})
+    lake.append(table, rows, summary={TABLE_PROJECT_KEY: "bob"})
     with pytest.raises(Conflict, match="belongs to another project"):
         _apply("shop", *SHOP)
     _apply("bob", source("scores", table))

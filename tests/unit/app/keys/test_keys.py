@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from tondo.app.access.keys import KeyFile, ensure_operator_key, write_private
+from tondo.app.access.keys import KeyFile, ensure_operator_key, write_private_file
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.testing import ManualClock
-from tondo.genai_gateway.keys import FileKeys as GatewayKeys
-from tondo.serving.web.access import FileKeys
+from tondo.genai_gateway.keys import FileKeyStore as GatewayKeys
+from tondo.serving.web.access import FileKeyValidator
 
 
 @pytest.fixture
@@ -38,7 +38,7 @@ def test_a_key_is_known_by_its_text_alone(keys: KeyFile, tmp_path: Path) -> None
 def test_replicas_read_what_is_written(keys: KeyFile, tmp_path: Path) -> None:
     """The check in a replica accepts a key that was made here, and none that was revoked."""
     clock = ManualClock()
-    check = FileKeys(tmp_path / "keys" / "keys.json", clock)
+    check = FileKeyValidator(tmp_path / "keys" / "keys.json", clock)
     header = f"Bearer {keys.create('bob')}".encode()
     assert check.allows(header)
     keys.revoke("bob")
@@ -105,9 +105,9 @@ def test_the_operator_has_one_key_that_is_mended(keys: KeyFile, tmp_path: Path) 
 def test_a_private_file_is_whole_or_as_it_was(tmp_path: Path) -> None:
     """A write that fails leaves the old content, and what it left behind is no whole file."""
     path = tmp_path / "file"
-    write_private(path, "old")
+    write_private_file(path, "old")
     with pytest.raises(UnicodeEncodeError):
-        write_private(path, "\udc80")
+        write_private_file(path, "\udc80")
     assert path.read_text() == "old"
 
 
@@ -122,7 +122,7 @@ def test_a_limited_key_is_no_operator(keys: KeyFile, tmp_path: Path) -> None:
     """The command line gets a key for everything, whatever is in its file."""
     file = tmp_path / "operator"
     for limits in ({"only": ["models/x"]}, {"length": 1}):
-        write_private(file, keys.create("bob", **limits))
+        write_private_file(file, keys.create("bob", **limits))
         assert ensure_operator_key(keys, file)
         assert keys.is_unrestricted(file.read_text())
         keys.revoke("bob")

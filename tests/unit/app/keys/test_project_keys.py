@@ -17,7 +17,7 @@ from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.resources import make
 from tondo.app.cluster.service.replica import create_replica
 from tondo.serving.models.desired import DesiredState, load_state
-from tondo.serving.web.access import FileKeys
+from tondo.serving.web.access import FileKeyValidator
 
 SHOP, GARDEN = "owner-shop", "owner-garden"
 PATHS = {
@@ -62,7 +62,7 @@ def test_no_pattern_reaches_another_project(teams: TwoProjects) -> None:
     keys, paths = replica.app.handler.keys, [*PATHS["shop"], *PATHS["garden"], "/v1/models"]
     for header, own in expected.items():
         assert keys.allows(header)
-        assert [path for path in paths if keys.covers(header, path)] == own
+        assert [path for path in paths if keys.allows_path(header, path)] == own
     replica.close()
 
 
@@ -75,13 +75,13 @@ def test_a_key_loses_a_name_that_another_project_takes(teams: TwoProjects, tmp_p
     def projects() -> Any:
         return load_state(bench.folder / "serving.json").projects
 
-    keys, covered = FileKeys(teams.platform.home.keys, bench.clock, projects), []
+    keys, covered = FileKeyValidator(teams.platform.home.keys, bench.clock, projects), []
     bench.register()
     for project in ("shop", "garden"):
         spec = {"family": FAMILY, "model": "fraud"}
         bench.catalog.write([Put(make("Deployment", "d", spec, project=project), 0)])
         bench.plane.step()
-        covered.append(keys.allows(header) and keys.covers(header, "/v1/models/fraud/predict"))
+        covered.append(keys.allows(header) and keys.allows_path(header, "/v1/models/fraud/predict"))
         bench.catalog.write(
             [Delete("Deployment", "d", bench.catalog.get("Deployment", "d").version)]
         )

@@ -12,8 +12,8 @@ import pytest
 
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.llm.service import batch
-from tondo.app.llm.service.answers import ResponseLog, RowResponse
 from tondo.app.llm.service.batch import RowRequest, run_llm_batch
+from tondo.app.llm.service.responses import ResponseLog, RowResponse
 from tondo.genai_gateway.errors import GatewayError
 
 REQUEST = RowRequest(model="echo", column="text")

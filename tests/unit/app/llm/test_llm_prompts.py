@@ -20,8 +20,8 @@ from tests.support.genai_gateway.served_gateway import served
 from tondo.app.cli import run
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.settings import load_settings
-from tondo.app.llm.service.answers import ResponseLog
 from tondo.app.llm.service.batch import LlmBatchWorker, RowRequest
+from tondo.app.llm.service.responses import ResponseLog
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import read_template
@@ -214,7 +214,7 @@ def test_a_row_stops_no_other(tmp_path: Path) -> None:
         "variables": {"city": {}, "day": {}},
     })  # fmt: skip
     with served(lambda _: open_test_gateway(ECHO), [breaking]) as (_, models):
-        request = RowRequest("p", "1", variables=template.takes)
+        request = RowRequest("p", "1", variables=template.input_names)
         day = datetime.date(2026, 12, 17)
         table = pa.table({"id": [1, 2], "city": ["Atlantis", "Rome"], "day": [day, day]})
         rows = answered(table, request, (models[0].url, "key"), tmp_path)

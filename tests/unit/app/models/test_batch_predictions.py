@@ -16,14 +16,14 @@ from tests.support.app.batch_predictions import version as version
 from tests.support.training.learnable_flights import flights_library
 from tests.support.training.made_packages import FAMILY
 from tests.unit.conftest import create_table, times
-from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.log import list_changes
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.cluster.service.replica import ReplicaLoader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import batch_table
+from tondo.app.installation.table_owners import resolve_batch_table
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.features import Source
 from tondo.serving.batch import OUTPUT_COLUMNS
@@ -130,8 +130,8 @@ def test_predictions_go_only_to_tables_of_their_project(
     with pytest.raises(Conflict, match=r"lake\.shop\.batch already contains predictions"):
         predicted(platform, version, "lake.asked", "lake.batch")
     assert lake.describe("lake.batch").rows == 5
-    assert batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"
-    entries = [each for each in changes(platform) if each["action"].startswith("predict")]
+    assert resolve_batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"
+    entries = [each for each in list_changes(platform) if each["action"].startswith("predict")]
     outcomes = ["done", "failed", "failed", *["done"] * 4, "failed"]
     assert [each["outcome"] for each in entries] == outcomes
 

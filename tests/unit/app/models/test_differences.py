@@ -6,14 +6,14 @@ from pathlib import Path
 from typing import Any
 
 from tests.conftest import Tondo
-from tondo.app.catalog.differences import diff_resources, difference_lines
+from tondo.app.catalog.differences import diff_resources, format_differences
 from tondo.app.catalog.resources import Resource, make, resource_from_definition
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, last
 
 
 def lines(old: Resource | None, new: Resource | None) -> list[str]:
     """What a terminal shows of the differences."""
-    return difference_lines([each.data() for each in diff_resources(old, new)])
+    return format_differences([each.data() for each in diff_resources(old, new)])
 
 
 def test_fields_are_shown_as_they_are_written() -> None:

@@ -17,7 +17,7 @@ from tests.conftest import Tondo
 from tests.support.training.learnable_flights import flights_frame, flights_plan
 from tests.support.training.made_packages import FAMILY, put
 from tondo.app.access.signing import Signature, installation_public_key, sign
-from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
+from tondo.app.catalog.run_status import SUCCEEDED, build_run_status, save_run
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service import bundle
@@ -49,7 +49,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Platform:
         gallery.create(made)
         gallery.label(FAMILY, 2, {"team": "eta"})
     with platform.catalog_writer("a test") as catalog:
-        status = run_status(SUCCEEDED, "", 0, {"held": "it is worse"})
+        status = build_run_status(SUCCEEDED, "", 0, {"held": "it is worse"})
         save_run(catalog, "run-2", {"model": FAMILY}, status)
     return platform
 
@@ -228,7 +228,7 @@ def test_a_file_that_is_too_large_is_rejected(
     source: Platform, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Before any of it is unpacked."""
-    monkeypatch.setattr(bundle, "MOST_BYTES", 1_000)
+    monkeypatch.setattr(bundle, "MAX_BUNDLE_BYTES", 1_000)
     here = open_platform()
     with pytest.raises(BadInput, match="the uncompressed size exceeds"):
         import_version(here, FAMILY, file, [installation_public_key(source.home.signing_key)])
@@ -263,9 +263,9 @@ def test_a_signature_is_for_one_content_and_key(tmp_path: Path) -> None:
     """It does not fit other bytes; a key that exists is used again, a damaged one is reported."""
     made = sign(tmp_path / "key", b"content")
     assert made == sign(tmp_path / "key", b"content")
-    assert made.fits(b"content")
-    assert not made.fits(b"other")
-    assert not Signature(sign(tmp_path / "other", b"").key, made.value).fits(b"content")
+    assert made.is_valid_for(b"content")
+    assert not made.is_valid_for(b"other")
+    assert not Signature(sign(tmp_path / "other", b"").key, made.value).is_valid_for(b"content")
     (tmp_path / "key").write_text("abc")
     with pytest.raises(DamagedData, match="does not contain a valid private key"):
         sign(tmp_path / "key", b"content")

@@ -15,14 +15,14 @@ from tests.conftest import Tondo
 from tests.support.logged import bare, logged
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.run_status import RUNNING, run_status, save_run
+from tondo.app.catalog.run_status import RUNNING, build_run_status, save_run
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.runs.service.run_folder import hold_run_lock
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
-from tondo.serving.models.model import Version
+from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.gallery import Lineage, ModelVersion, SqliteGallery
 
@@ -113,12 +113,12 @@ def test_a_pruned_version_is_told_apart(tondo: Tondo, platform: Platform) -> Non
 def test_nothing_goes_while_a_family_is_trained(platform: Platform) -> None:
     """A run may compare its model with any version, or start from it."""
     with platform.catalog_writer("a test") as catalog:
-        save_run(catalog, "r1", {"model": FAMILY}, run_status(RUNNING, "", LONG_AGO, {}))
+        save_run(catalog, "r1", {"model": FAMILY}, build_run_status(RUNNING, "", LONG_AGO, {}))
     folder = platform.home.training / "r1"
     folder.mkdir(parents=True)
     with hold_run_lock(folder):
-        assert plan_pruning(platform, 3, DAY).to_prune == []
-    assert len(plan_pruning(platform, 3, DAY).to_prune) == 4
+        assert plan_pruning(platform, 3, DAY).versions_to_prune == []
+    assert len(plan_pruning(platform, 3, DAY).versions_to_prune) == 4
 
 
 @pytest.mark.parametrize(
@@ -141,8 +141,8 @@ def test_a_kill_leaves_no_half_version(
     assert os.wait()[1] == signal.SIGKILL
     assert whole(platform) == [3, 5, 6, 7, 8, 10, 11, 12]
     again = plan_pruning(platform, 3, DAY)
-    assert again.to_prune == []
-    assert prune(platform, again, "a test") == sum(again.sizes.values())
+    assert again.versions_to_prune == []
+    assert prune(platform, again, "a test") == sum(again.package_sizes.values())
     files = [path for path in platform.home.artifacts.rglob("*") if path.is_file()]
     assert len(files) == 8
 
@@ -150,7 +150,7 @@ def test_a_kill_leaves_no_half_version(
 def test_what_answers_or_has_answered_stays(platform: Platform) -> None:
     """By the log, by a deployment whose family was changed since, and by an experiment."""
     table = table_name(FAMILY)
-    entry = replace(bare("r", {"card": "c"}), version=Version(FAMILY, 1))
+    entry = replace(bare("r", {"card": "c"}), version=RespondingVersion(FAMILY, 1))
     LakePredictions(platform.lake()).append(table, logged(entry), "batch")
     with platform.gallery() as gallery:
         digest = gallery.get(FAMILY, 2).digest

@@ -16,7 +16,7 @@ from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import Status, StoredResource, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
 from tondo.app.control.client import control
-from tondo.app.control.service import apply_arguments
+from tondo.app.control.service import build_apply_arguments
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import describe_input_drift
@@ -24,14 +24,8 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
+from tondo.app.monitoring.policy.retraining import KeepModel, Retrain, RetrainingDecision
 from tondo.app.monitoring.service import served_rows
-from tondo.app.monitoring.service.acting import (
-    drift_alert_text,
-    record_drift_result,
-    record_failure,
-    start_retraining,
-)
 from tondo.app.monitoring.service.drift import (
     DriftResult,
     apply_rule,
@@ -46,6 +40,12 @@ from tondo.app.monitoring.service.drift import (
 )
 from tondo.app.monitoring.service.freshness import Freshness
 from tondo.app.monitoring.service.input_ledger import InputHistograms
+from tondo.app.monitoring.service.monitor_checks import (
+    drift_alert_text,
+    record_drift_result,
+    record_failure,
+    start_retraining,
+)
 from tondo.app.monitoring.service.segments import reference_rows
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
@@ -57,11 +57,11 @@ from tondo.features.offline.join import join_table
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.models.model import ScoreResult, Version
+from tondo.serving.models.model import RespondingVersion, ScoreResult
 from tondo.serving.monitoring import DriftReport, FeatureDrift
-from tondo.serving.monitoring.input_counts import SCORE, watched_columns
+from tondo.serving.monitoring.input_counts import SCORE_COLUMN, select_monitored_columns
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.package import Package, load_package
@@ -70,7 +70,7 @@ FAMILY = "flights.arrival_delay"
 ROWS, STORM = 3_000, 2_400
 """One flight a minute; from flight STORM on everything is late."""
 NOW = 1_800_000_000_000_000
-KNOWN = ["carrier_delay__mean_3h", "carrier_delay__flights_3h", "leg__distance", SCORE]
+KNOWN = ["carrier_delay__mean_3h", "carrier_delay__flights_3h", "leg__distance", SCORE_COLUMN]
 
 PROJECT = {
     "definitions.py": """
@@ -142,7 +142,7 @@ def platform(tmp_path_factory: pytest.TempPathFactory) -> Platform:
     _fill(made)
     loaded = load_path(root / "shop")
     with control(made, "test") as commands:
-        commands.ask("apply", apply_arguments(loaded.resources, [loaded.project]))
+        commands.ask("apply", build_apply_arguments(loaded.resources, [loaded.project]))
     run_in_process(made, RunRequest(FAMILY, {}, promote=True), no_progress)
     return made
 
@@ -187,7 +187,7 @@ def test_a_storm_is_found_and_named(platform: Platform, stormy: DriftResult) -> 
     assert stormy.rows == ROWS - STORM
     assert stormy.version == 1
     assert "carrier_delay__mean_3h" in stormy.evidence.drifted
-    assert SCORE in stormy.evidence.drifted
+    assert SCORE_COLUMN in stormy.evidence.drifted
     assert "leg__dest" in stormy.evidence.drifted
     assert "leg__distance" not in stormy.evidence.drifted
     decision = evaluate_rules(platform, stormy)["again"]
@@ -202,7 +202,7 @@ def test_quiet_days_do_not_drift(platform: Platform) -> None:
     assert max(feature.psi for feature in found.report.features) == 0
     decisions = evaluate_rules(platform, found)
     assert list(decisions) == ["calm"]
-    assert isinstance(decisions["calm"], Hold)
+    assert isinstance(decisions["calm"], KeepModel)
 
 
 def test_a_window_with_too_few_rows_says_nothing(platform: Platform) -> None:
@@ -218,14 +218,14 @@ def test_a_monitor_acts_and_remembers(platform: Platform, stormy: DriftResult) -
     """Of two rules that want a run one gets it, and the monitor's status has what was found."""
     asked: list[RunRequest] = []
     run = start_retraining(
-        stormy, {"calm": Hold("-"), "again": Retrain("5"), "b": Retrain("6")}, asked.append
+        stormy, {"calm": KeepModel("-"), "again": Retrain("5"), "b": Retrain("6")}, asked.append
     )
     assert [(each.run_id, each.why, each.promote) for each in asked] == [
         (run, "Rule/again: 5", True)
     ]
-    assert start_retraining(stormy, {"calm": Hold("-")}, asked.append) == ""
+    assert start_retraining(stormy, {"calm": KeepModel("-")}, asked.append) == ""
     with control(platform, "test") as commands:
-        decisions = {"calm": Hold("-"), "again": Retrain("5")}
+        decisions = {"calm": KeepModel("-"), "again": Retrain("5")}
         record_drift_result(commands, stormy, run, NOW, decisions=decisions)
     with platform.catalog() as catalog:
         status = catalog.get("Monitor", "watch").status
@@ -300,7 +300,7 @@ def test_sources_that_fall_silent_are_stale(platform: Platform) -> None:
     assert late.evidence.stale == ("landings",)
     assert late.data()["freshness"] == [{"source": "landings", "newest": None, "stale": True}]
     decision = evaluate_rules(platform, late)["by_carrier"]
-    assert isinstance(decision, Hold)
+    assert isinstance(decision, KeepModel)
     assert "no fresh events from landings" in decision.why
 
 
@@ -333,7 +333,7 @@ def test_an_unknown_monitor_is_an_error(platform: Platform) -> None:
         (["*"], KNOWN),
         (["carrier_delay:*"], KNOWN[:2]),
         (["leg:distance", "carrier_delay:mean_3h"], [KNOWN[0], KNOWN[2]]),
-        ([SCORE, "leg__*"], KNOWN[2:]),
+        ([SCORE_COLUMN, "leg__*"], KNOWN[2:]),
     ],
 )
 def test_patterns_choose_columns(patterns: list[str], chosen: list[str]) -> None:
@@ -356,7 +356,7 @@ def found_with(drifted: int, compared: int) -> DriftResult:
     return DriftResult("watch", FAMILY, 1, (0, 1), 500, DriftReport(columns, ()))
 
 
-def decided(drifted: int = 5, earlier: tuple[int, ...] = (), **rule: Any) -> Decision:
+def decided(drifted: int = 5, earlier: tuple[int, ...] = (), **rule: Any) -> RetrainingDecision:
     """What a rule makes of ten columns of which some drifted."""
     spec = RuleSpec.model_validate({"given": "watch", "then": "retrain", **rule})
     return apply_rule(spec, found_with(drifted, 10), earlier, NOW)
@@ -373,9 +373,9 @@ def decided(drifted: int = 5, earlier: tuple[int, ...] = (), **rule: Any) -> Dec
         (decided(dry_run=True), "dry run"),
     ],
 )
-def test_a_rule_holds_with_its_reason(decision: Decision, reason: str) -> None:
+def test_a_rule_holds_with_its_reason(decision: RetrainingDecision, reason: str) -> None:
     """Whatever keeps a rule from retraining is said."""
-    assert isinstance(decision, Hold)
+    assert isinstance(decision, KeepModel)
     assert reason in decision.why
 
 
@@ -398,7 +398,9 @@ def test_only_rules_on_the_monitor_count() -> None:
     stored = [StoredResource(make("Rule", n, spec), 1, 1, 5, 5) for n, spec in rules.items()]
     runs = [
         StoredResource(make("Run", f"r{i}", {"model": FAMILY, "why": why}), 1, 1, i, i)
-        for i, why in enumerate(["", run_reason("mine", Hold("x")), run_reason("yours", Hold("x"))])
+        for i, why in enumerate(
+            ["", run_reason("mine", KeepModel("x")), run_reason("yours", KeepModel("x"))]
+        )
     ]
     assert list(rules_for_monitor([*stored, *runs], "watch")) == ["mine"]
     assert run_start_times([*stored, *runs], "mine") == [1]
@@ -433,7 +435,7 @@ def test_a_gap_in_one_segment_shows_in_what_was_served(platform: Platform) -> No
         spec = catalog.get("Monitor", "by_carrier").resource.spec
     watched = make("Monitor", "live", {**spec, "rows": "served", "freshness": None})
     with control(platform, "test") as commands:
-        commands.ask("apply", apply_arguments([watched], []))
+        commands.ask("apply", build_apply_arguments([watched], []))
     learned = reference_rows(platform.home.training_sets, champion.lineage.training_set, "carrier")
     answers = learned.to_pylist()
     for gap in (False, True):
@@ -454,7 +456,9 @@ def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> No
     answers = reference_rows(platform.home.training_sets, champion.lineage.training_set, "carrier")
     stormy = answers.slice(1_000)
     matrix = package.prepare_table(stormy)
-    watched = watched_columns(package.manifest.columns, package.baseline(), package.manifest.answer)
+    watched = select_monitored_columns(
+        package.manifest.columns, package.baseline(), package.manifest.answer
+    )
     counts = watched.counts(matrix, package.open_runtime().predict(matrix))
     spec = MonitorSpec(family=FAMILY, rows="served")
     expected = compare_rows(package, stormy, spec)
@@ -463,7 +467,7 @@ def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> No
     # Replicas count all new categories together, so only the log has the most frequent one.
     counted = [replace(feature, commonest=None) for feature in expected.features]
     assert compare_counts(package, seen, spec) == replace(expected, features=tuple(counted))
-    assert compare_counts(package, replace(seen, counts={SCORE: counts[-1]}), spec) is None
+    assert compare_counts(package, replace(seen, counts={SCORE_COLUMN: counts[-1]}), spec) is None
     nothing = compare_counts(package, InputHistograms(0, 1, {}), spec)
     assert nothing is not None
     assert (nothing.features, len(nothing.skipped)) == ((), len(watched.edges))
@@ -475,7 +479,7 @@ def test_a_check_says_what_replicas_did_not_tell(
     """What the others have counted is compared, and kept."""
     with platform.gallery() as gallery:
         digest = gallery.get(FAMILY, "champion").digest
-    counts = {digest: ((SCORE,), np.ones((1, 3), np.int64))}
+    counts = {digest: ((SCORE_COLUMN,), np.ones((1, 3), np.int64))}
     monkeypatch.setattr(Platform, "cluster", lambda _: "a cluster")
     monkeypatch.setattr(served_rows, "connect", lambda _: None)
     for silent, rows in ((1, 3), (0, 6)):
@@ -534,9 +538,9 @@ def served_log(
             values[names.index(KNOWN[0])] = None
         asked = {field.name: answer.get(field.name) for field in (*shape.keys, *shape.fields)}
         served = [Served(values, ["value"] * len(names), ["none"] * len(names), {}, at)]
-        scored = ScoreResult([0.5], served, degradation_of(shape.outputs, served))
+        scored = ScoreResult([0.5], served, compute_degradation(shape.outputs, served))
         entries.append(
-            PredictionEntry("r", Version(FAMILY, version), shape, [asked], at, scored, 1)
+            PredictionEntry("r", RespondingVersion(FAMILY, version), shape, [asked], at, scored, 1)
         )
     return logged(*entries)
 

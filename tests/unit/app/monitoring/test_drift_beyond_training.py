@@ -30,7 +30,7 @@ from tondo.serving.monitoring.input_counts import (
     _float32_edges,
     histogram_from_counts,
     reference_histogram,
-    watched_columns,
+    select_monitored_columns,
 )
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package import Package
@@ -43,7 +43,7 @@ from tondo.training.package.baseline import (
     text_codes,
     with_codes,
 )
-from tondo.training.package.columns import OTHER, MatrixColumn, frequent_texts
+from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn, frequent_strings
 from tondo.training.package.samples import to_serving_rows
 
 Draw = Callable[[np.random.Generator, int], Any]
@@ -74,7 +74,7 @@ def compared(training: Any, window: Any, policy: DriftPolicy | None = None) -> F
     """The report on one column of numbers or texts."""
     if training.dtype.kind == "U":
         old, new = pa.chunked_array([training]), pa.chunked_array([window])
-        categories = frequent_texts(old, 100)
+        categories = frequent_strings(old, 100)
         bins, window = text_bins(old, categories), text_codes(new, categories)
     else:
         bins = with_codes(bins_of(training), training)
@@ -220,7 +220,7 @@ def test_replicas_count_the_same(package: Package) -> None:
     matrix = package.prepare(to_serving_rows(package.plan, rows))
     scores = runtime.predict(matrix)
     assert scores.tolist() == runtime.predict(package.prepare_table(rows)).tolist()
-    watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)
+    watched = select_monitored_columns(manifest.columns, package.baseline(), manifest.answer)
     seen = InputHistograms(
         0, 1, dict(zip(watched.edges, watched.counts(matrix, scores), strict=True))
     )
@@ -241,8 +241,8 @@ def test_replicas_only_count_what_float32_can_show(value: float, is_counted: boo
 def test_the_category_for_other_texts_is_no_known_one() -> None:
     """Imported models have it last."""
     texts = pa.chunked_array([["a", "b", None, "c"]])
-    np.testing.assert_array_equal(text_codes(texts, ("a", "b", OTHER)), [0, 1, np.nan, 2])
-    assert text_bins(texts, ("a", "b", OTHER)).limits == (-0.5, 1.5)
+    np.testing.assert_array_equal(text_codes(texts, ("a", "b", OTHER_CATEGORY)), [0, 1, np.nan, 2])
+    assert text_bins(texts, ("a", "b", OTHER_CATEGORY)).limits == (-0.5, 1.5)
 
 
 def test_baselines_with_and_without_limits_are_read() -> None:
@@ -263,7 +263,7 @@ def test_replicas_count_new_codes() -> None:
     stored = Baseline({"store": with_codes(bins_of(stores), stores)}, {"": bins_of([0.2, 0.4])})
     baseline = parse_baseline(orjson.loads(orjson.dumps(stored.data())))
     window = np.array([3, 17, 40, 18, 18, 17.5, -9, 99, np.nan])
-    watched = watched_columns([MatrixColumn("store", col("store"))], baseline, PROBABILITY)
+    watched = select_monitored_columns([MatrixColumn("store", col("store"))], baseline, PROBABILITY)
     counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
     reference = reference_histogram(baseline.features["store"])
     counted = histogram_from_counts(reference, counts[0].tolist())

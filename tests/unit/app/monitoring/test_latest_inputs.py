@@ -22,10 +22,10 @@ def test_counts_that_arrive_in_the_next_span(tondo, monkeypatch, ended_ago, rows
     ledger = InputLedger(platform.home.inputs)
     ledger.add([{"digest": (("amount",), np.array([[3, 0]]))}], clock.now() - 2 * HOUR)
 
-    def keep_inputs(_):
+    def collect_input_histograms(_):
         ledger.add([{"digest": (("amount",), np.array([[7, 0]]))}], clock.advance(3 * SECOND))
 
-    monkeypatch.setattr(served_rows, "keep_inputs", keep_inputs)
+    monkeypatch.setattr(served_rows, "collect_input_histograms", collect_input_histograms)
     end = clock.now() - ended_ago
     seen, _ = served_rows.input_histograms(platform, "digest", (end - 4 * HOUR, end))
     assert seen.rows == rows

@@ -16,8 +16,8 @@ from tests.unit.conftest import create_table, times
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import (
     CANARY,
-    Candidate,
     RolloutProgress,
+    VersionCandidate,
     status_from_progress,
 )
 from tondo.app.catalog.resources import make
@@ -193,7 +193,11 @@ def test_a_calibrated_version_promises_its_quality(
 
 def begin(platform: Platform, served: int, new: int) -> None:
     """Lets a version answer some requests beside another."""
-    course = {"target": Candidate(new, "b"), "serving": Candidate(served, "a"), "stage": 1}
+    course = {
+        "target": VersionCandidate(new, "b"),
+        "serving": VersionCandidate(served, "a"),
+        "stage": 1,
+    }
     with platform.catalog_writer("a test") as catalog:
         stored = catalog.get("Deployment", "fraud")
         spec = {"family": FAMILY, "rollout": {}}

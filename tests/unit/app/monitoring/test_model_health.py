@@ -16,7 +16,7 @@ from tondo.app.monitoring.policy.model_health import (
     DeploymentFacts,
     assess_deployment,
     assess_version,
-    score,
+    health_score,
 )
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.slo.service.ledger import SloLedger
@@ -54,7 +54,7 @@ def test_each_finding_has_its_evidence() -> None:
     assert lacks(lineage=Lineage(origin={"installation": "x"})) == set()
     found = list(assess_version(GOOD, "", "worse than version 3", False, NOW))
     assert [each.about for each in found if not each.is_good] == ["owner", "gates", "origin"]
-    assert score(found) == 0.25
+    assert health_score(found) == 0.25
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tondo.app.automation.service.chores import MonitorScheduler, PeriodicTasks
+from tondo.app.automation.service.periodic_tasks import MonitorScheduler, PeriodicTasks
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Catalog

@@ -16,7 +16,7 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
-from tondo.app.monitoring.service.watched_version import watched_version
+from tondo.app.monitoring.service.watched_version import resolve_monitored_version
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
 from tondo.serving.monitoring import Histogram, check
@@ -43,7 +43,8 @@ def test_each_deployed_version_is_watched(has_champion: bool, tondo_home: Path) 
         catalog.write(plan_monitor_changes(deployments, catalog.list("Monitor")))
         assert not plan_monitor_changes(deployments, catalog.list("Monitor"))
         watched = {
-            m.name: watched_version(catalog, gallery, m) for m in catalog.resources("Monitor")
+            m.name: resolve_monitored_version(catalog, gallery, m)
+            for m in catalog.resources("Monitor")
         }
     versions = {name: version.version for name, (version, _) in watched.items()}
     assert versions == {"mine": 1 if has_champion else 3, "pinned.served": 2, "next.served": 3}

@@ -16,7 +16,7 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
-from tondo.app.audit.service.log import NOW, START, changes_since, follow
+from tondo.app.audit.service.log import NOW_TOKEN, START_TOKEN, changes_since, follow
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, Status
 from tondo.app.catalog.store import Catalog
@@ -65,7 +65,7 @@ def test_pages_of_any_size_give_each_change_once(
     everything = changes_since(platform)["changes"]
     assert subjects(everything) == wanted
     for limit in (1, 2, 3, 7, 8, 9):
-        token, found = START, []
+        token, found = START_TOKEN, []
         while page := changes_since(platform, token, limit)["changes"]:
             assert len(page) <= limit
             token, found = page[-1]["token"], [*found, *page]
@@ -77,7 +77,7 @@ def test_pages_of_any_size_give_each_change_once(
 def test_a_phase_is_a_change(platform: Platform, catalog: Catalog) -> None:
     """NOW leaves out what happened before; a resource's phase is told with the one before."""
     catalog.write([Put(Resource("Project", "shop", {}), 0)])
-    now = changes_since(platform, NOW)
+    now = changes_since(platform, NOW_TOKEN)
     assert now["changes"] == []
     catalog.set_status("Project", "shop", Status(phase="Ready"))
     (change,) = changes_since(platform, now["next"])["changes"]
@@ -96,7 +96,7 @@ def test_nothing_is_lost_or_swapped_while_others_write(
 
     with ThreadPoolExecutor(1) as pool:
         writing = pool.submit(write)
-        found = list(islice(follow(platform, START), 2 * count))
+        found = list(islice(follow(platform, START_TOKEN), 2 * count))
         writing.result()
     wanted = [name for n in range(1, count + 1) for name in (f"Project/p{n}", f"shop.fraud:{n}")]
     assert subjects(found) == wanted
@@ -110,8 +110,8 @@ def test_tokens_of_other_records_are_refused(
     other = open_platform(home=tmp_path / "other")
     with other.catalog_writer("a test") as theirs, other.gallery_writer("a test") as models:
         happen(theirs, models, 1)
-    foreign = changes_since(other, NOW)["next"]
-    mine = changes_since(platform, NOW)["next"]
+    foreign = changes_since(other, NOW_TOKEN)["next"]
+    mine = changes_since(platform, NOW_TOKEN)["next"]
     future = mine.replace("1.", "2.", 1)
     for token in (foreign, future):
         with pytest.raises(Conflict, match="another installation"):

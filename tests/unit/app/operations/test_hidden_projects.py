@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from tests.support.app.console_world import observe
 from tests.support.app.hidden_projects import call, send, source
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.catalog.names import with_own_names
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
+from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.resources import Resource, make
-from tondo.app.catalog.run_status import SUCCEEDED, run_status, save_run
+from tondo.app.catalog.run_status import SUCCEEDED, build_run_status, save_run
 from tondo.app.data.service.served_log import find_logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
@@ -26,10 +26,10 @@ from tondo.app.projects import operations
 from tondo.app.resources import operations as resource_operations
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.features import Entity, FeatureService, FeatureView, count
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.errors import Forbidden
-from tondo.serving.prediction_logs.buffer import family_table, table_name
+from tondo.serving.prediction_logs.buffer import base_table_name, table_name
 from tondo.training.gallery import ModelVersion
 
 ANN, BOB, CAROL = (Identity(f"key:{n}", {n: Role.OWNER}) for n in ("ann", "bob", "carol"))
@@ -165,7 +165,7 @@ def test_a_new_project_is_not_blocked_by_names_with_its_prefix(platform: Platfor
 
 def test_deleted_resources_keep_their_names_and_data_for_their_project(platform: Platform) -> None:
     """The table, the model versions and the clients of a URL do not pass to the next team."""
-    platform.lake().create(source_table(ORDERS))
+    platform.lake().create(source_table_spec(ORDERS))
     with platform.gallery_writer("a test") as gallery:
         gallery.create(ModelVersion("returns", "0" * 64, "risk"))
     for each in reversed(starter("ann")[1:]):
@@ -193,7 +193,7 @@ def test_a_source_cannot_adopt_a_table_that_is_not_its_projects(
     platform: Platform, table: str
 ) -> None:
     """The refusal does not tell whether the table exists."""
-    platform.lake().create(source_table(source("x", "lake.loaded_by_an_operator")))
+    platform.lake().create(source_table_spec(source("x", "lake.loaded_by_an_operator")))
     refused = error_of(operations.apply, BOB, source("x", table))
     assert refused.startswith("Forbidden: Source/x refers to a table or resource outside")
 
@@ -249,7 +249,7 @@ def _used_names(resource: Resource) -> Iterator[tuple[str, str]]:
     if resource.kind == "Chain":
         yield "URL", resource.spec["model"]
     if resource.kind in ("Chain", "ModelFamily"):
-        yield "table", family_table(table_name(resource.spec.get("model", resource.name)))
+        yield "table", base_table_name(table_name(resource.spec.get("model", resource.name)))
 
 
 @given(st.lists(st.tuples(*map(st.sampled_from, (PROJECTS, KINDS, NAMES))), min_size=30))
@@ -266,18 +266,20 @@ def test_projects_never_block_or_overwrite_each_other(steps: list[tuple[str, str
         }
         wanted = [make(kind, name, specs[kind], project=project)]
         who = Identity("key:team", {project: Role.OWNER})
-        (stored,) = with_own_names(wanted, catalog.values(), who)
+        (stored,) = assign_stored_names(wanted, catalog.values(), who)
         others = [each for each in catalog.values() if each.project != project]
         assert {*_used_names(stored)}.isdisjoint(n for each in others for n in _used_names(each))
         catalog[stored.address] = stored
-        assert with_own_names(wanted, catalog.values())[0].name == stored.name
+        assert assign_stored_names(wanted, catalog.values())[0].name == stored.name
 
 
 def test_a_run_id_cannot_replace_or_imitate_a_run_of_another_project(platform: Platform) -> None:
     """Free ids stay as they are."""
     send(operations.apply, BOB, *starter("bob"))
     with platform.catalog_writer("a test") as catalog:
-        save_run(catalog, "nightly", {"model": "returns"}, run_status(SUCCEEDED, "done", 1, {}))
+        save_run(
+            catalog, "nightly", {"model": "returns"}, build_run_status(SUCCEEDED, "done", 1, {})
+        )
     ids = [
         allocate_run_id(platform, BOB, "bob.returns", n) for n in ("free", "nightly", "returns-1")
     ]
@@ -305,7 +307,7 @@ def test_every_form_of_suggestion_is_removed(kind: str) -> None:
 def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
     """Owners grant roles in their own project, and operators all others."""
     for name, held, needed, project in product(
-        ("key:ci", "eve@example.com"), Role, Role, ("shop", "hidden", EVERYWHERE)
+        ("key:ci", "eve@example.com"), Role, Role, ("shop", "hidden", ALL_PROJECTS)
     ):
         who = Identity(name, {"shop": held})
         if held is Role.OPERATOR or who.may(needed, project):
@@ -315,5 +317,5 @@ def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
         text = str(raised.value)
         assert needed.word in text
         assert "hidden" not in text
-        is_in_project = project != EVERYWHERE and needed is not Role.OPERATOR
+        is_in_project = project != ALL_PROJECTS and needed is not Role.OPERATOR
         assert raised.value.hint.startswith("Ask an owner" if is_in_project else "Ask an operator")

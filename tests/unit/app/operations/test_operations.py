@@ -16,7 +16,7 @@ from tondo.app.client.installation import Installation
 from tondo.app.data.operations import loading as loading_operations
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations import files_and_work
-from tondo.app.operations.declaring import Operation, is_body
+from tondo.app.operations.declaring import Operation, is_body_model
 from tondo.features.errors import BadInput
 from tondo.serving.errors import Forbidden
 
@@ -97,10 +97,10 @@ class Recorder(Installation):
     def __init__(self) -> None:
         self.asked: set[str] = set()
 
-    def _do(self, operation: Operation, **arguments: Any) -> Any:
+    def _run_operation(self, operation: Operation, **arguments: Any) -> Any:
         operation.signature.bind_partial(**arguments)
         for name, part in operation.parts.items():
-            if is_body(part.annotation):
+            if is_body_model(part.annotation):
                 part.annotation.model_validate(arguments[name])
         self.asked.add(f"{operation.method} {operation.path}")
         found = {
@@ -115,10 +115,10 @@ class Recorder(Installation):
         is_list = get_origin(operation.signature.return_annotation) is list
         return [] if is_list else {**found, "features": [], "total": 0, **plan}
 
-    def _begin(self, operation: Operation, **arguments: Any) -> Any:
-        return self._do(operation, **arguments)
+    def _start_operation(self, operation: Operation, **arguments: Any) -> Any:
+        return self._run_operation(operation, **arguments)
 
-    def _work(
+    def _run_long_operation(
         self, operation: Operation, title: str, *, files: Any = None, out: Any = "", **rest: Any
     ) -> Any:
         assert operation.is_long_running
@@ -129,12 +129,12 @@ class Recorder(Installation):
                 n: [file] if operation.accepts_many_files(n) else file for n, file in given.items()
             }
             rest["request"] = {**rest["request"], **many}
-        return self._do(operation, **rest)
+        return self._run_operation(operation, **rest)
 
-    def _known_views(self) -> Any:
+    def _applied_views(self) -> Any:
         return ()
 
-    def _code(self, *about: Any) -> str:
+    def _resolve_code(self, *about: Any) -> str:
         return "r"
 
     def await_training(self, run: str, *about: Any) -> Any:

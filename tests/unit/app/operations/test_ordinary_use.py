@@ -19,7 +19,7 @@ import tondo as python_api
 from tests.support.loopback import on_port
 from tondo.app.api import ray_jobs
 from tondo.app.api.application import build_app
-from tondo.app.audit.service.log import changes as audit_log
+from tondo.app.audit.service.log import list_changes as audit_log
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
 from tondo.app.installation.compose import Platform, open_platform

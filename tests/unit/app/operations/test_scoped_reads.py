@@ -17,30 +17,30 @@ from tests.support.app.two_projects import TwoProjects
 from tests.support.genai_gateway.spending import spent
 from tests.support.logged import bare, logged
 from tests.unit.conftest import Bench, create_table, json_lines
-from tondo.app.access.hints import ASK_OPERATOR, adapt_hint_to_role, required_role_for_hint
+from tondo.app.access.hints import ASK_OPERATOR_HINT, adapt_hint_to_role, required_role_for_hint
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import ROUTE_GROUPS
-from tondo.app.api.project_metrics import visible_lines
+from tondo.app.api.project_metrics import visible_metric_lines
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import make
 from tondo.app.data.operations import joins as join_operations
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
-from tondo.app.diagnostics.service.project_status import findings, visible_rows
+from tondo.app.diagnostics.service.project_status import to_doctor_findings, visible_rows
 from tondo.app.diagnostics.service.status import StatusRow
 from tondo.app.installation.audit_log.record import record_change
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.installation.table_owners import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
+from tondo.app.operations.change_permissions import required_role_for_kind
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.project_lookup import SUBJECTS
-from tondo.app.operations.reach import required_role_for_kind
+from tondo.app.operations.project_lookup import PROJECT_LOOKUPS
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
 from tondo.genai_gateway.records.audit import AuditFile
 from tondo.serving.models.desired import DesiredModel, DesiredState
-from tondo.serving.models.model import Version
+from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.buffer import table_name
 
 SHOP, GARDEN = "viewer-shop", "viewer-garden"
@@ -72,7 +72,7 @@ def test_only_the_audit_check_needs_a_role_in_all_projects() -> None:
         for (method, path), needs in group.needs.items()
         if (method == "GET" or needs.role is Role.VIEWER)
         and needs.scope is Scope.EVERYWHERE
-        and not SUBJECTS.keys() & set(re.findall(r"{(\w+)}", path))
+        and not PROJECT_LOOKUPS.keys() & set(re.findall(r"{(\w+)}", path))
     ]
     assert unscoped == ["/audit/verification"]
 
@@ -90,7 +90,7 @@ def test_the_hint_of_a_500_finds_the_own_traceback(
             headers = [(b"x-request-id", b"a b")]
             status, _, problem = replica.ask(f"/v1/models/{name}/predict", headers=headers)
             assert status == 500
-            version, now = Version(f"{project}.fraud", 1), teams.platform.clock.now()
+            version, now = RespondingVersion(f"{project}.fraud", 1), teams.platform.clock.now()
             entry = replace(bare("a b", {"card": project}), version=version, logged_at=now)
             table = table_name(f"{project}.fraud")
             LakePredictions(teams.platform.lake()).append(table, logged(entry), project)
@@ -166,8 +166,8 @@ def test_status_and_doctor_show_the_own_project(teams: TwoProjects) -> None:
         StatusRow("some-job", "running", "running", subject="jobs/some-job"),
     ]
     own = visible_rows(teams.platform, Identity("ann", {"shop": Role.OWNER}), rows)
-    assert [row.why for row in own] == ["", ASK_OPERATOR, "failing for 9 s: why"]
-    assert [finding.state for finding in findings(own, [])] == ["ok", "broken", "notice"]
+    assert [row.why for row in own] == ["", ASK_OPERATOR_HINT, "failing for 9 s: why"]
+    assert [finding.state for finding in to_doctor_findings(own, [])] == ["ok", "broken", "notice"]
 
 
 def test_tables_are_those_of_the_own_project(teams: TwoProjects) -> None:
@@ -189,7 +189,7 @@ def test_a_project_sees_its_tables_of_batch_predictions(teams: TwoProjects) -> N
     lake, rows = teams.platform.lake(), pa.table({"a": [1]})
     for project in ("shop", "garden"):
         create_table(lake, f"lake.scores_{project}", rows)
-        lake.append(f"lake.scores_{project}", rows, summary={TABLE_PROJECT: project})
+        lake.append(f"lake.scores_{project}", rows, summary={TABLE_PROJECT_KEY: project})
     assert [row["table"] for row in teams.get(SHOP, "/tables")] == ["lake.scores_shop"]
     assert teams.get(SHOP, "/tables/lake.scores_shop/history")
     for name in ("lake.scores_garden", "lake.scores_none"):
@@ -268,8 +268,12 @@ def test_metrics_are_those_of_the_own_streams(teams: TwoProjects) -> None:
 @pytest.mark.parametrize(
     ("role", "hint", "adapted"),
     [
-        (Role.OWNER, "Run `tondo up`.", ASK_OPERATOR),
-        (Role.OWNER, "Run tondo status. Then tondo down.", f"{ASK_OPERATOR} Run tondo status."),
+        (Role.OWNER, "Run `tondo up`.", ASK_OPERATOR_HINT),
+        (
+            Role.OWNER,
+            "Run tondo status. Then tondo down.",
+            f"{ASK_OPERATOR_HINT} Run tondo status.",
+        ),
         (Role.OWNER, "Run: tondo rollout resume a", "Run: tondo rollout resume a"),
         (Role.VIEWER, "Run: tondo rollout status a", "Run: tondo rollout status a"),
         (Role.VIEWER, "tondo undo a", "Ask a developer of the project to do this. tondo undo a"),
@@ -307,4 +311,6 @@ def test_a_chart_group_reads_only_its_metrics(teams: TwoProjects) -> None:
     """The page of metrics would otherwise compute all of them once for each group."""
     recent, lag = teams.client.app.state.metrics, "tondo_stream_lag_seconds"
     for roles in ({"*": Role.VIEWER}, {"shop": Role.VIEWER}):
-        assert [*visible_lines(recent, teams.platform, Identity("ann", roles), [lag])] == [lag]
+        assert [*visible_metric_lines(recent, teams.platform, Identity("ann", roles), [lag])] == [
+            lag
+        ]

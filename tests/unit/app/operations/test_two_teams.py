@@ -44,13 +44,13 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.api.refusals import Refusals
-from tondo.app.api.tracking.entrance import Tracking
+from tondo.app.api.tracking.proxy import Tracking
 from tondo.app.api.tracking.recording import record_finished_run
-from tondo.app.audit.service.log import changes as audit_log
+from tondo.app.audit.service.log import list_changes as audit_log
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
-from tondo.app.operations.declaring import is_body
+from tondo.app.operations.declaring import is_body_model
 from tondo.app.runs.service import training
 from tondo.app.times import format_time
 
@@ -235,7 +235,7 @@ def by_mcp(team: Team, change: Change, key: str) -> Answer:
     url, arguments = f"{team.url}/api/v1/mcp", dict[str, Any]()
     with http(team, key) as client:
         for name, value in uploaded(client, change.arguments).items():
-            is_flat = not is_body(change.operation.parts[name].annotation)
+            is_flat = not is_body_model(change.operation.parts[name].annotation)
             arguments |= {name: value} if is_flat else value
         arguments.pop("dryRun", None)  # the two calls set it
         if isinstance(arguments.get("rows"), list):
@@ -336,7 +336,7 @@ class Dashboard:
                 "status": "RUNNING",
                 "entrypoint": "true",
                 "submission_id": f"{team}-job",
-                "metadata": {jobs.PROJECT: team},
+                "metadata": {jobs.PROJECT_METADATA_KEY: team},
             }
             for team in (FIRST, TEAM, LAST)
         }
@@ -359,7 +359,7 @@ def test_ray_job_routes(team: Team, aim: str, monkeypatch: pytest.MonkeyPatch) -
     (role, target), dashboard = AIMS[aim], Dashboard()
     monkeypatch.setattr(ray_jobs, "_cluster", lambda platform: None)
     monkeypatch.setattr(jobs, "ask", dashboard.ask)
-    job = {"entrypoint": "python job.py", "metadata": {jobs.PROJECT: target.project}}
+    job = {"entrypoint": "python job.py", "metadata": {jobs.PROJECT_METADATA_KEY: target.project}}
 
     def send(method: str, path: str, key: str) -> Answer:
         with http(team, key) as client:

@@ -12,7 +12,7 @@ import pytest
 from tondo.app.errors import BadInput
 from tondo.app.installation.current_project import detect_project
 from tondo.app.projects.service import sending
-from tondo.app.projects.service.sending import pack_project, unpack
+from tondo.app.projects.service.sending import extract_project, pack_project
 
 FILES = ("definitions.py", "models/a b/modèle.txt", ".env", ".git2/x", "a/__pycache__/b.pyc", "big")
 
@@ -30,7 +30,7 @@ def project(tmp_path: Path) -> Path:
 def sent(project: Path, to: Path) -> list[str]:
     """The files that arrive."""
     with pack_project(project) as file:
-        unpack(file, to, "weeds")
+        extract_project(file, to, "weeds")
     return sorted(str(path.relative_to(to)) for path in to.rglob("*") if path.is_file())
 
 
@@ -82,5 +82,5 @@ def test_what_is_no_project_is_refused(tmp_path: Path, content: bytes, why: str)
     """Nothing is written beside the folder, and nothing is left in it."""
     (tmp_path / "sent").write_bytes(content)
     with pytest.raises(BadInput, match=why):
-        unpack(tmp_path / "sent", tmp_path / "there", "weeds")
+        extract_project(tmp_path / "sent", tmp_path / "there", "weeds")
     assert [path.name for path in tmp_path.iterdir()] == ["sent"]

@@ -22,7 +22,7 @@ from tondo.app.data.service.ingest import ingest_source
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.installation.table_owners import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT_KEY
 from tondo.app.quotas.service.data_usage import (
     UsageMeter,
     data_usage_by_project,
@@ -34,10 +34,10 @@ from tondo.features import Expect, Source, col
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.upkeep import Retention, plan_retention
+from tondo.features.offline.maintenance import Retention, plan_retention
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
-from tondo.serving.web.problem import headers_of, status_of
+from tondo.serving.web.problem import error_headers, error_status
 
 NOW, AT = 1_800_000_000_000_000, "2027-01-15T00:00:00Z"
 SCHEMA = {"id": str, "at": "time"}
@@ -169,8 +169,8 @@ def test_retry_after_says_when_the_batch_fits(shop: Shop) -> None:
     with pytest.raises(OverQuota) as caught:
         shop.push(4)
     error = pickle.loads(pickle.dumps(caught.value))
-    wait_s = int(dict(headers_of(error))[b"retry-after"])
-    assert status_of(error)[0] == 429
+    wait_s = int(dict(error_headers(error))[b"retry-after"])
+    assert error_status(error)[0] == 429
     assert 22 * HOUR < wait_s * SECOND <= 22 * HOUR + MINUTE
     shop.clock.advance(wait_s * SECOND - MINUTE)
     with pytest.raises(OverQuota):
@@ -190,7 +190,7 @@ def test_a_batch_that_never_fits_is_not_told_to_wait(
     shop.limit(**limits)
     with pytest.raises(TondoError, match="Quota/teams") as caught:
         shop.push(5)
-    assert (status_of(caught.value)[0], headers_of(caught.value)) == (status, ())
+    assert (error_status(caught.value)[0], error_headers(caught.value)) == (status, ())
     assert shop.used() == (0, 0)
     shop.push(5, "other")
     shop.limit(rows_per_day=5)
@@ -321,7 +321,7 @@ def test_predictions_take_space(shop: Shop) -> None:
     shop.write(Put(chain, 0))
     for name, project in (("scores", "shop"), ("theirs", "garden"), ("predictions_both", "")):
         lake.create(TableSpec(f"lake.{name}", rows.schema))
-        lake.append(f"lake.{name}", rows, summary={TABLE_PROJECT: project} if project else {})
+        lake.append(f"lake.{name}", rows, summary={TABLE_PROJECT_KEY: project} if project else {})
     assert shop.used() == (2, 2 * lake.describe("lake.scores").bytes)
 
 

@@ -10,17 +10,17 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
-from tondo.app.access.roles import EVERYWHERE, Role
+from tondo.app.access.roles import ALL_PROJECTS, Role
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.resources import Resource, StoredResource, make, resource_from_definition
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import plan_monitor_changes
-from tondo.app.operations.reach import ChangePermissions, required_role_for_kind
+from tondo.app.operations.change_permissions import ChangePermissions, required_role_for_kind
 from tondo.app.runs.service.training_quota import TrainingQuotas, check_training_quota, with_usage
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
@@ -118,7 +118,7 @@ def test_only_operators_change_quotas() -> None:
         Role.OWNER,
     )
     own = replace(_quota(deployments=9), project="shop")
-    assert next(ChangePermissions([own]).needs(own)) == (Role.OPERATOR, EVERYWHERE), (
+    assert next(ChangePermissions([own]).needs(own)) == (Role.OPERATOR, ALL_PROJECTS), (
         "they hold for all"
     )
     assert required_role_for_kind("Run") is Role.OPERATOR, "their hours count"
@@ -137,7 +137,7 @@ def _trained(platform: Platform, ago: int, phase: str, cpu_s: float, *more: Reso
         run = make("Run", f"{FAMILY}-20270115-080000-{ago:08x}", {"model": FAMILY})
         known = {stored.resource.address: stored.version for stored in catalog.list()}
         catalog.write([Put(each, known.get(each.address, 0)) for each in (run, *more)])
-        status = run_status(phase, "", NOW, {"cpuSeconds": cpu_s, "gpuSeconds": 0})
+        status = build_run_status(phase, "", NOW, {"cpuSeconds": cpu_s, "gpuSeconds": 0})
         catalog.set_status("Run", run.name, status)
 
 

@@ -11,7 +11,7 @@ from tondo.app.diagnostics.service.status import _draining_rows
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import open_platform
 from tondo.app.resources.service.waiting import wait_until_deleted
-from tondo.serving.arms.split import CURRENT
+from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 
 FRAUD = {"kind": "Deployment", "metadata": {"name": "fraud"}, "spec": {"family": "f", "model": ""}}
@@ -60,7 +60,7 @@ def test_a_deleted_model_that_answers_is_in_the_status(tondo: Any, applied: Path
     """It is told apart from those that are deployed, and from their other versions."""
     platform = open_platform()
     names = ("shop.fraud", "shop.fraud@canary", "old", "old@shadow")
-    arms = [name.partition("@")[2] or CURRENT for name in names]
+    arms = [name.partition("@")[2] or CURRENT_ARM for name in names]
     models = tuple(
         DesiredModel(name, 3, "/nowhere", "0" * 64, arm)
         for name, arm in zip(names, arms, strict=True)

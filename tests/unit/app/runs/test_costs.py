@@ -11,7 +11,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.installation.settings import TrainingSettings
-from tondo.app.runs.service.costs import cost_of
+from tondo.app.runs.service.costs import compute_cost
 from tondo.features.system.compute_time import ComputeMeter, ComputeTime, count, with_compute_time
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -32,7 +32,9 @@ def test_a_cost_needs_every_price(
     """A GPU without a price is not taken for free."""
     cpu, gpu = prices
     assert (
-        cost_of(taken, TrainingSettings.model_construct(cpu_hour_price=cpu, gpu_hour_price=gpu))
+        compute_cost(
+            taken, TrainingSettings.model_construct(cpu_hour_price=cpu, gpu_hour_price=gpu)
+        )
         == cost
     )
 

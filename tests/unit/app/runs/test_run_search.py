@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.runs.service.run_search import compare, select, sort
+from tondo.app.runs.service.run_search import compare, filter_runs, sort_runs
 
 
 def run(name: str, auc: float | None = None, **parameters: Any) -> dict[str, Any]:
@@ -34,7 +34,7 @@ RUNS = [run("r1", 0.7, eta=0.3, depth=9), run("r2", depth=10), run("r3", 0.9, et
 )
 def test_runs_are_found(conditions: list[str], found: list[str]) -> None:
     """Numbers compare as numbers, times as times, names in any case; without a value, no match."""
-    assert [each["run"] for each in select(RUNS, conditions)] == found
+    assert [each["run"] for each in filter_runs(RUNS, conditions)] == found
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_runs_are_found(conditions: list[str], found: list[str]) -> None:
 )
 def test_the_best_runs_come_first(name: str, order: list[str]) -> None:
     """A high AUC is good, a high log loss is not; runs without the metric come last."""
-    assert [each["run"] for each in sort(RUNS, name)] == order
+    assert [each["run"] for each in sort_runs(RUNS, name)] == order
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_the_best_runs_come_first(name: str, order: list[str]) -> None:
 def test_a_mistake_is_not_an_empty_answer(condition: str, said: str) -> None:
     """A misspelt name is an error with a hint."""
     with pytest.raises(BadInput, match=said) as raised:
-        select(RUNS, [condition])
+        filter_runs(RUNS, [condition])
     assert "auc" in raised.value.hint
 
 

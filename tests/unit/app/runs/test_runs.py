@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.app.released_home import unpacked
 from tondo.app.catalog.documents import serialize_status
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.control.client import control
 from tondo.app.errors import Cancelled
 from tondo.app.installation.compose import Platform, open_platform
@@ -22,13 +22,13 @@ from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.run_folder import (
     as_interruption,
-    cancellable,
+    cancellation_scope,
     claim_outcome,
     commit,
     hold_run_lock,
     is_run_active,
 )
-from tondo.app.runs.service.runs import runs
+from tondo.app.runs.service.runs import list_runs
 from tondo.app.runs.service.training import local_training_reason, run_in_process
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -58,10 +58,10 @@ def test_the_first_to_decide_decides(tmp_path: Path) -> None:
     assert (claim_outcome(tmp_path / "a"), claim_outcome(tmp_path / "a", "robin")) == ("", "")
     assert claim_outcome(tmp_path / "b", "robin") == claim_outcome(tmp_path / "b", "kim") == "robin"
     before = signal.getsignal(signal.SIGINT)
-    with cancellable(tmp_path / "a"):
+    with cancellation_scope(tmp_path / "a"):
         commit(tmp_path / "a")
         signal.raise_signal(signal.SIGINT)  # too late
-    with pytest.raises(Cancelled, match="by robin"), cancellable(tmp_path / "b"):
+    with pytest.raises(Cancelled, match="by robin"), cancellation_scope(tmp_path / "b"):
         commit(tmp_path / "b")
     assert signal.getsignal(signal.SIGINT) is before
 
@@ -69,7 +69,7 @@ def test_the_first_to_decide_decides(tmp_path: Path) -> None:
 def test_cancelling_interrupts_what_the_run_waits_for(tmp_path: Path) -> None:
     """The run ends although it does nothing that would notice."""
     claim_outcome(tmp_path, "robin")
-    with pytest.raises(Cancelled, match="by robin"), cancellable(tmp_path):
+    with pytest.raises(Cancelled, match="by robin"), cancellation_scope(tmp_path):
         signal.pause()
 
 
@@ -110,7 +110,7 @@ def test_a_cancelled_run_registers_nothing(platform: Platform, tondo: Any) -> No
 
     with pytest.raises(Cancelled):
         run_in_process(platform, RunRequest(FAMILY, {"rounds": "1"}, run_id="mine"), cancel)
-    newest = runs(platform)[0]
+    newest = list_runs(platform)[0]
     assert (newest["run"], newest["phase"]) == ("mine", "Cancelled")
     assert newest["message"] == "cancelled by robin"
     assert len(tondo("models", "list", "-o", "json").data) == 2
@@ -128,7 +128,7 @@ def test_a_failed_run_says_what_went_wrong(platform: Platform) -> None:
     error = read_error(platform.home.training / "mine")
     assert error is not None
     assert "3 unknown colours" in error.what
-    assert runs(platform)[0]["message"] == error.what
+    assert list_runs(platform)[0]["message"] == error.what
 
 
 def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> None:
@@ -136,13 +136,13 @@ def test_a_run_without_a_process_has_failed(platform: Platform, tondo: Any) -> N
     spec, folder = {"model": FAMILY}, platform.home.training / "killed"
     folder.mkdir()
     status = serialize_status(
-        run_status("Running", "training", platform.clock.now(), {"by": "kim"})
+        build_run_status("Running", "training", platform.clock.now(), {"by": "kim"})
     )
     with control(platform, "test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": spec, "status": status})
     with hold_run_lock(folder):
-        assert runs(platform)[0]["phase"] == "Running"
-    assert runs(platform)[0]["phase"] == "Failed"
+        assert list_runs(platform)[0]["phase"] == "Running"
+    assert list_runs(platform)[0]["phase"] == "Failed"
     assert "its process ended" in tondo("why", "Run/killed").out
 
 
@@ -161,7 +161,7 @@ def test_a_backfill_makes_each_version_once(platform: Platform, tondo: Any) -> N
     assert (made["until"], made["version"]) == ("2026-12-01T00:00:00Z", 3)
     (again,) = tondo(*backfill).data
     assert (again["version"], again["why"].partition(":")[0]) == (3, "nothing new")
-    assert [run["phase"] for run in runs(platform)[:2]] == ["Unchanged", "Succeeded"]
+    assert [run["phase"] for run in list_runs(platform)[:2]] == ["Unchanged", "Succeeded"]
 
 
 MONTHLY = """

@@ -10,14 +10,14 @@ import pytest
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.paths import load_model
-from tondo.app.runs.service.apart_steps import IsolatedStepRunner, task_options
 from tondo.app.runs.service.cluster_fit import NodeCapacity, check_schedulable
+from tondo.app.runs.service.isolated_steps import IsolatedStepRunner, task_options
 from tondo.features import seconds
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import Resources
 from tondo.training.dataset import TrainingFrame
 from tondo.training.errors import TrainingError
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.stepping import Stepper
 from tondo.training.steps import RunContext, prepare
 from tondo.training.trainers.xgboost import LocalTrainer
@@ -54,7 +54,7 @@ def stepper(tmp_path: Path) -> Stepper:
     folder = tmp_path / "run"
     folder.mkdir()
     context = RunContext(
-        load_model(file), frame, "r", folder, LocalTrainer(), ManualClock(0), silent
+        load_model(file), frame, "r", folder, LocalTrainer(), ManualClock(0), ignore_progress
     )
     return Stepper(context, None, IsolatedStepRunner(tmp_path / "home", file).run)
 

@@ -15,7 +15,7 @@ import pytest
 
 from tests.support.training.learnable_flights import START
 from tests.unit.conftest import Exporter, times
-from tondo.app.catalog.deployment_status import Candidate, ValidationVerdict
+from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -25,7 +25,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.models.service.compressing import compress
-from tondo.app.monitoring.service.served_check import check
+from tondo.app.monitoring.service.served_check import check_consistency
 from tondo.features import (
     Entity,
     FeatureService,
@@ -40,7 +40,7 @@ from tondo.features import (
 )
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.prediction_logs.spool import SpoolCommitter
@@ -51,10 +51,10 @@ from tondo.training.evaluation import evaluate
 from tondo.training.gallery import ModelVersion
 from tondo.training.package import Package, load_package, tree_digest
 from tondo.training.package.validation import compare_samples
-from tondo.training.progress import silent
+from tondo.training.progress import ignore_progress
 from tondo.training.retrieval import evaluation_runtime, retrieval_items
 from tondo.training.spine import LABEL
-from tondo.training.steps import SAMPLES, RunContext
+from tondo.training.steps import SAMPLE_ROWS, RunContext
 from tondo.training.trainers.torch import TorchTrainer
 
 FAMILY, Q, KINDS = "shop.taste", START + HOUR, 4
@@ -114,7 +114,7 @@ def bought(folder: Path) -> tuple[Dataset, Package]:
 def made(model: CanvasModel, folder: Path) -> tuple[Dataset, Package]:
     """The rows and the package of a model."""
     frame = TrainingFrame(resolve(LIBRARY, model.service), (folder / "frame.parquet",), {})
-    run = RunContext(model, frame, "run", folder, TorchTrainer(), ManualClock(0), silent)
+    run = RunContext(model, frame, "run", folder, TorchTrainer(), ManualClock(0), ignore_progress)
     data = steps.prepare(run)
     return data, steps.assemble(run, data, steps.train(run, data))
 
@@ -244,7 +244,7 @@ def platform(tondo_home: Path, package: Package) -> Platform:
     with made.gallery_writer("test") as gallery:
         gallery.create(ModelVersion(FAMILY, package.digest, "pairs"))
     for view, keys in ((USER, USERS), (ITEM, ITEMS)):
-        made.lake().create(source_table(view.source))
+        made.lake().create(source_table_spec(view.source))
         rows = {view.entity.keys[0]: keys, "at": times([START] * len(keys))}
         made.lake().append(view.source.table, pa.table(rows))
     return made
@@ -276,7 +276,7 @@ def test_a_side_is_served_and_predicted_by_its_own_keys(
     assert set(found["model_version"].to_pylist()) == {1}
 
     SpoolCommitter(platform.home.spool, LakePredictions(platform.lake())).commit()
-    checked = check(platform, LIBRARY, "pairs", lambda *_: None)
+    checked = check_consistency(platform, LIBRARY, "pairs", lambda *_: None)
     assert (checked["rows"], checked["mismatches"]) == (len(ITEMS), 0)
     with pytest.raises(BadInput, match="cannot explain an embedding"):
         explain(platform, "r")
@@ -287,7 +287,7 @@ def test_a_side_is_served_and_predicted_by_its_own_keys(
 def test_a_part_that_there_is_not_is_not_served(platform: Platform, package: Package) -> None:
     """The refusal names those that there are."""
     validate = PackageValidator(platform.artifacts(), lambda: LIBRARY)
-    found = validate(FAMILY, Candidate(1, f"{package.digest}/product"))
+    found = validate(FAMILY, VersionCandidate(1, f"{package.digest}/product"))
     assert found == ValidationVerdict("model part 'product' not found", "Known parts: item, query.")
 
 
@@ -295,7 +295,7 @@ def test_the_digest_of_a_version_covers_its_sides(package: Package, tmp_path: Pa
     """A side that was changed, or is taken for the other, is not loaded."""
     copy = shutil.copytree(package.path, tmp_path / "copy")
     address = f"{package.digest}/item"
-    assert compare_samples(copy / "item", address).rows == SAMPLES
+    assert compare_samples(copy / "item", address).rows == SAMPLE_ROWS
     with pytest.raises(DamagedData):
         load_package(copy / "query", address)
     (copy / "query" / "baseline.json").write_text("{}")

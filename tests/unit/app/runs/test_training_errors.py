@@ -11,7 +11,7 @@ from tests.conftest import Tondo
 from tests.support.app.released_home import unpacked
 from tondo.app.errors import TondoError
 from tondo.app.runs.service.run_folder import as_interruption
-from tondo.app.runs.service.user_errors import user_errors
+from tondo.app.runs.service.user_errors import locate_user_errors
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -93,7 +93,7 @@ def test_a_failed_training_names_the_line(
 )
 def test_an_exit_after_ctrl_c_stays_an_interruption(tmp_path: Path, module: str, code: str) -> None:
     """Ray's signal handler exits from inside the user's step, and so may the step itself."""
-    with pytest.raises(SystemExit) as raised, user_errors(tmp_path):
+    with pytest.raises(SystemExit) as raised, locate_user_errors(tmp_path):
         exec(compile(code, str(tmp_path / "model.py"), "exec"), {"__name__": module})
     assert isinstance(as_interruption(tmp_path, raised.value), KeyboardInterrupt)
 
@@ -104,7 +104,7 @@ def test_a_traceback_from_another_process_is_read(tmp_path: Path) -> None:
         exec(compile(f"{HELPER}divide()", str(tmp_path / "helper.py"), "exec"), {})
     except ZeroDivisionError:
         text = f"Training failed due to worker errors:\n{traceback.format_exc()}"
-    with pytest.raises(TondoError) as raised, user_errors(tmp_path):
+    with pytest.raises(TondoError) as raised, locate_user_errors(tmp_path):
         raise RuntimeError(text)
     assert raised.value.what == "helper.py:2: ZeroDivisionError: division by zero"
 
@@ -112,5 +112,5 @@ def test_a_traceback_from_another_process_is_read(tmp_path: Path) -> None:
 def test_errors_of_the_platform_are_not_blamed_on_the_user(tmp_path: Path) -> None:
     """Nor are those of packages that are installed inside the project's folder."""
     installed = str(tmp_path / ".venv/lib/site-packages/tondo/run.py")
-    with pytest.raises(ZeroDivisionError), user_errors(tmp_path):
+    with pytest.raises(ZeroDivisionError), locate_user_errors(tmp_path):
         exec(compile("1 / 0", installed, "exec"), {})

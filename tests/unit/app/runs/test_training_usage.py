@@ -16,7 +16,7 @@ from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import serialize_status
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.run_status import build_run_status
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.control.client import control
 from tondo.app.errors import Conflict
@@ -24,9 +24,9 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.quotas.policy.usage import TrainingUsage, exhausted_quota_reason
 from tondo.app.runs.service.compute_usage import (
     USAGE_FILE,
+    iter_standalone_usage,
     load_usage,
     track_usage,
-    unrecorded_usage,
 )
 from tondo.app.runs.service.run_folder import hold_run_lock
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
@@ -89,7 +89,7 @@ def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
     _limit(platform, trainings=1)
     folder = platform.home.training / "killed"
     folder.mkdir()
-    status = serialize_status(run_status("Running", "training", platform.clock.now(), {}))
+    status = serialize_status(build_run_status("Running", "training", platform.clock.now(), {}))
     with hold_run_lock(folder), control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
         assert "1 of 1" in TrainingQuotas(platform).over(FAMILY)
@@ -122,7 +122,7 @@ def test_the_hours_of_a_killed_training_count(platform: Platform) -> None:
     _limit(platform, gpu_hours=1)
     folder = platform.home.training / "killed"
     folder.mkdir()
-    status = serialize_status(run_status("Running", "training", platform.clock.now(), {}))
+    status = serialize_status(build_run_status("Running", "training", platform.clock.now(), {}))
     with control(platform, "a test") as commands:
         commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
     with track_usage(folder / USAGE_FILE):
@@ -141,7 +141,7 @@ def test_work_without_a_run_counts_too(platform: Platform, work: str) -> None:
     with training_slot(platform, FAMILY, "other"), pytest.raises(Conflict, match="1 of 1"):
         getattr(store, work)(version)
     getattr(store, work)(version)
-    ((family, time),) = unrecorded_usage(platform.home, 0)
+    ((family, time),) = iter_standalone_usage(platform.home, 0)
     assert family == FAMILY
     assert time.cpu > 0
     (used,) = store.resource("Quota", "teams")["status"]["used"]

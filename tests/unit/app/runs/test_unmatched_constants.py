@@ -14,8 +14,8 @@ import pytest
 import tondo
 from tondo.features import col, first, last, ref
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.offline.text_constants import ConstantCheck
-from tondo.features.offline.value_origins import ColumnReader, NameScope
+from tondo.features.offline.text_constants import LiteralCheck
+from tondo.features.offline.value_origins import NameScope, TableScanner
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 DEFINITIONS = """
@@ -92,8 +92,8 @@ def test_training_checks_the_label_the_row_filter_and_the_columns(tmp_path: Path
 
 def remarks(pieces: Any, dtype: str = "str", **features: Any) -> list[str]:
     """The remarks on some features of a column x, whose values come in pieces."""
-    table = ColumnReader("t", {"x": dtype}, lambda _: (pa.table({"x": each}) for each in pieces))
-    check, scope = ConstantCheck(MemoryLake(), {}), NameScope(table)
+    table = TableScanner("t", {"x": dtype}, lambda _: (pa.table({"x": each}) for each in pieces))
+    check, scope = LiteralCheck(MemoryLake(), {}), NameScope(table)
     for name, feature in features.items():
         scope.features[f"@{name}"] = check.add(name, feature, scope)
     return check.remarks()

@@ -15,19 +15,29 @@ from starlette.testclient import TestClient
 
 from tests.support.app.downtime import MODEL, door
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.service.book import AlertStore
+from tondo.app.alerts.service.alert_store import AlertStore
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import CONSOLE_PATH
 from tondo.app.catalog.changes import Put
-from tondo.app.catalog.deployment_status import Candidate, RolloutProgress, status_from_progress
+from tondo.app.catalog.deployment_status import (
+    RolloutProgress,
+    VersionCandidate,
+    status_from_progress,
+)
 from tondo.app.catalog.platform_parts import PREDICTORS
 from tondo.app.catalog.resources import make
 from tondo.app.diagnostics.commands.top_page import render_plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.slo.policy.downtime import find_downtime
-from tondo.app.slo.policy.service_levels import RECENT_WINDOW, WINDOW, Period, SloCounts, percent
+from tondo.app.slo.policy.service_levels import (
+    RECENT_WINDOW,
+    SLO_WINDOW,
+    SloCounts,
+    SloWindowStats,
+    format_percent,
+)
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
@@ -70,7 +80,9 @@ def test_each_request_counts_once_however_reports_are_read(tmp_path: Path, seed:
             ledger = SloLedger(tmp_path / "levels.db")
         ledger.observe(random.choice(history[-3:]), now)
     ledger.observe(history[-1], now)
-    assert ledger.recent_counts(WINDOW, now) == {MODEL: SloCounts(**(totals["a"] + totals["b"]))}
+    assert ledger.recent_counts(SLO_WINDOW, now) == {
+        MODEL: SloCounts(**(totals["a"] + totals["b"]))
+    }
     assert ledger.coverage(now).downtime == []
 
 
@@ -85,7 +97,7 @@ class Shop:
         self.platform = replace(platform, clock=self.clock)
         self.ledger = SloLedger(platform.home.levels)
         with platform.catalog_writer("a test") as catalog:
-            steady = RolloutProgress(phase="Steady", serving=Candidate(1, "a"))
+            steady = RolloutProgress(phase="Steady", serving=VersionCandidate(1, "a"))
             before = catalog.get("Deployment", "fraud").status
             catalog.set_status(
                 "Deployment", "fraud", status_from_progress(steady, self.start, before)
@@ -167,7 +179,9 @@ def test_the_budget_never_contradicts_the_availability(seed: int) -> None:
         answered, failed, estimated = (random.choice([0, 3, 70, 900_001]) for _ in range(3))
         downtime = random.choice([0, SECOND, HOUR, DAY])
         estimated *= bool(downtime)
-        period = Period(SloCounts(answered, failed + estimated), WINDOW, estimated, downtime)
+        period = SloWindowStats(
+            SloCounts(answered, failed + estimated), SLO_WINDOW, estimated, downtime
+        )
         promised = random.choice([0.99, 0.999, 0.9999])
         if (used := period.spent(promised)) is not None:
             known += 1
@@ -216,7 +230,11 @@ def test_the_table_shows_downtime_apart(applied: Path, tondo: Any) -> None:
 
 def test_only_a_perfect_share_is_shown_as_100_percent() -> None:
     """Rounding never hides a failure."""
-    assert [percent(share) for share in (1, 1 - 1e-9, 0.9999)] == ["100.000%", "99.999%", "99.990%"]
+    assert [format_percent(share) for share in (1, 1 - 1e-9, 0.9999)] == [
+        "100.000%",
+        "99.999%",
+        "99.990%",
+    ]
 
 
 @pytest.mark.parametrize("trouble", ["", "failing", "at risk", "unknown", "down"])

@@ -6,7 +6,7 @@ import sqlite3
 from contextlib import closing
 
 from tests.conftest import ROOT
-from tondo.app.slo.policy.service_levels import WINDOW, SloCounts
+from tondo.app.slo.policy.service_levels import SLO_WINDOW, SloCounts
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.features.durations import DAY, SECOND
 from tondo.serving.front_door.report import Report
@@ -20,9 +20,9 @@ def test_format_1_is_read_and_continued(tmp_path):
     with closing(sqlite3.connect(path)) as db:
         db.executescript((ROOT / "tests" / "released" / "levels-v1.sql").read_text())
     ledger = SloLedger(path)
-    assert ledger.recent_counts(WINDOW, now) == {"fraud": SloCounts(1_000, 12, 5)}
+    assert ledger.recent_counts(SLO_WINDOW, now) == {"fraud": SloCounts(1_000, 12, 5)}
     ledger.observe([Report("door", now, [(now - SECOND, now)], {"fraud": (7, 1, 0)})], now)
-    assert ledger.recent_counts(WINDOW, now) == {"fraud": SloCounts(1_007, 13, 5)}
+    assert ledger.recent_counts(SLO_WINDOW, now) == {"fraud": SloCounts(1_007, 13, 5)}
     assert ledger.coverage(now, has_rates=False).downtime == []
     with closing(sqlite3.connect(path)) as db:
         assert db.execute("PRAGMA user_version").fetchone() == (2,)

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 
 from tests.unit.conftest import PROJECT
-from tondo.app.alerts.service.data_alerts import stale_alerts
+from tondo.app.alerts.service.data_alerts import staleness_alerts
 from tondo.app.client.opening import open as tondo_at
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import (
     RECENT_WINDOW,
-    WINDOW,
+    SLO_WINDOW,
     SloCounts,
     budget_usage,
     is_budget_exhausted,
@@ -37,7 +37,7 @@ def test_the_ledger_adds_what_is_new(tmp_path: Path, ledger: SloLedger) -> None:
     ledger.add({"a": {"fraud": (10, 1, 2)}, "b": {"fraud": (5, 0, 0), "eta": (1, 0, 0)}}, NOW)
     ledger = SloLedger(tmp_path / "levels.db")
     ledger.add({"a": {"fraud": (12, 2, 2)}, "c": {"fraud": (1, 0, 1)}}, NOW + MINUTE)
-    assert ledger.since(NOW) == {"fraud": SloCounts(18, 2, 3), "eta": SloCounts(1, 0, 0)}
+    assert ledger.counts_since(NOW) == {"fraud": SloCounts(18, 2, 3), "eta": SloCounts(1, 0, 0)}
 
 
 def test_the_ledger_merges_and_forgets_old_rows(ledger: SloLedger) -> None:
@@ -45,10 +45,10 @@ def test_the_ledger_merges_and_forgets_old_rows(ledger: SloLedger) -> None:
     for number in range(1, 25):
         ledger.add({"a": {"fraud": (number, 0, 0)}}, NOW + number * 5 * MINUTE)
     ledger.add({"a": {"fraud": (25, 0, 0)}}, NOW + 3 * DAY)
-    assert ledger.since(NOW) == {"fraud": SloCounts(25, 0, 0)}
-    assert ledger.since(NOW + HOUR) == {"fraud": SloCounts(14, 0, 0)}
+    assert ledger.counts_since(NOW) == {"fraud": SloCounts(25, 0, 0)}
+    assert ledger.counts_since(NOW + HOUR) == {"fraud": SloCounts(14, 0, 0)}
     ledger.add({"a": {"fraud": (26, 0, 0)}}, NOW + 91 * DAY)
-    assert ledger.since(0) == {"fraud": SloCounts(2, 0, 0)}
+    assert ledger.counts_since(0) == {"fraud": SloCounts(2, 0, 0)}
 
 
 def test_what_is_added_up_follows(ledger: SloLedger) -> None:
@@ -56,16 +56,18 @@ def test_what_is_added_up_follows(ledger: SloLedger) -> None:
     for number in range(1, 100):
         now = NOW + number * 7 * MINUTE
         ledger.add({"a": {"fraud": (number, 0, 0)}}, now)
-        for length, step in ((RECENT_WINDOW, 5 * MINUTE), (WINDOW, HOUR)):
+        for length, step in ((RECENT_WINDOW, 5 * MINUTE), (SLO_WINDOW, HOUR)):
             (found,) = ledger.recent_counts(length, now).values()
-            least, most = (ledger.since(now - back)["fraud"] for back in (length, length + step))
+            least, most = (
+                ledger.counts_since(now - back)["fraud"] for back in (length, length + step)
+            )
             assert least.answered <= found.answered <= most.answered
     assert ledger.recent_counts(RECENT_WINDOW, now + DAY) == {}
 
 
 def test_nothing_is_measured_before_the_first_request(ledger: SloLedger) -> None:
     """Reading creates no file."""
-    assert ledger.since(0) == {}
+    assert ledger.counts_since(0) == {}
 
 
 @pytest.mark.parametrize(
@@ -114,10 +116,10 @@ def test_the_report_says_what_was_promised_and_measured(
 def test_overdue_events_raise_an_alert(tondo: Any, shop: Path) -> None:
     """Once for a source, if its project has chosen a promise; a table may be loaded by the day."""
     assert tondo("apply", shop, "--yes").code == 0
-    assert list(stale_alerts(open_platform())) == []
+    assert list(staleness_alerts(open_platform())) == []
     (shop / "project.yaml").write_text(PROJECT.replace("{tier: 2}", "{slo: {freshness: 1h}}"))
     assert tondo("apply", shop, "--yes").code == 0
-    (alert,) = stale_alerts(open_platform())
+    (alert,) = staleness_alerts(open_platform())
     assert (alert.resource, alert.kind) == ("Source/payments", "stale")
     assert alert.text == "no events for more than 1h (freshness SLO of shop)"
 

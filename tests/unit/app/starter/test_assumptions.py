@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.starter.assumptions import Random, fails_within, panel
 from tests.support.app.starter.structure import ROWS, Draft, Drafter, draft, loans, random
-from tondo.app.starter.service.draft.assumptions import HEADING
+from tondo.app.starter.service.draft.assumptions import ASSUMPTIONS_HEADING
 from tondo.app.starter.service.draft.horizons import horizon_from_name
 from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.durations import DAY, HOUR
@@ -21,7 +21,7 @@ __all__ = ["draft", "random"]
 
 def assumptions(project: Draft) -> list[str]:
     """The printed assumptions, which model.py must repeat."""
-    lines = project.said.partition(f"{HEADING}\n")[2].splitlines()
+    lines = project.said.partition(f"{ASSUMPTIONS_HEADING}\n")[2].splitlines()
     source = (project.folder / "models/y/model.py").read_text().replace("\n#   ", " ")
     assert all(f"# {line}\n" in source for line in lines), source
     return lines

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.app.starter.doubts import make_orders, run_init
 from tondo.app.starter.service.draft.project import draft_project
-from tondo.features.reading.file_order import file_order
+from tondo.features.reading.file_order import build_file_sort_key
 from tondo.features.reading.format import Format
 
 
@@ -84,7 +84,7 @@ def test_files_are_sorted_by_their_dates(form):
     """Alphabetical order would let October replace December."""
     months = pd.date_range("2024-05", periods=30, freq="MS")
     paths = [Path(f"{name}.csv") for name in months.strftime(form)]
-    assert sorted(set(paths), key=file_order(paths)) == paths
+    assert sorted(set(paths), key=build_file_sort_key(paths)) == paths
 
 
 @pytest.mark.parametrize("form", ["%d-%m-%Y", "x_%-d.%-m.%Y", "%m-%d-%Y", "%d%m%Y", "%Y%m%d_%H%M"])
@@ -92,13 +92,13 @@ def test_the_names_together_show_the_order_of_day_and_month(form):
     """Nor is the time 20:15 a year."""
     days = pd.date_range("2024-05-01 20:15", periods=90, freq="125h")
     paths = [Path(f"{name}.csv") for name in days.strftime(form)]
-    assert sorted(set(paths), key=file_order(paths)) == paths
+    assert sorted(set(paths), key=build_file_sort_key(paths)) == paths
 
 
 def test_an_offset_in_a_file_name_is_not_a_year():
     """Otherwise part_2000 would be the last."""
     paths = [Path(f"part_{offset}.csv") for offset in range(0, 20_000, 500)]
-    assert sorted(set(paths), key=file_order(paths)) == paths
+    assert sorted(set(paths), key=build_file_sort_key(paths)) == paths
 
 
 def test_an_export_without_rows_stops_the_script(tmp_path):

@@ -23,7 +23,7 @@ from tondo import open as open_store
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.column_names import find_column
 from tondo.app.starter.service.draft.tables import read_tables
-from tondo.app.starter.service.templates import make_project
+from tondo.app.starter.service.templates import create_project
 from tondo.features.reading.format import Format
 
 
@@ -100,7 +100,10 @@ def test_a_dirty_cell_does_not_hide_times_in_digits(tmp_path: Path, form: str, t
     rows = [{"booked_at": f"{row['booked_at']:{form}}", "x": 1} for row in bookings()]
     rows[7]["booked_at"] = text
     (table,) = read_tables([write(tmp_path / "a.csv", rows)], Format())
-    assert (table.columns["booked_at"].dtype, table.columns["booked_at"].known) == ("time", 239)
+    assert (table.columns["booked_at"].dtype, table.columns["booked_at"].non_null_count) == (
+        "time",
+        239,
+    )
     assert f"row 8: booked_at is {text!r}" in table.notes[0]
 
 
@@ -318,7 +321,7 @@ def test_calendar_features_use_the_named_zone(tmp_path: Path) -> None:
 def test_git_ignores_data_and_local_state(tmp_path: Path) -> None:
     """Except a template's sample data. An existing .gitignore stays as it is."""
     draft(tmp_path / "own", write(tmp_path / "bookings.csv", bookings()))
-    make_project(tmp_path / "made", "classification", START)
+    create_project(tmp_path / "made", "classification", START)
     for project in (tmp_path / "own", tmp_path / "made"):
         (project / ".tondo").mkdir()
         (project / ".tondo" / "key").touch()
@@ -330,5 +333,5 @@ def test_git_ignores_data_and_local_state(tmp_path: Path) -> None:
         assert any(name.startswith("data/") for name in names) == (project.name == "made")
     (tmp_path / "new").mkdir()
     (tmp_path / "new" / ".gitignore").write_text("$secret\n")
-    make_project(tmp_path / "new", "classification", START)
+    create_project(tmp_path / "new", "classification", START)
     assert (tmp_path / "new" / ".gitignore").read_text() == "$secret\n"

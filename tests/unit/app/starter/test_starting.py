@@ -13,7 +13,7 @@ import tondo
 from tests.conftest import ROOT, Tondo
 from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.installation.compose import open_platform
-from tondo.app.starter.service.templates import STARTERS, make_project
+from tondo.app.starter.service.templates import STARTERS, create_project
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -28,7 +28,7 @@ NOW = datetime(2026, 3, 1, 15, 30, tzinfo=UTC)
 def test_a_template_trains_a_good_model(template: str, tmp_path: Path) -> None:
     """Its data fit its definitions, its tests pass, and its model passes its gates."""
     folder = tmp_path / "My-Shop"
-    assert make_project(folder, template, NOW) == "my_shop"
+    assert create_project(folder, template, NOW) == "my_shop"
     tests = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "."]
     done = subprocess.run(tests, cwd=folder, env={"PYTHONPATH": str(ROOT)}, check=False)
     assert done.returncode == 0
@@ -45,7 +45,7 @@ def test_a_template_trains_a_good_model(template: str, tmp_path: Path) -> None:
 def test_each_command_leads_to_the_next(tmp_path: Path, tondo_home: Path) -> None:
     """From an empty home to a model, as far as it goes without a cluster."""
     assert next_command(open_platform()) == "tondo apply PROJECT"
-    make_project(tmp_path / "shop", "classification", NOW)
+    create_project(tmp_path / "shop", "classification", NOW)
     store = tondo.open()
     store.apply(tmp_path / "shop")
     assert next_command(open_platform()) == "tondo features ingest orders FILE"
@@ -67,7 +67,7 @@ def test_nothing_is_overwritten(tondo: Tondo, tmp_path: Path) -> None:
 
 def test_a_project_with_a_mistake_starts_nothing(tondo: Tondo, tmp_path: Path) -> None:
     """``deploy`` reads it before it starts the platform."""
-    make_project(tmp_path / "shop", "classification", NOW)
+    create_project(tmp_path / "shop", "classification", NOW)
     (tmp_path / "shop" / "definitions.py").write_text("DEFINITIONS = [1 / 0]\n")
     for project, told in ((tmp_path / "shop", "definitions.py"), (tmp_path / "no", "not exist")):
         ran = tondo("deploy", project)

@@ -17,7 +17,7 @@ from tests.support.app.starter.structure import ROWS, Draft, Drafter, days, loan
 from tests.support.app.starter.structure import draft as draft
 from tests.support.app.starter.structure import random as random
 from tondo.app.errors import BadInput
-from tondo.app.starter.service.draft.key_names import is_id_name, stem
+from tondo.app.starter.service.draft.key_names import is_id_name, key_stem
 from tondo.features.durations import DAY
 
 
@@ -36,7 +36,7 @@ from tondo.features.durations import DAY
 )
 def test_spellings_of_a_key_have_one_stem(names: Sequence[str]) -> None:
     """Including the plural that names its table."""
-    assert len(set(map(stem, names))) == 1
+    assert len(set(map(key_stem, names))) == 1
 
 
 def test_words_that_end_in_id_are_not_ids() -> None:

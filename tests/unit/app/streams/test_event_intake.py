@@ -17,7 +17,7 @@ from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventIntake
-from tondo.features.stream.intake import partitions_of
+from tondo.features.stream.intake import assign_partitions
 
 
 @pytest.fixture
@@ -57,8 +57,8 @@ def test_events_are_stored_at_the_returned_offsets(platform: Platform) -> None:
     import pyarrow as pa
 
     rows = pa.table({name: [tap[name] for tap in taps(20)] for name in ("card", "id")})
-    counted = partitions_of(TAPS, rows, 2).count(0)
-    assert log.end(0) == counted + (partitions_of(TAPS, rows.slice(0, 1), 2) == [0])
+    counted = assign_partitions(TAPS, rows, 2).count(0)
+    assert log.end(0) == counted + (assign_partitions(TAPS, rows.slice(0, 1), 2) == [0])
 
 
 def test_the_answer_has_decisions_about_local_times(platform: Platform) -> None:

@@ -16,7 +16,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features import Source
-from tondo.serving.web.problem import status_of
+from tondo.serving.web.problem import error_status
 
 TOPIC = Source(
     "topic",
@@ -53,4 +53,4 @@ def test_the_status_says_whether_a_retry_can_succeed(
         catalog.write([Put(resource_from_definition(each), 0) for each in (STILL, TAPS, TOPIC)])
     with pytest.raises(TondoError, match=message) as caught:
         asyncio.run(ValidatingEventSink(platform, NoWriter()).push(source, b"{}", False))
-    assert status_of(caught.value)[0] == status
+    assert error_status(caught.value)[0] == status

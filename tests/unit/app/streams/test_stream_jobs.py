@@ -13,8 +13,8 @@ import pytest
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.catalog.view_versions import ActiveDefinitions
-from tondo.app.data.service.online import get_online
 from tondo.app.data.service.online import materialize as bring_online
+from tondo.app.data.service.online import read_online_features
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
@@ -192,9 +192,11 @@ def test_changes_of_a_database_reach_the_online_store(platform: Platform, tmp_pa
     now = platform.clock.now()
     materialize(view, platform.lake(), platform.online(), now, now=now)
     plan = resolve(platform.library(), "billing:*")
-    before = [get_online(platform, plan, {"card": c}, None, False)["values"] for c in "ab"]
+    before = [
+        read_online_features(platform, plan, {"card": c}, None, False)["values"] for c in "ab"
+    ]
     ingest(platform, changes, source=source)
-    after = [get_online(platform, plan, {"card": c}, None, False) for c in "ab"]
+    after = [read_online_features(platform, plan, {"card": c}, None, False) for c in "ab"]
     assert before == [
         {"billing__n": 2, "billing__x": 0.1 + 0.2},
         {"billing__n": 1, "billing__x": 5},
@@ -218,5 +220,5 @@ def test_a_view_brought_online_later_has_what_was_streamed(
             log.append(partition, [{"id": f"p{partition}", "card": "c1", "at": now, "known": None}])
     bring_online(platform, VIEW, cut or platform.clock.now(), lambda *step: None)
     plan = resolve(platform.library(), "tapping:n")
-    found = get_online(platform, plan, {"card": "c1"}, None, False)
+    found = read_online_features(platform, plan, {"card": "c1"}, None, False)
     assert found["values"] == {"tapping__n": 4}

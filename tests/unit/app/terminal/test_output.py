@@ -13,12 +13,12 @@ from tondo.app.models.commands import _metric_cells
 from tondo.app.terminal.output import (
     Output,
     align_columns,
+    echo,
     format_cell,
     format_short_time,
-    note,
-    say,
+    print_note,
     show_list,
-    show_one,
+    show_result,
 )
 
 LONG = "flights.arrival_delay-20261124-211936-259d"
@@ -105,10 +105,10 @@ def test_texts_of_users_stay_texts(monkeypatch: pytest.MonkeyPatch, stream: type
         monkeypatch.setattr(sys, name, screen)
     reason = "[/x] \x1b[2J\x9b1m\u202eabc"
     show_list([{"why": reason}], {"WHY": lambda row: row["why"]}, Output.table, none="")
-    say(reason)
-    note(reason)
+    echo(reason)
+    print_note(reason)
     assert screen.getvalue().count(r"[/x] \x1b[2J\x9b1m\u202eabc") == 3
     monkeypatch.setattr(sys, "stdout", written)
-    show_one({"why": reason}, Output.json, str)
+    show_result({"why": reason}, Output.json, str)
     assert "\x9b" not in written.getvalue()
     assert json.loads(written.getvalue()) == {"why": reason}

@@ -19,7 +19,7 @@ from tondo.features import (
     histogram,
 )
 from tondo.features.batch import groups
-from tondo.features.batch.kernel import AS_OF, AsOf, features_as_of
+from tondo.features.batch.kernel import AS_OF_COLUMN, PointInTimeFeatures, features_as_of
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.values.dtypes import to_arrow
 
@@ -29,15 +29,15 @@ SOURCE = Source("s", table="lake.s", event_time="at", schema={"k": str, "x": flo
 X = col("x")
 
 
-def asked(aggregation: Aggregation) -> tuple[AsOf, int]:
+def asked(aggregation: Aggregation) -> tuple[PointInTimeFeatures, int]:
     """One entity of ever new values, asked at even distances; the most bytes that numpy held."""
     view = FeatureView("v", entity=Entity("k", key="k"), source=SOURCE, features={"a": aggregation})
-    plan = ViewPlan.of("v", view, ("k",), ("a",))
+    plan = ViewPlan.from_view("v", view, ("k",), ("a",))
     values = np.exp2(np.arange(EVENTS) / 16 - 300)  # each in a bucket of its own
     times = pa.array(np.arange(EVENTS), pa.int64()).cast(to_arrow("time"))
     events = pa.table({"k": ["a"] * EVENTS, "x": values, "at": times})
     moments = pa.array(np.arange(ROWS) * (EVENTS // ROWS), pa.int64()).cast(to_arrow("time"))
-    spine = pa.table({"k": ["a"] * ROWS, AS_OF: moments})
+    spine = pa.table({"k": ["a"] * ROWS, AS_OF_COLUMN: moments})
     tracemalloc.start()
     try:
         return features_as_of(plan, events, spine), tracemalloc.get_traced_memory()[1]

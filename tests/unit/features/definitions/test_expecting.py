@@ -24,8 +24,8 @@ from tondo.features import (
 )
 from tondo.features.offline.ingest import REASON_COLUMN, ingest
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.classifier import EventClassifier
 from tondo.features.stream.log import Event
-from tondo.features.stream.screen import EventClassifier
 
 NOW = 1_735_689_600_000_000
 RULES = {
@@ -73,7 +73,7 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     assert block.letters("s")[REASON_COLUMN].to_pylist() == expected
     accepted = [row["amount"] for row, why in zip(ROWS, REASONS, strict=True) if keep or not why]
     assert lake.scan("lake.sales")["amount"].to_pylist() == accepted
-    assert block.accepted["amount"].to_pylist() == accepted
+    assert block.accepted_events["amount"].to_pylist() == accepted
     assert (report.rows, report.refused) == (len(accepted), 5 - len(accepted))
     assert any("but were loaded" in remark for remark in report.remarks) == keep
 

@@ -18,7 +18,7 @@ from tondo.features.errors import BadInput, Conflict
 from tondo.features.language.expressions import col
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import CanvasModel, RandomSplit, Spine, TimeSplit
 from tondo.training.spine import build_spine, spine_table
@@ -119,12 +119,12 @@ def test_times_cannot_be_taken_for_facts(tmp_path: Path) -> None:
     dated = Source(
         "seen", table="lake.customers", event_time="at", schema={"id": str, "at": datetime}
     )
-    lake.create(source_table(dated))
+    lake.create(source_table_spec(dated))
     with pytest.raises(Conflict, match="event_time="):
-        lake.create(source_table(CUSTOMERS))
-    lake.create(source_table(replace(CUSTOMERS, table="lake.facts")))
+        lake.create(source_table_spec(CUSTOMERS))
+    lake.create(source_table_spec(replace(CUSTOMERS, table="lake.facts")))
     with pytest.raises(Conflict, match="without event_time="):
-        lake.create(source_table(replace(dated, table="lake.facts")))
+        lake.create(source_table_spec(replace(dated, table="lake.facts")))
     with pytest.raises(DefinitionError, match="splits its rows by time"):
         replace(RISK, split=TimeSplit((0, 1), (1, 2), (2, 3)))
     with pytest.raises(BadInput, match="has no time column"):

@@ -8,9 +8,9 @@ import pyarrow as pa
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import AT, LoggedRows, comparable_rows
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows, comparable_rows
 from tondo.features.online.served import Position
 from tondo.features.values.dtypes import to_arrow
 
@@ -22,9 +22,9 @@ def test_what_looks_back_to_events_that_are_gone_is_not_checked() -> None:
     view = FeatureView("v", entity=Entity("k", key="k"), source=source, hop=HOUR,
                        features={"n": count().over(DAY)})  # fmt: skip
     lake, now, first = MemoryLake(), 100 * DAY + HOUR, 91 * DAY + HOUR
-    lake.create(source_table(source))
+    lake.create(source_table_spec(source))
     times = [first - 1, first, now]
-    spine = pa.table({"k": ["a"] * 3, AT: pa.array(times, to_arrow("time"))})
+    spine = pa.table({"k": ["a"] * 3, REQUEST_TIME_COLUMN: pa.array(times, to_arrow("time"))})
     positions = [Position(1, time) for time in times]
     logged = LoggedRows(spine, {}, {"v": positions}, {"v__n": np.array([True, True, False])})
     plan = resolve(Library.from_definitions([view]), "v:*")

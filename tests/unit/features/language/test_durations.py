@@ -35,7 +35,7 @@ from tondo.features import col, days, hours, minutes, ref, seconds
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.language.units import Units
 
 
@@ -264,11 +264,15 @@ def test_request_views_use_the_units_of_other_views() -> None:
     home = view(grace=f.last(col("n") * days(5))).as_("home", {})
     service = stored(f.FeatureService("s", [home, first, second]))
     plan = stored(f.resolve(f.Library.from_definitions([service]), "s"))
-    row = {"@home:grace": 15 * 86_400_000_000, "@home:late": 864_000.0, "@home:last": micros(NOW)}
+    row = {
+        "@home:grace": 15 * 86_400_000_000,
+        "@home:late": 864_000.0,
+        "@home:last": to_epoch_micros(NOW),
+    }
     for request in plan.requests:
         for name, expr in request.derived:
             row[f"@{request.view.name}:{name}"] = compile_row(expr, request.schema)(row, 0)
-    assert (row["@b:days"], row["@b:next"]) == (5, micros(NOW + timedelta(1)))
+    assert (row["@b:days"], row["@b:next"]) == (5, to_epoch_micros(NOW + timedelta(1)))
     tested = second.test({"a:spare": 432_000.0, "home:last": NOW}, NOW)
     assert tested == {"days": 5, "next": NOW + timedelta(1)}
 

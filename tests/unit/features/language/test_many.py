@@ -14,13 +14,13 @@ from tondo.features.durations import HOUR
 from tondo.features.online.materialize import view_id
 from tondo.features.online.served import ServedBatch
 from tondo.features.online.store import Version
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
+from tondo.serving.models.model import RespondingVersion as Answering
 from tondo.serving.models.model import ScoreResult
-from tondo.serving.models.model import Version as Answering
 from tondo.serving.prediction_logs.records import PredictionEntry
+from tondo.training.package.batch_inputs import compile_batch
 from tondo.training.package.columns import compile_rows, matrix_columns
-from tondo.training.package.many_rows import compile_many
 
 ROWS = [{"k": "abcd"[i % 4], "limit": None if i == 9 else i * 0.5} for i in range(300)]
 
@@ -75,7 +75,7 @@ def test_the_matrix_is_that_of_the_rows(world: World) -> None:
         columns = matrix_columns(service, chosen)
         prepare = compile_rows(service, columns)
         expected = prepare([row.values for row in alone])
-        found = compile_many(service, columns, prepare)(together)
+        found = compile_batch(service, columns, prepare)(together)
         np.testing.assert_array_equal(found, expected)
 
 
@@ -89,7 +89,7 @@ def test_the_log_has_the_same_rows(world: World) -> None:
             "r", Answering("m", 1), shape, ROWS, 5, ScoreResult(scores, served, degradation), 9
         )
         for served in (together, alone)
-        for degradation in [degradation_of(shape.outputs, served)]
+        for degradation in [compute_degradation(shape.outputs, served)]
     ]
     first, second = map(logged, entries)
     assert first.num_rows == 300

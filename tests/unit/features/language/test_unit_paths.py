@@ -15,7 +15,7 @@ from tondo.features import col, days, ref
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.resolution import convert_output_units
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 AT = NOW - timedelta(1)
@@ -73,7 +73,7 @@ def requested(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
     library = Library.from_definitions([joined_view(view, build), first, stored(second)])
     request = resolve(library, "q:x").requests[-1]
     row = {"@p:a": values["a"], "@v:b": values["b"]}
-    return compile_row(dict(request.derived)["x"], request.schema)(row, micros(NOW))
+    return compile_row(dict(request.derived)["x"], request.schema)(row, to_epoch_micros(NOW))
 
 
 def model_column(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any:
@@ -81,7 +81,9 @@ def model_column(view: f.FeatureView, values: dict[str, Any], build: Any) -> Any
     plan = resolve(Library.from_definitions([joined_view(view, build)]), "w:a,v:b")
     expr = convert_output_units(plan, build(col("w__a"), col("v__b")))
     schema = {output.column: output.dtype for output in plan.outputs}
-    return compile_row(expr, schema)({"w__a": values["a"], "v__b": values["b"]}, micros(NOW))
+    return compile_row(expr, schema)(
+        {"w__a": values["a"], "v__b": values["b"]}, to_epoch_micros(NOW)
+    )
 
 
 @pytest.mark.parametrize("path", [inside, joined, requested, model_column])

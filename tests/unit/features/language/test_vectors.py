@@ -16,7 +16,7 @@ from tondo.features.definitions.fingerprint import fingerprint_of
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_columns import compile_columns
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
@@ -172,7 +172,7 @@ def test_an_embedding_takes_eight_bytes_a_number_online() -> None:
     embedding = np.random.default_rng(3).normal(size=768).tolist()
     rows = [{"item": "a", "at": n * HOUR, "embedding": embedding} for n in range(100)]
     lake, store = MemoryLake(), MemoryStore()
-    lake.create(source_table(ITEMS))
+    lake.create(source_table_spec(ITEMS))
     lake.append(ITEMS.table, events_table(ITEMS, rows))
     materialize(made, lake, store, 100 * HOUR, now=100 * HOUR)
     (found,) = store.read([(view_id(made), b"s\0\0\0\1a")], 100 * HOUR)

@@ -21,8 +21,8 @@ from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
-from tondo.features.language.expressions import micros
-from tondo.features.language.types import infer
+from tondo.features.language.expressions import to_epoch_micros
+from tondo.features.language.types import infer_dtype
 from tondo.features.language.zones import zone_names
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import build_training_set
@@ -66,9 +66,9 @@ def test_calendar_parts_equal_zoneinfo(name: str) -> None:
     """Around every listed change, through both changes of 2050, and from the year 2 to 9998."""
     times = [t * SECOND + step for t in transitions(name) for step in (-1, 0)]
     for month, day in ((3, 12), (3, 26), (4, 2), (10, 1), (10, 29), (11, 5)):
-        start = micros(datetime(2050, month, day, tzinfo=UTC))
+        start = to_epoch_micros(datetime(2050, month, day, tzinfo=UTC))
         times += range(start, start + 2 * DAY, 1800 * SECOND)
-    first, last = (micros(datetime(year, 1, 1, tzinfo=UTC)) for year in (2, 9999))
+    first, last = (to_epoch_micros(datetime(year, 1, 1, tzinfo=UTC)) for year in (2, 9999))
     times += np.random.default_rng(0).integers(first, last, 200).tolist()
     with zone_file(name) as file:
         zone = ZoneInfo.from_file(file)
@@ -86,7 +86,7 @@ def test_no_zone_changes_twice_within_a_day() -> None:
 
 def test_zone_from_a_column() -> None:
     """Null gives null; an unknown name or an overflow is an error in that row only."""
-    noon = micros(datetime(2026, 7, 1, 12, tzinfo=UTC))
+    noon = to_epoch_micros(datetime(2026, 7, 1, 12, tzinfo=UTC))
     times = [noon, noon, noon, noon, None, noon, 2**63 - 1]
     zones = ["Asia/Tokyo", "America/Denver", None, "Nowhere", "Nowhere", "Asia", "Asia/Tokyo"]
     expr = f.col("t").in_zone(f.col("zone")).hour()
@@ -106,7 +106,7 @@ def test_only_a_calendar_part_can_follow() -> None:
     local = f.col("t").in_zone("Asia/Tokyo")
     for expr in (local, local - f.col("t"), local.cast(str), local.in_zone("UTC").hour()):
         with pytest.raises(f.DefinitionError, match="followed by a calendar part"):
-            infer(expr, SCHEMA)
+            infer_dtype(expr, SCHEMA)
 
 
 def test_stored_view_keeps_its_zone() -> None:

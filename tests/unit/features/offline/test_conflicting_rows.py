@@ -19,7 +19,7 @@ from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.join import join_local
-from tondo.features.offline.load_review import added_rows, find_conflicts
+from tondo.features.offline.load_review import added_rows_reader, find_conflicts
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
@@ -88,7 +88,9 @@ def test_the_first_load_of_an_id_decides(tmp_path: Path, seed: int) -> None:
         report = load(lake, source, rows, NOW + number, again=draw.random() < 0.3)
         assert report.conflicting == len(differing)
         if number == 0:
-            found = find_conflicts(added_rows(lake, "lake.s", None, report.snapshot), source, names)
+            found = find_conflicts(
+                added_rows_reader(lake, "lake.s", None, report.snapshot), source, names
+            )
             assert found.ids == sum(any(r != rivals[0] for r in rivals) for rivals in new.values())
         for id, rivals in new.items():
             winners[id] = min(rivals, key=lambda r: (r["at"], r["a"], r["b"], r["who"]))

@@ -22,11 +22,11 @@ from tondo.features import (
     last,
     resolve,
 )
-from tondo.features.definitions.facts import ALWAYS, ARRIVAL_COLUMN, VALID_FROM_COLUMN
+from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 
 
@@ -34,7 +34,7 @@ def lake_of(events: dict[str, list[tuple[str | None, int | None, int]]]) -> Lake
     """The tables of both sources."""
     lake = MemoryLake()
     for source in (LEFT, RIGHT):
-        lake.create(source_table(source))
+        lake.create(source_table_spec(source))
         a, b, at = zip(*events[source.name], strict=True)
         times = pa.array(at, pa.timestamp("us", "UTC"))
         lake.append(source.table, pa.table({"a": pa.array(a, pa.string()), "b": b, "at": times}))
@@ -86,7 +86,7 @@ def test_rows_equal_a_slow_reference(seed: int, tmp_path: Path) -> None:
          "at": known - 1_000 * int(random.integers(-10, 25))}
         for known in range(0, 80_000, 1_000)
     ]  # fmt: skip
-    lake, layout = MemoryLake(), source_table(source)
+    lake, layout = MemoryLake(), source_table_spec(source)
     lake.create(layout)
     lake.append(source.table, pa.Table.from_pylist(events[::-1], layout.schema))
 
@@ -115,9 +115,9 @@ def test_an_export_without_times_adds_no_future_entities(tmp_path: Path) -> None
     """It lists a customer who came later. Only on its own does it decide who has rows."""
     facts = Source("c", table="lake.c", schema={"b": int})
     lake = lake_of({"l": [("x", 1, 5), ("x", 2, 15)], "r": [("x", 1, 5)]})
-    lake.create(source_table(facts))
-    rows = [{"b": b, VALID_FROM_COLUMN: ALWAYS, ARRIVAL_COLUMN: 100} for b in (1, 2)]
-    lake.append(facts.table, pa.Table.from_pylist(rows, source_table(facts).schema))
+    lake.create(source_table_spec(facts))
+    rows = [{"b": b, VALID_FROM_COLUMN: EARLIEST_VALID_FROM, ARRIVAL_COLUMN: 100} for b in (1, 2)]
+    lake.append(facts.table, pa.Table.from_pylist(rows, source_table_spec(facts).schema))
     entity, dates, out = (
         Entity("b", key="b", type=int),
         DateRange(10, 30, 10),

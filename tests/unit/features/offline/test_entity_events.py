@@ -13,7 +13,7 @@ from tests.support.features.materialize import SOURCE, VIEW, lake_of
 from tests.support.features.staged_tail import KEYS, events
 from tondo.features import Entity
 from tondo.features.algebra.view import valid_events
-from tondo.features.online.materialize import chunks_before, entity_events
+from tondo.features.online.materialize import chunks_before_cut, entity_events
 
 CUT = 80_000
 
@@ -24,7 +24,7 @@ def test_other_entities_are_looked_at_only_for_its_ids(event_id: Any) -> None:
     source = replace(SOURCE, event_id=event_id)
     view, lake = replace(VIEW, source=source), lake_of(*events(2_000))
     snapshot = lake.describe(source.table).snapshot or 0
-    whole = valid_events(pa.concat_tables(chunks_before(view, lake, snapshot, CUT)), source)
+    whole = valid_events(pa.concat_tables(chunks_before_cut(view, lake, snapshot, CUT)), source)
     for key in KEYS[:60]:
         found = entity_events(view, lake, snapshot, CUT, [key])
         expected = whole.filter(pc.fill_null(pc.equal(whole.column("k"), key or ""), False))

@@ -246,7 +246,7 @@ def test_a_checkpoint_does_not_keep_what_was_erased(tmp_path: Path, is_dropped: 
     assert held(tmp_path) == []
     assert saved(tmp_path) == {"v": dict(cells), "w": dict(cells)}
     with Checkpoint(tmp_path) as checkpoint:
-        assert (checkpoint.offset(), checkpoint.meta("m")) == (8 if is_dropped else 7, b"1")
+        assert (checkpoint.offset(), checkpoint.get_metadata("m")) == (8 if is_dropped else 7, b"1")
         checkpoint.save(9, {"new": [(b"a", b"b")]})
     assert erase_cells(tmp_path, is_mine, [KEY.encode()]) == 0
     assert saved(tmp_path)["new"] == {b"a": b"b"}

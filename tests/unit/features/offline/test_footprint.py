@@ -14,7 +14,7 @@ from tondo.features.durations import HOUR
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg import IcebergLake, footprints
 from tondo.features.offline.lake import MARK_PREFIX, Condition, TableSpec
-from tondo.features.offline.upkeep import RetentionPlan
+from tondo.features.offline.maintenance import RetentionPlan
 from tondo.features.testing import ManualClock
 
 TABLE = "lake.numbers"
@@ -47,7 +47,7 @@ def test_generated_changes_give_the_same_footprint(tmp_path: Path, seed: int) ->
         change()
         if chance.random() < 0.7:
             known = lake.footprint(TABLE, known)
-            whole = Footprint().extended(lake.history(TABLE), lake.describe(TABLE).summary)
+            whole = Footprint().with_history(lake.history(TABLE), lake.describe(TABLE).summary)
             assert known == replace(whole, version=lake.versions()[TABLE], cursor=known.cursor)
 
 
@@ -55,8 +55,8 @@ def test_only_new_snapshots_are_parsed(tmp_path: Path, monkeypatch: pytest.Monke
     """So the cost does not grow with the history."""
     lake, known, parsed = IcebergLake(tmp_path), Footprint(), list[int]()
     lake.create(TableSpec(TABLE, ROWS.schema))
-    convert = footprints.snapshot_of
-    monkeypatch.setattr(footprints, "snapshot_of", lambda *s: parsed.append(s[0]) or convert(*s))
+    convert = footprints.build_snapshot
+    monkeypatch.setattr(footprints, "build_snapshot", lambda *s: parsed.append(s[0]) or convert(*s))
     ids = []
     for _ in range(4):
         ids.append(lake.append(TABLE, ROWS))

@@ -12,10 +12,10 @@ from tests.support.features.dated_spine import LEFT, RIGHT, VIEWS, plan
 from tests.support.features.online_world import CUT, SOURCE, VIEW
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.maintenance import RetentionPlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
-from tondo.features.offline.upkeep import RetentionPlan
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
@@ -38,7 +38,7 @@ def lake() -> HastyLake:
     """Two tables of three entities."""
     found = HastyLake()
     for source in (LEFT, RIGHT):
-        found.create(source_table(source))
+        found.create(source_table_spec(source))
         times = pa.array([1, 2, 3], pa.timestamp("us", "UTC"))
         found.append(source.table, pa.table({"a": ["x", "y", "z"], "b": [1, 2, 3], "at": times}))
     return found
@@ -59,7 +59,7 @@ def test_a_dated_spine_is_of_one_moment(tmp_path: Path) -> None:
 def test_a_tail_is_there_for_the_heads_that_ask_which_ids_it_has() -> None:
     """Until its version is published nobody else says that its snapshot is needed."""
     found, known = HastyLake(), []
-    found.create(source_table(SOURCE))
+    found.create(source_table_spec(SOURCE))
     found.append(SOURCE.table, events_table(SOURCE, [{"k": "a", "x": 1.0, "at": 1, "known": 1}]))
 
     def start_heads(version: Version) -> None:

@@ -20,7 +20,7 @@ from tondo.features.durations import DAY, MINUTE
 from tondo.features.errors import BadInput, NotFound, TondoError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import IngestReport, ingest
-from tondo.features.offline.lake import OFFSET, PARTITION, Lake
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.testing import ManualClock
 
@@ -106,7 +106,7 @@ def test_every_kind_of_file_gives_the_same_rows(lake: Lake, tmp_path: Path, kind
     found = lake.scan("lake.landings").to_pylist()
     assert (report.rows, report.refused, report.malformed) == (3, 0, 0)
     assert report.snapshot == lake.describe("lake.landings").snapshot
-    expected = [row | {PARTITION: None, OFFSET: None} for row in rows]
+    expected = [row | {PARTITION_COLUMN: None, OFFSET_COLUMN: None} for row in rows]
     assert sorted(found, key=itemgetter("seats")) == sorted(expected, key=itemgetter("seats"))
 
 

@@ -10,11 +10,11 @@ import pytest
 
 from tondo.features import Source
 from tondo.features.batch.view_test import events_table
-from tondo.features.definitions.sources import APPENDED
+from tondo.features.definitions.sources import APPENDED_AT_COLUMN
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.known_rows import known_rows
-from tondo.features.offline.lake import OFFSET, source_table
+from tondo.features.offline.known_rows import open_duplicate_checker
+from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 
 SCHEMA = {"order": str, "price": float, "at": "time"}
@@ -33,15 +33,15 @@ def of_day(day: int, *orders: str) -> Any:
 def test_only_files_of_the_same_time_are_read(tmp_path: Path) -> None:
     """Rows of the second day are compared although the files with other times and ids are gone."""
     lake = IcebergLake(tmp_path)
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     for day in range(4):
         lake.append(SOURCE.table, of_day(day, f"{day}a", f"{day}b"))
     for file, least, _ in lake.ranges(SOURCE.table, "at"):
         if least != DAY:
             Path(file.path).unlink()
-    with known_rows(lake, SOURCE) as known:
-        assert known.fresh(of_day(4, "4a")).num_rows == 1
-        assert known.fresh(of_day(1, "1a", "1c")).column("order").to_pylist() == ["1c"]
+    with open_duplicate_checker(lake, SOURCE) as known:
+        assert known.filter_new(of_day(4, "4a")).num_rows == 1
+        assert known.filter_new(of_day(1, "1a", "1c")).column("order").to_pylist() == ["1c"]
         assert known.count == 1
 
 
@@ -54,11 +54,13 @@ def test_a_streamed_row_in_a_file(event_id: str | None, count: int) -> None:
     source = Source("orders", table="lake.orders", stream="orders", event_time="at",
                     event_id=event_id, schema=SCHEMA)  # fmt: skip
     lake = MemoryLake()
-    lake.create(source_table(source))
+    lake.create(source_table_spec(source))
     row = events_table(source, [{"order": "a", "price": 1.5, "at": 0}])
     appended = pa.array([7]).cast(pa.timestamp("us", "UTC"))
-    streamed = row.set_column(3, APPENDED, appended).append_column(OFFSET, pa.array([0]))
+    streamed = row.set_column(3, APPENDED_AT_COLUMN, appended).append_column(
+        OFFSET_COLUMN, pa.array([0])
+    )
     lake.append(source.table, streamed)
-    with known_rows(lake, source) as known:
-        assert known.fresh(row).num_rows == 1
+    with open_duplicate_checker(lake, source) as known:
+        assert known.filter_new(row).num_rows == 1
         assert known.count == count

@@ -128,5 +128,5 @@ def test_snapshots_are_free_again_on_nfs(tmp_path: Path) -> None:
     locks = FileLocks(tmp_path / "locks")
     with locks.reading("t", 1), locks.reading("t", 2):
         pass
-    with locks.reading("t", 2), locks.expiring("t", [1, 2, 3]) as free:
+    with locks.reading("t", 2), locks.lock_for_expiry("t", [1, 2, 3]) as free:
         assert free == {1, 3}

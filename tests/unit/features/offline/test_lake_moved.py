@@ -19,10 +19,10 @@ from tests.support.paths import ROOT
 from tondo.features.durations import DAY
 from tondo.features.errors import DamagedData
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.iceberg.files import ReferencedFiles
+from tondo.features.offline.iceberg.files import ReferencedFileCollector
 from tondo.features.offline.lake import TableSpec
-from tondo.features.offline.lake_place import previous_locations
-from tondo.features.offline.upkeep import Retention, plan_retention
+from tondo.features.offline.lake_location import previous_locations
+from tondo.features.offline.maintenance import Retention, plan_retention
 from tondo.features.testing import ManualClock
 
 NOW = 20_000 * DAY
@@ -73,7 +73,7 @@ def check_files(lake: IcebergLake) -> None:
     """What the tables know is what lies here, as long as it says."""
     for name in lake.tables():
         table = lake._table(name)
-        known = ReferencedFiles(table.io)(table)
+        known = ReferencedFileCollector(table.io)(table)
         folder = lake.root.joinpath(*name.split("."))
         assert known == {f"file://{path}" for path in folder.rglob("*") if path.is_file()}
         for snapshot in table.snapshots():
@@ -159,7 +159,7 @@ def killed(root: Path) -> int:
     """Opens the lake in processes that die at their next file, until one does not; how many."""
     from tondo.features.offline.iceberg import relocation
 
-    def replace(location: str, content: bytes, write: Any = relocation._replace) -> None:
+    def replace(location: str, content: bytes, write: Any = relocation._replace_file) -> None:
         is_news = Path(location.removeprefix("file://")).read_bytes() != content
         write(location, content)
         if is_news:
@@ -167,7 +167,7 @@ def killed(root: Path) -> int:
 
     for count in range(1_000):
         if os.fork() == 0:
-            relocation._replace = replace
+            relocation._replace_file = replace
             IcebergLake(root)
             os._exit(0)
         if os.wait()[1] == 0:

@@ -20,7 +20,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureService
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.language.expressions import col
-from tondo.features.offline.exchange import read_partition, write_parts, write_split
+from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.reading.format import Format
@@ -219,7 +219,7 @@ def test_csv_refuses_lists(tmp_path: Path) -> None:
 def test_an_exchange_brings_every_row_to_its_place(tmp_path: Path) -> None:
     """Rows keep their order within a place, and no place is forgotten."""
     place = np.array([2, 0, 2, 2, 0])
-    assert write_split(tmp_path / "x.arrow", spine(5), place, 4) == [2, 0, 3, 0]
+    assert write_partitioned(tmp_path / "x.arrow", spine(5), place, 4) == [2, 0, 3, 0]
     found = [
         read_partition([tmp_path / "x.arrow"], n).column("label").to_pylist() for n in range(4)
     ]

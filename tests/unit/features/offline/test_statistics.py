@@ -31,13 +31,13 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import hours
 from tondo.features.errors import BadInput
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import (
-    BINS,
+    HISTOGRAM_BINS,
     ViewStatistics,
+    compute_statistics,
     sample_events,
-    statistics_of,
     view_statistics,
 )
 from tondo.features.values.dtypes import to_arrow
@@ -69,7 +69,7 @@ def lake(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
     made: Lake = MemoryLake()
     if request.param == "iceberg":
         made = IcebergLake(tmp_path_factory.mktemp("lake"))
-    made.create(source_table(SOURCE))
+    made.create(source_table_spec(SOURCE))
     for part in np.array_split(np.arange(EVENTS), 3):
         rows = {
             "shop": [f"s{i % 3}" for i in part],
@@ -92,7 +92,7 @@ def test_all_events_are_counted_when_they_fit(lake: Lake) -> None:
     assert (sold.minimum, sold.maximum, sold.distinct) == (1, EVENTS / 3, EVENTS / 3)
     assert sold.mean == pytest.approx((EVENTS / 3 + 1) / 2)
     assert sold.counts is not None
-    assert (len(sold.counts), sum(sold.counts)) == (BINS, EVENTS)
+    assert (len(sold.counts), sum(sold.counts)) == (HISTOGRAM_BINS, EVENTS)
     assert price.missing == 2  # the two first events, which have no price
     assert town.frequent == [("Rome", 2000), ("Oslo", 1000)]
 
@@ -121,7 +121,7 @@ def test_a_range_bounds_the_events(lake: Lake) -> None:
 def statistics(view: FeatureView, rows: list[dict[str, Any]], now: int = NOW) -> dict[str, Any]:
     """The statistics by feature, with ``rows`` as the view's whole table."""
     lake = MemoryLake()
-    lake.create(source_table(view.source))
+    lake.create(source_table_spec(view.source))
     lake.append(view.source.table, events_table(view.source, rows))
     found = view_statistics(resolve(Library.from_definitions([view]), f"{view.name}:*"), lake, now)
     return {feature.feature: feature for feature in found.features}
@@ -176,14 +176,17 @@ def test_values_are_those_of_a_request_right_after_the_event(rows: list[dict[str
             "mean_1h": mean(col("price")).over(hours(1)),
         },
     )
-    found, plan = statistics(view, rows), ViewPlan.of("v", view, ("shop",), tuple(view.features))
+    found, plan = (
+        statistics(view, rows),
+        ViewPlan.from_view("v", view, ("shop",), tuple(view.features)),
+    )
     asked = [
         answer(plan, rows, [row["shop"]], max(row["at"], row["known"]), inclusive=True)
         for row in rows
     ]
     for name, dtype in view.dtypes().items():
         values = pa.array([answers[name][0] for answers in asked], to_arrow(dtype))
-        assert found[name] == statistics_of(name, pa.chunked_array([values]))
+        assert found[name] == compute_statistics(name, pa.chunked_array([values]))
 
 
 def test_an_event_that_is_still_to_come_is_not_asked_about() -> None:
@@ -207,22 +210,22 @@ def test_time_that_passes_is_measured_before_an_event() -> None:
 
 def test_long_ids_and_lists_are_counted_as_they_are() -> None:
     """Ids that are one as floats are two; a list says how many items it has."""
-    found = statistics_of("id", pa.chunked_array([[2**53, 2**53 + 1, 2**53]]))
+    found = compute_statistics("id", pa.chunked_array([[2**53, 2**53 + 1, 2**53]]))
     assert (found.distinct, sum(found.counts or [])) == (2, 3)
     lists = pa.chunked_array([pa.array([[1.0], None]), pa.array([[1.0, 2.0, 3.0]])])
-    assert statistics_of("x", lists).items == (1, 3)
-    assert statistics_of("x", lists.slice(1, 1)).items is None
+    assert compute_statistics("x", lists).items == (1, 3)
+    assert compute_statistics("x", lists.slice(1, 1)).items is None
     counts = pa.array([{"a": 1}, {}], pa.map_(pa.string(), pa.int64()))
-    assert statistics_of("x", pa.chunked_array([counts])).items == (0, 1)
+    assert compute_statistics("x", pa.chunked_array([counts])).items == (0, 1)
 
 
 def test_numbers_that_are_none_do_not_spoil_the_others() -> None:
     """NaN and infinities are counted apart; extremes and histogram are of finite values."""
-    found = statistics_of("x", pa.chunked_array([[1.0, math.nan, None, math.inf, 3.0]]))
+    found = compute_statistics("x", pa.chunked_array([[1.0, math.nan, None, math.inf, 3.0]]))
     assert (found.rows, found.missing, found.nan, found.distinct) == (5, 1, 1, 3)
     assert (found.minimum, found.maximum, found.mean) == (1.0, 3.0, 2.0)
     assert sum(found.counts or []) == 2
-    assert statistics_of("x", pa.chunked_array([[math.nan]])).mean is None
+    assert compute_statistics("x", pa.chunked_array([[math.nan]])).mean is None
 
 
 def test_only_one_view_at_a_time() -> None:
@@ -242,7 +245,7 @@ def test_what_takes_a_row_back_is_no_event(lake: Lake) -> None:
                     schema={"shop": str, "at": "time", "was": bool})  # fmt: skip
     view = FeatureView("v", entity=Entity("shop", key="shop"), source=source,
                        features={"n": count()})  # fmt: skip
-    lake.create(source_table(source))
+    lake.create(source_table_spec(source))
     times = pa.array([1, 1, 2], pa.int64()).cast(pa.timestamp("us", "UTC"))
     rows = {"shop": ["a", "a", "b"], "at": times, "was": [False, True, None]}
     lake.append(source.table, pa.table(rows))

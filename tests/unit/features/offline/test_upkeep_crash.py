@@ -16,9 +16,14 @@ import pytest
 from tests.support.paths import ROOT
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.iceberg.files import ReferencedFiles
+from tondo.features.offline.iceberg.files import ReferencedFileCollector
 from tondo.features.offline.lake import Condition, TableSpec
-from tondo.features.offline.upkeep import Retention, RetentionRules, maintain_table, plan_retention
+from tondo.features.offline.maintenance import (
+    Retention,
+    RetentionRules,
+    maintain_table,
+    plan_retention,
+)
 from tondo.features.testing import ManualClock
 
 TABLE = TableSpec(
@@ -74,7 +79,9 @@ def test_upkeep_that_is_killed(tmp_path: Path, step: str) -> None:
     assert len(lake.history(TABLE.name).snapshots) == 1
     assert len(lake.files(TABLE.name)) == 2
     table = lake._table(TABLE.name)
-    assert {f"file://{path}" for path in files(tmp_path)} == ReferencedFiles(table.io)(table)
+    assert {f"file://{path}" for path in files(tmp_path)} == ReferencedFileCollector(table.io)(
+        table
+    )
 
 
 def test_what_is_erased_later_left_no_trace(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Version
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 
 
 @pytest.fixture
@@ -92,7 +92,7 @@ def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:
     low, high = fetched, fetched + most + 1
     while high - low > 1:
         middle = (low + high) // 2
-        low, high = (middle, high) if cache.fresh((0, key), middle, 99) else (low, middle)
+        low, high = (middle, high) if cache.get_fresh((0, key), middle, 99) else (low, middle)
     return high - fetched
 
 
@@ -100,7 +100,7 @@ def cache_of(*views: int, life: int = LIFE, capacity: int = 1_000) -> CellCache:
     """An empty cache that has seen the first versions of these views, or of one."""
     cache = CellCache(life, capacity)
     for view in views or (0,):
-        cache.see(view, Version("v", 1, 0))
+        cache.record_version(view, Version("v", 1, 0))
     return cache
 
 
@@ -142,18 +142,18 @@ def test_the_cache_never_serves_across_versions() -> None:
     cache = cache_of(0, 1)
     cache.put((0, b"a"), entry(0, version=1, cut=10))
     cache.put((1, b"a"), entry(0, version=1, cut=10))
-    cache.see(0, Version("v", 2, 50))
+    cache.record_version(0, Version("v", 2, 50))
     cache.put((0, b"b"), entry(0, version=2, cut=50))
-    assert cache.fresh((0, b"a"), 1, 99) is None
-    assert cache.fresh((0, b"a"), 1, 50) is None
-    assert cache.fresh((0, b"a"), 1, 49) is not None
-    assert cache.fresh((0, b"a"), 1, 9) is None
-    assert cache.fresh((1, b"a"), 1, 99) is not None
-    assert cache.fresh((0, b"b"), 1, 50) is not None
-    assert cache.fresh((0, b"b"), 1, 49) is None
-    cache.see(0, Version("v", 1, 10))
-    assert cache.fresh((0, b"b"), 1, 50) is None
-    assert cache.fresh((0, b"a"), 1, 50) is not None
+    assert cache.get_fresh((0, b"a"), 1, 99) is None
+    assert cache.get_fresh((0, b"a"), 1, 50) is None
+    assert cache.get_fresh((0, b"a"), 1, 49) is not None
+    assert cache.get_fresh((0, b"a"), 1, 9) is None
+    assert cache.get_fresh((1, b"a"), 1, 99) is not None
+    assert cache.get_fresh((0, b"b"), 1, 50) is not None
+    assert cache.get_fresh((0, b"b"), 1, 49) is None
+    cache.record_version(0, Version("v", 1, 10))
+    assert cache.get_fresh((0, b"b"), 1, 50) is None
+    assert cache.get_fresh((0, b"a"), 1, 50) is not None
 
 
 def test_new_version_is_seen_after_the_ttl(world: World) -> None:
@@ -220,7 +220,7 @@ def test_without_a_staleness_a_silent_store_is_bridged_for_an_hour(
     world.clock.advance(MINUTE)
     served = world.ask(reader)
     assert (served.values[1:], served.substitutes) == ([1, 1.0], ["stale"] * 3)
-    assert degradation_of(["n", "n_1d", "last"], [served]).level == 1
+    assert compute_degradation(["n", "n_1d", "last"], [served]).level == 1
     world.clock.advance(1)
     later = world.ask(reader)
     assert (later.states[0], later.substitutes) == ("error", ["none", "stale", "stale"])

@@ -14,7 +14,7 @@ from cassandra import ConsistencyLevel, DriverException, InvalidRequest, ReadFai
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, Database
 from tondo.features.online.cassandra.connection import Statement
-from tondo.features.online.cassandra.ledger import Ledger, VersionPart
+from tondo.features.online.cassandra.ledger import VersionPart, ViewLedger
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.schema import create_schema
 from tondo.features.system.clock import SystemClock
@@ -140,7 +140,7 @@ def test_a_transaction_that_was_applied_and_refused_counts_once() -> None:
     ledgers = Ledgers(database(session), SystemClock(), life_us=0)
     tail = VersionPart(1, "tail", 7)
 
-    def change(ledger: Ledger) -> Ledger:
+    def change(ledger: ViewLedger) -> ViewLedger:
         return ledger.with_new_tail(tail)
 
     ledgers.change("view", change)

@@ -25,8 +25,13 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.offline.lake import OFFSET, PARTITION
-from tondo.features.online.consistency import AT, ConsistencyReport, LoggedRows, check_consistency
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.online.consistency import (
+    REQUEST_TIME_COLUMN,
+    ConsistencyReport,
+    LoggedRows,
+    check_consistency,
+)
 from tondo.features.online.served import NOWHERE, Position
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
@@ -57,8 +62,8 @@ def events(*rows: tuple[str | None, float, int, int, int | None, int | None]) ->
         ],
     )
     partitions, offsets = ([row[i] for row in rows] for i in (4, 5))
-    table = table.append_column(PARTITION, pa.array(partitions, pa.int32()))
-    return table.append_column(OFFSET, pa.array(offsets, pa.int64()))
+    table = table.append_column(PARTITION_COLUMN, pa.array(partitions, pa.int32()))
+    return table.append_column(OFFSET_COLUMN, pa.array(offsets, pa.int64()))
 
 
 Served = tuple[str | None, int, Position, int, float | None, float | None, float | None]
@@ -69,7 +74,7 @@ def served(*rows: tuple[Any, ...]) -> LoggedRows:
     """Rows as they were served."""
     time = pa.timestamp("us", tz="UTC")
     spine = pa.table({"k": pa.array([r[0] for r in rows], pa.string()),
-                      AT: pa.array([r[1] for r in rows], time)})  # fmt: skip
+                      REQUEST_TIME_COLUMN: pa.array([r[1] for r in rows], time)})  # fmt: skip
     kinds = {"n": pa.int64(), "sum": pa.float64(), "last": pa.float64(), "age": pa.float64()}
     values = {
         f"v__{name}": pa.array([r[3 + i] for r in rows], kind)

@@ -11,7 +11,7 @@ import pytest
 from tests.support.features.materialize import NAME, SOURCE, VIEW, bring, event, lake_of
 from tondo.features.batch.view_test import events_table
 from tondo.features.errors import Conflict
-from tondo.features.offline.lake import OFFSET, PARTITION
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
@@ -21,8 +21,8 @@ from tondo.features.online.store import Head, Version
 def streamed(lake: MemoryLake, *events: dict[str, Any]) -> None:
     """Puts events into the lake as the stream's worker does, with their place in the log."""
     rows, places = events_table(SOURCE, events), range(len(events))
-    rows = rows.append_column(PARTITION, pa.array([0 for _ in places], pa.int32()))
-    lake.append(SOURCE.table, rows.append_column(OFFSET, pa.array(places, pa.int64())))
+    rows = rows.append_column(PARTITION_COLUMN, pa.array([0 for _ in places], pa.int32()))
+    lake.append(SOURCE.table, rows.append_column(OFFSET_COLUMN, pa.array(places, pa.int64())))
 
 
 def test_concurrent_materialization_raises_conflict() -> None:

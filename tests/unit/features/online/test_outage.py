@@ -12,7 +12,7 @@ from tondo.features.online import Served
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Version
-from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.degradation import compute_degradation
 
 
 class Outage(World):
@@ -50,7 +50,7 @@ def test_snapshot_values_are_as_of_the_snapshot_time() -> None:
     assert told["sum"] == (2, "value", "snapshot")
     assert told["last"] == (3.0, "value", "snapshot")
     assert served.tiers["spent"] == ("snapshot", 2 * HOUR)
-    degradation = degradation_of(NAMES, [served])
+    degradation = compute_degradation(NAMES, [served])
     assert (degradation.level, degradation.snapshot) == (3, CUT)
     assert set(degradation.features.values()) == {"snapshot"}
 

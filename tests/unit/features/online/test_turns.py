@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
-from tondo.features.online.cassandra.turns import EarlyRefresh
+from tondo.features.online.cassandra.early_refresh import EarlyRefresh
 
 
 def test_only_one_reader_refreshes_early() -> None:

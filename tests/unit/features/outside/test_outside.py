@@ -43,29 +43,29 @@ from tondo.features.errors import (
     NotFound,
     Unavailable,
 )
-from tondo.features.language.expressions import micros
+from tondo.features.language.expressions import to_epoch_micros
 from tondo.features.offline import join as joining
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import (
+    create_local_join,
     join_local,
-    local_join,
-    read_snapshots,
+    resolve_snapshots,
     snapshots_as_of,
 )
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
-from tondo.features.offline.training_set import build_training_set, rebuild
-from tondo.features.online.materialize import chunks_before, entity_events
+from tondo.features.offline.training_set import build_training_set, rebuild_training_set
+from tondo.features.online.materialize import chunks_before_cut, entity_events
 from tondo.features.online.tail_cells import tail_cells
-from tondo.features.outside.places import Outside
+from tondo.features.outside.places import ExternalLocation
 from tondo.features.outside.table import open_external
 from tondo.features.system.clock import SystemClock
 
 NOW, TIME = datetime(2026, 6, 1, tzinfo=UTC), pa.timestamp("us", "UTC")
-MIDDLE = micros(START) + days(1)
+MIDDLE = to_epoch_micros(START) + days(1)
 
 
 @pytest.fixture(scope="module")
@@ -77,12 +77,14 @@ def rows(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module", params=KINDS)
-def at(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Outside:
+def at(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> ExternalLocation:
     """Each kind of table with the same payments."""
     return KINDS[request.param](tmp_path_factory.mktemp(request.param), payments())
 
 
-def test_nulls_are_counted(at: Outside) -> None:
+def test_nulls_are_counted(at: ExternalLocation) -> None:
     """Statistics and SQL give the same numbers as the rows themselves."""
     table, columns = open_external(source(at)), {"card": "Card", "paid_at": "paid_at"}
     counts = table.null_counts(table.latest(), [*columns, "known_at"])
@@ -96,7 +98,7 @@ def test_nulls_are_counted(at: Outside) -> None:
     ids=["staged", "staged by id", "in memory"],
 )
 def test_joins_give_the_same_values(
-    at: Outside,
+    at: ExternalLocation,
     rows: Path,
     tmp_path: Path,
     more: dict[str, Any],
@@ -115,15 +117,17 @@ def test_joins_give_the_same_values(
     assert [path.name for path in tmp_path.iterdir() if path.name.startswith(".")] == []
 
 
-def test_the_rest_is_the_same_too(at: Outside, rows: Path, tmp_path: Path) -> None:
+def test_the_rest_is_the_same_too(at: ExternalLocation, rows: Path, tmp_path: Path) -> None:
     """Online values, statistics, and rows for every entity of a range of dates."""
     lake, dates = MemoryLake(), tmp_path / "dates.parquet"
     ingest(lake, source(), [rows])
     found = []
     for own in (source(), source(at)):
         view = views(own)[0]
-        snapshot = read_snapshots(plan(view), lake)[own.table]
-        events = valid_events(pa.concat_tables(chunks_before(view, lake, snapshot, MIDDLE)), own)
+        snapshot = resolve_snapshots(plan(view), lake)[own.table]
+        events = valid_events(
+            pa.concat_tables(chunks_before_cut(view, lake, snapshot, MIDDLE)), own
+        )
         key = [events.column(name)[0].as_py() for name in view.entity.keys]
         mine = entity_events(view, lake, snapshot, MIDDLE, key).num_rows
         assert mine == events.column(view.entity.keys[0]).to_pylist().count(key[0]) > 0
@@ -136,7 +140,7 @@ def test_the_rest_is_the_same_too(at: Outside, rows: Path, tmp_path: Path) -> No
     assert [len(part) for part in found[0]] == [5, 5, 4]
 
 
-def grown(at: Outside, folder: Path) -> None:
+def grown(at: ExternalLocation, folder: Path) -> None:
     """Adds the payments to a table a second time, as its own tool does."""
     more = payments()
     if isinstance(at, Parquet):
@@ -158,13 +162,13 @@ def later(rows: pa.Table) -> pa.Table:
 
 
 @pytest.fixture(params=KINDS)
-def fresh(request: pytest.FixtureRequest, tmp_path: Path) -> Outside:
+def fresh(request: pytest.FixtureRequest, tmp_path: Path) -> ExternalLocation:
     """A table of each kind that a test may change."""
     return KINDS[request.param](tmp_path, payments())
 
 
 def test_a_training_set_is_made_again_after_the_table_has_grown(
-    fresh: Outside, tmp_path: Path
+    fresh: ExternalLocation, tmp_path: Path
 ) -> None:
     """It records the snapshot, which can also be found by its time."""
     lake, wanted = MemoryLake(), plan(*views(source(fresh)))
@@ -174,13 +178,15 @@ def test_a_training_set_is_made_again_after_the_table_has_grown(
     if not isinstance(fresh, Query):
         time.sleep(0.002)  # versions are a millisecond apart
     grown(fresh, tmp_path / "warehouse")
-    assert rebuild(made, tmp_path / "again.parquet", local_join(lake)).rows == 60
+    assert (
+        rebuild_training_set(made, tmp_path / "again.parquet", create_local_join(lake)).rows == 60
+    )
     assert build_training_set(wanted, lake, late, tmp_path / "sets").digest != made.digest
     if not isinstance(fresh, Query):
         assert snapshots_as_of(wanted, lake, before) == made.snapshots
 
 
-def test_a_snapshot_that_is_gone_is_named(fresh: Outside, tmp_path: Path) -> None:
+def test_a_snapshot_that_is_gone_is_named(fresh: ExternalLocation, tmp_path: Path) -> None:
     """Who maintains the table may remove old versions; a query can only show other rows."""
     lake, wanted = MemoryLake(), plan(*views(source(fresh)))
     made = build_training_set(wanted, lake, spine(), tmp_path / "sets")
@@ -192,7 +198,7 @@ def test_a_snapshot_that_is_gone_is_named(fresh: Outside, tmp_path: Path) -> Non
         else (NotFound, str(made.snapshots[str(fresh)]) + "|changed or removed")
     )
     with pytest.raises(kind, match=said):
-        rebuild(made, tmp_path / "again.parquet", local_join(lake))
+        rebuild_training_set(made, tmp_path / "again.parquet", create_local_join(lake))
 
 
 @pytest.mark.parametrize("expired", [0, 1])
@@ -214,7 +220,7 @@ def test_a_time_whose_iceberg_snapshot_has_expired_is_refused(tmp_path: Path, ex
         assert events.as_of(entry.timestamp_ms * 1_000) == entry.snapshot_id
 
 
-def lose_the_past(at: Outside, folder: Path) -> None:
+def lose_the_past(at: ExternalLocation, folder: Path) -> None:
     """Removes what only earlier snapshots need."""
     if isinstance(at, Parquet):
         shutil.rmtree(Path(at.path) / "country=fr")
@@ -231,7 +237,7 @@ def lose_the_past(at: Outside, folder: Path) -> None:
             database.execute("DELETE FROM payments WHERE country = 'fr'")
 
 
-def test_a_table_is_stored_with_its_source(at: Outside) -> None:
+def test_a_table_is_stored_with_its_source(at: ExternalLocation) -> None:
     """In the catalog, as data; a source without one is stored as before."""
     assert from_data(to_data(source(at))) == source(at)
     assert "at" not in to_data(source())
@@ -240,7 +246,10 @@ def test_a_table_is_stored_with_its_source(at: Outside) -> None:
 @pytest.mark.parametrize("kind", ["parquet", "delta", "iceberg"])
 @pytest.mark.parametrize(
     "where",
-    [Condition("country", "==", "de"), Condition("paid_at", "<", micros(START) + hours(6))],
+    [
+        Condition("country", "==", "de"),
+        Condition("paid_at", "<", to_epoch_micros(START) + hours(6)),
+    ],
     ids=lambda where: where.column,
 )
 def test_what_cannot_match_is_not_read(kind: str, where: Condition, tmp_path: Path) -> None:
@@ -281,7 +290,7 @@ def spoil(path: Path) -> None:
     os.utime(path, ns=(about.st_atime_ns, about.st_mtime_ns))
 
 
-def test_a_missing_or_changed_column_is_found(at: Outside) -> None:
+def test_a_missing_or_changed_column_is_found(at: ExternalLocation) -> None:
     """By its name, with the nearest one; by its type, with what the source declares."""
     for schema, kind, said in (
         ({**SCHEMA, "shop": str}, Conflict, "has no column 'shop' .declared by source 'payments'"),
@@ -291,7 +300,7 @@ def test_a_missing_or_changed_column_is_found(at: Outside) -> None:
             open_external(source(at, schema=schema)).check()
 
 
-def test_a_source_without_a_schema_gets_a_suggestion(at: Outside) -> None:
+def test_a_source_without_a_schema_gets_a_suggestion(at: ExternalLocation) -> None:
     """One that can be pasted, in names that definitions use."""
     with pytest.raises(DefinitionError) as found:
         open_external(source(at, schema=None)).check()

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import BadColumn, Column
+from tondo.features.reading.column import BadColumn, ColumnContext
 
 VALUES = [1, 2.0, 1.5, 1_740_000_000, 2**53 + 1, "7", "abc", "2025-01-01T00:00:00Z", None]
 
@@ -14,7 +14,7 @@ VALUES = [1, 2.0, 1.5, 1_740_000_000, 2**53 + 1, "7", "abc", "2025-01-01T00:00:0
 def convert(values, dtype):
     """The converted values, or the index of the row that was refused."""
     try:
-        return cast_column(Column("a.json", "x"), values, dtype).to_pylist()
+        return cast_column(ColumnContext("a.json", "x"), values, dtype).to_pylist()
     except BadColumn as error:
         return error.index
 
@@ -48,6 +48,6 @@ def test_a_text_is_not_a_list_of_its_letters():
 @pytest.mark.parametrize("dtype", ["int", "time"])
 def test_large_numbers_in_float32_get_a_remark(dtype):
     """Neighbouring ids become one, and times move by up to a minute."""
-    column = Column("a.parquet", "x")
+    column = ColumnContext("a.parquet", "x")
     cast_column(column, pa.array([1_740_000_001.0], pa.float32()), dtype)
-    assert "float32, which rounds" in column.remarks.texts()[0]
+    assert "float32, which rounds" in column.remarks.messages()[0]

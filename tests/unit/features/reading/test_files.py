@@ -16,10 +16,10 @@ import pytest
 
 from tests.support.features.workbooks import CODES, write_workbook
 from tondo.features.errors import BadInput
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
-from tondo.features.reading.table import TypedRows, WholeFiles
+from tondo.features.reading.table import MultiFileTable, TypedRows
 
 SCHEMA = {
     "ticket": "str",
@@ -42,7 +42,9 @@ ROWS = [
 
 def read(path: Path, schema: dict[str, str] = SCHEMA, **written: str) -> list[tuple[Any, ...]]:
     """The rows of a file or folder."""
-    opened = [TypedRows.of(file, schema, Format(**written)) for file in data_files([path])]
+    opened = [
+        TypedRows.from_file(file, schema, Format(**written)) for file in list_data_files([path])
+    ]
     return [tuple(r.values()) for rows in opened for t in rows.tables() for r in t.to_pylist()]
 
 
@@ -170,7 +172,7 @@ def test_a_text_that_cannot_be_read_is_refused(
 )
 def test_row_numbers_without_a_name_are_no_column(tmp_path: Path, text: str) -> None:
     """Pandas and R write them first, with an empty cell in the header."""
-    (file,) = data_files([saved(tmp_path, text, "a.csv")])
+    (file,) = list_data_files([saved(tmp_path, text, "a.csv")])
     assert [column.name for column in preview(file, Format()).columns] == ["id", "x"]
 
 
@@ -286,8 +288,8 @@ def test_json_may_have_its_rows_inside(
 ) -> None:
     """Pandas writes a frame as an object, and services answer with one."""
     for indent in (None, 2):
-        (file,) = data_files([saved(tmp_path, json.dumps(document, indent=indent), "a.json")])
-        (table,) = WholeFiles.of([file], wanted, Format()).tables()
+        (file,) = list_data_files([saved(tmp_path, json.dumps(document, indent=indent), "a.json")])
+        (table,) = MultiFileTable.from_files([file], wanted, Format()).tables()
         assert table.to_pylist() == [{"id": "a", "x": 1.5}, {"id": "b", "x": 2.0}]
 
 

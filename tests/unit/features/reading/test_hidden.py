@@ -12,18 +12,18 @@ from deltalake import DeltaTable, write_deltalake
 from tests.support.features.workbooks import Formula, write_workbook
 from tondo.features.errors import BadInput
 from tondo.features.preparing import read_table
-from tondo.features.reading.files import data_files
+from tondo.features.reading.files import list_data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import TypedRows, WholeFiles
+from tondo.features.reading.table import MultiFileTable, TypedRows
 
 SCHEMA = {"k": "str", "x": "float"}
 
 
 def read(path: Path, column: str = "x") -> tuple[list[Any], tuple[str, ...]]:
     """The values of a column in the only file at a path, and the remarks on them."""
-    (file,) = data_files([path])
-    rows = TypedRows.of(file, SCHEMA, Format())
-    return pa.concat_tables(rows.tables())[column].to_pylist(), rows.remarks.texts()
+    (file,) = list_data_files([path])
+    rows = TypedRows.from_file(file, SCHEMA, Format())
+    return pa.concat_tables(rows.tables())[column].to_pylist(), rows.remarks.messages()
 
 
 def workbook(folder: Path, cells: list[Any], **options: Any) -> Path:
@@ -66,9 +66,9 @@ def test_rows_that_contradict_their_folder_are_counted(tmp_path: Path) -> None:
     file.write_text("k,x\na,1\nb,2\n,3\n")
     remarks = ("column k in the file overrides the partition folder k=a in 2 of the rows",)
     assert read(tmp_path, "k") == (["a", "b", None], remarks)
-    spine = WholeFiles.of(data_files([tmp_path]), SCHEMA, Format())
+    spine = MultiFileTable.from_files(list_data_files([tmp_path]), SCHEMA, Format())
     assert pa.concat_tables(spine.tables())["k"].to_pylist() == ["a", "b", None]
-    assert spine.remarks.texts() == remarks
+    assert spine.remarks.messages() == remarks
 
 
 @pytest.mark.parametrize("change", ["overwrite", "delete"])
@@ -83,7 +83,7 @@ def test_a_delta_folder_is_refused_once_rows_were_removed(tmp_path: Path, change
         DeltaTable(tmp_path / "t").delete("k = 'a'")
     for folder in (tmp_path / "t", tmp_path):
         with pytest.raises(BadInput, match="is a Delta table"):
-            data_files([folder])
+            list_data_files([folder])
 
 
 def test_a_file_with_only_a_header_is_an_empty_table(tmp_path: Path) -> None:

@@ -8,13 +8,13 @@ import pytest
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 
 
 def read(texts):
     """The times, and the remarks on them."""
-    column = Column("a.csv", "at")
-    return cast_column(column, pa.array(texts), "time").to_pylist(), column.remarks.texts()
+    column = ColumnContext("a.csv", "at")
+    return cast_column(column, pa.array(texts), "time").to_pylist(), column.remarks.messages()
 
 
 @pytest.mark.parametrize("day", ["2025-07-01", "2025/7/1", "1 Jul 2025"])

@@ -21,9 +21,9 @@ SCHEMA = {"shop": "str", "year": "int", "fee": "float"}
 
 def read(path: Path, schema: dict[str, str] = SCHEMA) -> tuple[list[dict[str, Any]], str]:
     """The rows of a file, and the remarks."""
-    file = TypedRows.of(data_file(path), schema, Format())
+    file = TypedRows.from_file(data_file(path), schema, Format())
     rows = [row for table in file.tables() for row in table.to_pylist()]
-    return rows, " ".join(file.remarks.texts())
+    return rows, " ".join(file.remarks.messages())
 
 
 def remarks_on(frame: pd.DataFrame, path: Path, schema: dict[str, str] = SCHEMA) -> str:

@@ -26,9 +26,9 @@ def read(path: Path, lines: list[str]) -> tuple[list[str], str]:
     """The first cell of each row that is read from the lines, and the remarks."""
     path.write_text("\n".join(lines) + "\n")
     names = lines[0].split(",")
-    rows = TypedRows.of(data_file(path), dict.fromkeys(names, "str"), Format())
+    rows = TypedRows.from_file(data_file(path), dict.fromkeys(names, "str"), Format())
     found = [name for table in rows.tables() for name in table[names[0]].to_pylist()]
-    return found, " ".join(rows.remarks.texts())
+    return found, " ".join(rows.remarks.messages())
 
 
 def table(generator: random.Random) -> list[str]:

@@ -16,10 +16,10 @@ from tests.support.features.workbooks import write_workbook
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import TypedRows, WholeFiles
+from tondo.features.reading.table import MultiFileTable, TypedRows
 
 HEADER = "sale,shop,day,fee,seats"
 SCHEMA = {"sale": "str", "shop": "str", "day": "time", "fee": "float", "seats": "int"}
@@ -33,9 +33,9 @@ def read(
     """The rows of a CSV file with these lines, and the remarks."""
     path = folder / "a.csv"
     path.write_text("\n".join(lines) + "\n")
-    rows = TypedRows.of(data_file(path), schema, Format(times="UTC"))
+    rows = TypedRows.from_file(data_file(path), schema, Format(times="UTC"))
     found = [row for table in rows.tables() for row in table.to_pylist()]
-    return found, " ".join(rows.remarks.texts())
+    return found, " ".join(rows.remarks.messages())
 
 
 @pytest.mark.parametrize("separator", [",", ";", ", "])
@@ -115,7 +115,7 @@ def test_a_damaged_last_row_is_refused(tmp_path: Path, end: str) -> None:
     """A file that was cut off does not pass for one with a footer."""
     (tmp_path / "a.csv").write_text("\n".join([HEADER, *LINES, end]))
     with pytest.raises(BadInput, match=r"row 13: found \d fields?, expected 5"):
-        list(TypedRows.of(data_file(tmp_path / "a.csv"), {"sale": "str"}, Format()).tables())
+        list(TypedRows.from_file(data_file(tmp_path / "a.csv"), {"sale": "str"}, Format()).tables())
 
 
 def test_a_footer_after_several_pieces_repeats_no_row(
@@ -139,14 +139,14 @@ def test_totals_are_left_out_of_workbooks_and_of_files_without_a_schema(tmp_path
     """Such as the rows for a join or a batch prediction."""
     rows = [["sale", "shop", "fee"], *([f"s{n}", "Oslo", n] for n in range(9)), ["Total", None, 36]]
     book = write_workbook(tmp_path / "a.xlsx", {"Sales": rows})
-    files = WholeFiles.of([data_file(book)], {}, Format())
+    files = MultiFileTable.from_files([data_file(book)], {}, Format())
     assert pa.concat_tables(files.tables())["fee"].to_pylist() == list(range(9))
-    assert files.remarks.texts() == ("a.xlsx: skipped row 10 with totals ('Total')",)
+    assert files.remarks.messages() == ("a.xlsx: skipped row 10 with totals ('Total')",)
 
 
 def converted(texts: list[Any], dtype: str, **options: Any) -> list[Any]:
     """Values in a type."""
-    column = Column("a.csv", "x", format=Format(**options), decimal=".")
+    column = ColumnContext("a.csv", "x", format=Format(**options), decimal=".")
     return list(cast_column(column, pa.array(texts), dtype).to_pylist())
 
 

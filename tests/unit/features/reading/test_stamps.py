@@ -14,7 +14,7 @@ import pytest
 from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column
+from tondo.features.reading.column import ColumnContext
 from tondo.features.reading.format import Format
 
 START = datetime(2023, 1, 1, tzinfo=UTC)
@@ -22,7 +22,7 @@ START = datetime(2023, 1, 1, tzinfo=UTC)
 
 def times(values: list[Any], **options: Any) -> list[Any]:
     """The values as times."""
-    column = Column("a.csv", "at", format=Format(**options))
+    column = ColumnContext("a.csv", "at", format=Format(**options))
     return list(cast_column(column, pa.array(values), "time").to_pylist())
 
 

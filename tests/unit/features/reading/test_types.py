@@ -12,7 +12,7 @@ import pytest
 
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import Column, Remarks
+from tondo.features.reading.column import ColumnContext, ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.values.dtypes import to_arrow
 
@@ -23,7 +23,7 @@ SECONDS = 1_735_689_600
 
 def read(values: Any, dtype: str, decimal: str | None = None, **written: str) -> list[Any]:
     """The values in a type, from a column of a file."""
-    column = Column("a.csv", "x", 1, Format(**written), decimal)
+    column = ColumnContext("a.csv", "x", 1, Format(**written), decimal)
     found = cast_column(column, values, dtype)
     assert found.type == to_arrow(dtype)
     return list(found.to_pylist())
@@ -155,14 +155,14 @@ def test_a_number_beyond_all_times_is_refused(number: float) -> None:
 
 def test_clocks_that_change_are_told() -> None:
     """Ambiguous and nonexistent local times are reported, with the number of rows."""
-    remarks = Remarks()
-    column = Column("a.csv", "at", 1, Format(times="Europe/Berlin"), remarks=remarks)
+    remarks = ConversionWarnings()
+    column = ColumnContext("a.csv", "at", 1, Format(times="Europe/Berlin"), remarks=remarks)
     texts = ["2025-10-26 02:30", "2025-03-30 02:30", "2025-10-26 02:45", "2025-10-26 03:00"]
     found = cast_column(column, pa.array(texts), "time").to_pylist()
     assert [time.strftime("%d %H:%M") for time in found] == [
         "26 00:30", "30 01:00", "26 00:45", "26 02:00",
     ]  # fmt: skip
-    twice, never = (remarks + Remarks()).texts()
+    twice, never = (remarks + ConversionWarnings()).messages()
     assert "occurred twice" in twice
     assert twice.endswith("the earlier time was used in 2 of the rows")
     assert never.endswith("the next time was used in 1 of the rows")

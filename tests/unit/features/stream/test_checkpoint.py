@@ -48,7 +48,7 @@ STEPS = st.lists(st.tuples(CHANGES, st.none() | st.sampled_from(["a", "b", "c"])
 def test_what_was_saved_is_there_when_it_is_opened_again(tmp_path: Path) -> None:
     """Offset, meta and values survive, absent keys are None in their place."""
     with Checkpoint(tmp_path / "deep" / "0") as checkpoint:
-        assert (checkpoint.offset(), checkpoint.meta("newest"), checkpoint.spaces()) == (
+        assert (checkpoint.offset(), checkpoint.get_metadata("newest"), checkpoint.spaces()) == (
             0,
             None,
             (),
@@ -58,7 +58,7 @@ def test_what_was_saved_is_there_when_it_is_opened_again(tmp_path: Path) -> None
         )
     with Checkpoint(tmp_path / "deep" / "0") as checkpoint:
         assert checkpoint.offset() == 7
-        assert checkpoint.meta("newest") == b"\x00\xff"
+        assert checkpoint.get_metadata("newest") == b"\x00\xff"
         assert checkpoint.get(VIEW, [b"DL", b"UA", b"", b"UA"]) == [None, b"1", b"", b"1"]
         assert dict(checkpoint.scan(VIEW)) == {b"UA": b"1", b"": b""}
         assert checkpoint.spaces() == (VIEW, "other")
@@ -70,7 +70,7 @@ def test_meta_stays_until_it_is_replaced(tmp_path: Path) -> None:
         checkpoint.save(1, {}, {"offset": b"mine", "b": b"1"})
         checkpoint.save(2, {}, {"b": b"2"})
         assert checkpoint.offset() == 2
-        assert [checkpoint.meta(name) for name in ("offset", "b")] == [b"mine", b"2"]
+        assert [checkpoint.get_metadata(name) for name in ("offset", "b")] == [b"mine", b"2"]
 
 
 @given(STEPS)
@@ -130,7 +130,7 @@ def test_a_save_that_fails_changes_nothing(tmp_path: Path) -> None:
         with pytest.raises(BadInput):
             checkpoint.save(2, {VIEW: [(b"a", b"2")], "x" * 600: [(b"a", b"2")]})
         assert checkpoint.offset() == 1
-        assert checkpoint.meta("m") == b"1"
+        assert checkpoint.get_metadata("m") == b"1"
         assert checkpoint.spaces() == (VIEW,)
         assert checkpoint.get(VIEW, [b"a"]) == [b"1"]
         checkpoint.save(2, {VIEW: [(b"a", b"2")]})
@@ -197,7 +197,7 @@ def _saves_until_killed(folder: Path, saves: int) -> list[int]:
 
 def _check_one_save(checkpoint: Checkpoint, number: int) -> None:
     text = str(number).encode()
-    assert checkpoint.meta("text") == text
+    assert checkpoint.get_metadata("text") == text
     assert {value for _, value in checkpoint.scan("cells")} == {text * 50}
     assert [key for key, _ in checkpoint.scan("moving")] == [text]
     for space in checkpoint.spaces():

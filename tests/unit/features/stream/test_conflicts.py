@@ -12,7 +12,7 @@ import pytest
 from tests.support.features.stream_processor import NOW, Bench
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import REASON_COLUMN
-from tondo.features.offline.lake import OFFSET
+from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.stream import conflicts, landing
 
 
@@ -25,7 +25,7 @@ def test_only_duplicates_that_differ_are_dead_letters(
     monkeypatch.setattr(landing, "BLOCK", 7)
     if originals == "far apart":
         monkeypatch.setattr(conflicts, "_READ_EVENTS", 1)
-        monkeypatch.setattr(conflicts, "_MOST_READS", 1)
+        monkeypatch.setattr(conflicts, "_MAX_LOG_READS", 1)
     generator, bench = random.Random(seed), Bench(tmp_path)
     if seed:
         bench.lake = IcebergLake(tmp_path / "lake")
@@ -51,7 +51,7 @@ def test_only_duplicates_that_differ_are_dead_letters(
         assert processor.land() == 0
         assert processor.stats()["duplicates"] == duplicates > len(expected) > 0
     letters = bench.lake.scan("lake.s_dead_letters")
-    assert sorted(letters[OFFSET].to_pylist()) == expected
+    assert sorted(letters[OFFSET_COLUMN].to_pylist()) == expected
     assert set(letters[REASON_COLUMN].to_pylist()) == {
         "differs from the stored row with the same id"
     }

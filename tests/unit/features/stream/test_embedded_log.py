@@ -172,10 +172,10 @@ def test_a_crash_between_two_segments(tmp_path: Path) -> None:
 
 def _emptied(path: Path) -> bytes:
     """The segment as it was before its first event."""
-    from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition, encode_mark
+    from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition, encode_header
 
     first = int(path.stem)
-    return encode_mark(SegmentPosition(first, HEADER_BYTES, ManualClock().now()), first).ljust(
+    return encode_header(SegmentPosition(first, HEADER_BYTES, ManualClock().now()), first).ljust(
         HEADER_BYTES, b"\0"
     )
 

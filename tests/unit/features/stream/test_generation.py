@@ -7,9 +7,9 @@ from typing import Any
 
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.batch.shares import tile_updates
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
@@ -20,7 +20,7 @@ from tondo.features.stream.generation import (
     is_retired,
     versions_without_head,
 )
-from tondo.features.stream.ids import TailIds, id_digests
+from tondo.features.stream.ids import TailIdCache, id_digests
 from tondo.features.values.keys import key_bytes
 
 CUT = 1_000_000
@@ -62,7 +62,7 @@ def test_a_version_that_came_to_nothing_is_retired() -> None:
 def test_a_tail_counts_what_was_available_before_its_cut() -> None:
     """As of its own snapshot, and only what counts at all."""
     lake = MemoryLake()
-    lake.create(source_table(SOURCE))
+    lake.create(source_table_spec(SOURCE))
     rows: list[dict[str, Any]] = [
         {"id": "before", "at": CUT - 1, "known": CUT - 1},
         {"id": "at the cut", "at": CUT - 1, "known": CUT},
@@ -74,9 +74,12 @@ def test_a_tail_counts_what_was_available_before_its_cut() -> None:
     later = [{"id": "later", "at": CUT - 1, "known": CUT - 1}]
     lake.append(SOURCE.table, events_table(SOURCE, later))
     (digest,) = id_digests(events_table(SOURCE, rows[:1]).column("id"))
-    tail_ids = TailIds(lake, SOURCE)
+    tail_ids = TailIdCache(lake, SOURCE)
     found = tail_ids(version(1, CUT, snapshot))
-    assert (len(found), found.has([digest, b"another", None]).tolist()) == (1, [True, False, False])
+    assert (len(found), found.contains([digest, b"another", None]).tolist()) == (
+        1,
+        [True, False, False],
+    )
     assert tail_ids(version(1, CUT, 0)) is None
 
 
@@ -92,7 +95,7 @@ def test_a_head_forgets_what_no_window_reaches(tmp_path: Path) -> None:
             generation.add(tile_updates(algebra, events), events)
             cells, changes = generation.settled()
             checkpoint.save(start, changes)
-            generation.saved()
+            generation.mark_saved()
             (states,) = changes.values()
             assert [key for key, _ in cells] == [key_bytes(["a"])]
             sizes.append((len(cells[0][1]), len(states[0][1])))

@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.offline.buckets import bucket_of
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream import intake
-from tondo.features.stream.intake import ORIGIN, AppendResult, partitions_of
+from tondo.features.stream.intake import ORIGIN_FIELD, AppendResult, assign_partitions
 from tondo.features.testing import ManualClock
 
 SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="known",
@@ -84,7 +84,7 @@ def test_rows_go_to_the_partition_of_their_key(tmp_path: Path) -> None:
     for partition, rows in enumerate(rows_of(log)):
         assert [at for _, _, at in rows] == sorted(at for _, _, at in rows)
         for key, x, at in rows:
-            assert bucket_of(pa.table({"k": pa.array([key], pa.string())}), 3)[0] == partition
+            assert assign_buckets(pa.table({"k": pa.array([key], pa.string())}), 3)[0] == partition
             assert x == (at / 2 if at % 3 else None)
     assert sum(map(len, rows_of(log))) == 50
 
@@ -156,7 +156,7 @@ def test_only_the_columns_of_the_source_are_appended(tmp_path: Path) -> None:
     log = MemoryLog(3, ManualClock())
     append_files(log, [tmp_path / "a.csv"], tmp_path / "files")
     (event,) = [event for p in range(3) for event in log.read(p, 0, 9)]
-    assert set(event.row) == {*SOURCE.columns, ORIGIN}
+    assert set(event.row) == {*SOURCE.columns, ORIGIN_FIELD}
 
 
 @pytest.mark.parametrize("event_id", ["id", ("id", "line")])
@@ -166,9 +166,11 @@ def test_twins_are_in_one_partition(event_id: str | tuple[str, ...]) -> None:
                   schema={"status": str, "id": str, "line": int, "at": "time"})  # fmt: skip
     states = ["new", "paid", "sent", "back"] * 5
     twins = pa.table({"status": states, "id": ["o1"] * 20, "line": [3] * 20, "at": range(20)})
-    assert len({*partitions_of(made, twins, 7)}) == 1
+    assert len({*assign_partitions(made, twins, 7)}) == 1
     nameless = twins.set_column(1, "id", pa.nulls(20, pa.string()))
-    assert partitions_of(made, nameless, 7) == bucket_of(twins.select(["status"]), 7).tolist()
+    assert (
+        assign_partitions(made, nameless, 7) == assign_buckets(twins.select(["status"]), 7).tolist()
+    )
 
 
 def test_a_source_without_a_bucket_is_placed_by_a_column_that_can_be() -> None:
@@ -177,5 +179,5 @@ def test_a_source_without_a_bucket_is_placed_by_a_column_that_can_be() -> None:
                   partitions=3,
                   schema={"x": float, "n": int, "at": "time", "known": "time"})  # fmt: skip
     rows = pa.table({"x": [0.5] * 4, "n": [1, 2, 3, None], "at": [1, 2, 3, 4]})
-    assert partitions_of(made, rows, 3) == bucket_of(rows.select(["n"]), 3).tolist()
-    assert partitions_of(made, rows, 1) == [0] * 4
+    assert assign_partitions(made, rows, 3) == assign_buckets(rows.select(["n"]), 3).tolist()
+    assert assign_partitions(made, rows, 1) == [0] * 4

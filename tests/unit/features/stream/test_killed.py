@@ -12,7 +12,7 @@ import pytest
 from tests.conftest import ROOT
 from tests.support.killed import POINTS, SOURCE, VERSION, VIEW
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.lake import OFFSET
+from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.memory import MemoryStore
@@ -47,5 +47,5 @@ def test_killed_at_every_point_again_and_again(tmp_path: Path) -> None:
     lake = IcebergLake(home / "lake")
     rejected = stats["malformed"] + stats["duplicates"]  # each duplicate has other values
     for table, events in (("lake.s", stats["accepted"]), ("lake.s_dead_letters", rejected)):
-        landed = lake.scan(table).column(OFFSET).to_pylist()
+        landed = lake.scan(table).column(OFFSET_COLUMN).to_pylist()
         assert len(landed) == len(set(landed)) == events > 0

@@ -11,9 +11,9 @@ from tests.support.crashes import Crash
 from tests.support.features.stream_poison import DEATHS, POISON, deadly, deaths
 from tests.support.features.stream_processor import FIRST, SOURCE, Bench
 from tondo.features.algebra.state import EntityState
-from tondo.features.offline.lake import OFFSET
+from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.stream.processor import StreamProcessor
-from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint
 from tondo.training.artifacts import LocalArtifacts
 
 
@@ -29,7 +29,7 @@ class Nodes(Bench):
 
     def _opened(self) -> StreamProcessor:
         shared = self.folder / "shared"
-        snapshots = Snapshots(shared, LocalArtifacts(shared))
+        snapshots = CheckpointSnapshots(shared, LocalArtifacts(shared))
         self.checkpoint = open_checkpoint(self.folder / self.node, snapshots)
         return StreamProcessor(SOURCE, self.views, 0, log=self.log, checkpoint=self.checkpoint,
                                store=self.store, lake=self.lake, snapshots=snapshots)  # fmt: skip
@@ -58,7 +58,7 @@ def test_what_was_put_aside_stays_so_on_another_node(
     nodes.move("b").catch_up(7, 0)
     assert (nodes.value(), nodes.processor.stats()["quarantined"]) == (6, 1)
     assert nodes.processor.land() == 0
-    assert nodes.lake.scan("lake.s_dead_letters").column(OFFSET).to_pylist() == [3]
+    assert nodes.lake.scan("lake.s_dead_letters").column(OFFSET_COLUMN).to_pylist() == [3]
 
 
 def test_a_new_node_lands_though_the_log_was_cut_behind_the_last_row(

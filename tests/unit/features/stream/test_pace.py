@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.stream.pace import FlushThrottle
+from tondo.features.stream.flush_throttle import FlushThrottle
 
 
 def test_a_backlog_is_flushed_at_intervals() -> None:

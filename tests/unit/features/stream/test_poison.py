@@ -13,7 +13,7 @@ from tests.support.features.stream_poison import DEATHS, POISON, deadly, deaths
 from tests.support.features.stream_processor import FIRST, NOW, OTHER, Bench, bench
 from tondo.features.algebra.state import EntityState
 from tondo.features.offline.ingest import REASON_COLUMN
-from tondo.features.offline.lake import OFFSET
+from tondo.features.offline.lake import OFFSET_COLUMN
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.attempts import MAX_CRASHES
@@ -39,7 +39,7 @@ def test_an_event_that_kills_is_put_aside(
     assert deaths(bench) == 0
     assert bench.again().land() == 7
     (letter,) = bench.lake.scan("lake.s_dead_letters").to_pylist()
-    assert (letter[OFFSET], letter["x"]) == (3, POISON)
+    assert (letter[OFFSET_COLUMN], letter["x"]) == (3, POISON)
     assert "died 3 times in a row" in letter[REASON_COLUMN]
 
 

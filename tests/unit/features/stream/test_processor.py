@@ -14,7 +14,7 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import EventRow, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.ingest import REASON_COLUMN
-from tondo.features.offline.lake import OFFSET, source_table
+from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Head, Version
 from tondo.features.values.keys import key_bytes
@@ -162,7 +162,7 @@ def test_an_event_that_cannot_be_computed_becomes_a_dead_letter(
     assert (bench.value(), bench.value(key="p")) == (3, 0)
     assert bench.again().land() == 3
     (letter,) = bench.lake.scan("lake.s_dead_letters").to_pylist()
-    assert letter[OFFSET] == 1
+    assert letter[OFFSET_COLUMN] == 1
     assert "cannot be computed: ValueError: 666" in letter[REASON_COLUMN]
 
 
@@ -245,7 +245,7 @@ def test_a_head_that_cannot_be_filled_holds_up_no_other(bench: Bench) -> None:
     """A snapshot that the lake no longer has is told once; the other view goes on."""
     bench.views = [VIEW, OTHER]
     bench.again()
-    bench.lake.create(source_table(SOURCE))
+    bench.lake.create(source_table_spec(SOURCE))
     bench.publish(Version(view_id(VIEW), 1, NOW, 1, 99))
     bench.publish(Version(view_id(OTHER), 1, NOW, 1, 0))
     bench.append({"id": "1"})

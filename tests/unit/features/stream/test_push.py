@@ -16,9 +16,9 @@ from hypothesis import strategies as st
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
+from tondo.features.stream.classifier import OUTCOMES, EventClassifier
 from tondo.features.stream.intake import partition_log_rows
-from tondo.features.stream.push import MAX_EVENTS, SharedAppender, read_events, typed_events
-from tondo.features.stream.screen import OUTCOMES, EventClassifier
+from tondo.features.stream.push import MAX_EVENTS, SharedAppender, cast_events, parse_events
 from tondo.features.testing import ManualClock
 
 NOW = 1_700_000_000_000_000
@@ -38,7 +38,7 @@ ANYTHING = st.one_of(
 
 def read(given: Any, *, lines: bool = False) -> list[dict[str, Any]]:
     """The events of a body; text is sent as it is."""
-    return read_events(given if isinstance(given, bytes) else orjson.dumps(given), lines=lines)
+    return parse_events(given if isinstance(given, bytes) else orjson.dumps(given), lines=lines)
 
 
 def test_one_event_or_many() -> None:
@@ -81,11 +81,11 @@ def test_events_are_read_as_files_are() -> None:
         {"at": "2023-11-14 23:13:20", "n": "7", "shop": {"city": "Oslo"}},
         {"at": NOW // 1_000, "n": 8.0, "shop": None},
     ]
-    rows = typed_events(source, events, NOW + DAY).to_pylist()
+    rows = cast_events(source, events, NOW + DAY).to_pylist()
     assert [row["at"] for row in rows] == [datetime.fromtimestamp(NOW / 1e6, UTC)] * 2
     assert [(row["n"], row["shop.city"]) for row in rows] == [(7, "Oslo"), (8, None)]
     with pytest.raises(BadInput, match=r"row 1: unknown field 'shop\.town'"):
-        typed_events(source, [{"at": NOW, "shop": {"town": "Oslo"}}], NOW + DAY)
+        cast_events(source, [{"at": NOW, "shop": {"town": "Oslo"}}], NOW + DAY)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ def test_events_are_read_as_files_are() -> None:
 def test_a_bad_event_names_its_row_and_field(event: dict[str, Any], told: str) -> None:
     """And says what to send instead."""
     with pytest.raises(BadInput) as caught:
-        typed_events(SOURCE, [TAP, TAP | event], NOW + DAY)
+        cast_events(SOURCE, [TAP, TAP | event], NOW + DAY)
     assert told in caught.value.what
     assert caught.value.hint
 
@@ -114,7 +114,7 @@ def test_a_bad_event_names_its_row_and_field(event: dict[str, Any], told: str) -
 def test_what_is_let_through_is_accepted(events: list[dict[str, Any]]) -> None:
     """Nobody is told that an event stands which then becomes a malformed or refused one."""
     try:
-        rows = typed_events(SOURCE, events, NOW + DAY)
+        rows = cast_events(SOURCE, events, NOW + DAY)
     except BadInput:
         return
     log = MemoryLog(3, ManualClock(NOW))
@@ -148,7 +148,7 @@ class SlowLog(MemoryLog):
 def wait_for(appender: SharedAppender, count: int) -> None:
     """Waits until so many calls wait for their turn."""
     never = threading.Event()
-    while len(appender._waiting) < count:
+    while len(appender._pending_appends) < count:
         never.wait(0.001)
 
 

@@ -10,9 +10,9 @@ import pytest
 from tondo.features import Source
 from tondo.features.errors import DefinitionError
 from tondo.features.offline.ingest import REASON_COLUMN
-from tondo.features.offline.lake import OFFSET, PARTITION
-from tondo.features.stream.log import NO_ROW, Event
-from tondo.features.stream.screen import OUTCOMES, Block, EventClassifier
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.stream.classifier import OUTCOMES, EventBlock, EventClassifier
+from tondo.features.stream.log import ERASED_ROW, Event
 
 NOW = 1_700_000_000_000_000
 SCHEMA = {"k": str, "x": float, "n": int, "b": bool, "at": "time", "known": "time"}
@@ -30,14 +30,14 @@ def source(**more: Any) -> Source:
     return Source("s", table="lake.s", event_time="at", **given)
 
 
-def screened(*rows: dict[str, Any], made: Source | None = None, **more: Any) -> Block:
+def screened(*rows: dict[str, Any], made: Source | None = None, **more: Any) -> EventBlock:
     """The rows as events that were appended a µs after another."""
     events = [Event(7 + i, NOW + i, row) for i, row in enumerate(rows)]
     options: dict[str, Any] = {"tolerance": 500, "quarantined": {}} | more
     return EventClassifier(made or source(), 2, **options)(events)
 
 
-def outcomes(block: Block) -> list[str]:
+def outcomes(block: EventBlock) -> list[str]:
     """What became of each event."""
     return [OUTCOMES[place] for place in block.outcomes]
 
@@ -46,17 +46,17 @@ def test_an_event_becomes_available_when_it_is_appended() -> None:
     """Whatever it declared, or nothing at all; and its place in the log goes with it."""
     block = screened(ROW, ROW | {"known": NOW + 400}, ROW | {"known": None})
     assert outcomes(block) == ["accepted"] * 3
-    rows = block.accepted
+    rows = block.accepted_events
     assert rows.column("known").cast(pa.int64()).to_pylist() == [NOW, NOW + 1, NOW + 2]
-    assert rows.column(OFFSET).to_pylist() == [7, 8, 9]
-    assert set(rows.column(PARTITION).to_pylist()) == {2}
+    assert rows.column(OFFSET_COLUMN).to_pylist() == [7, 8, 9]
+    assert set(rows.column(PARTITION_COLUMN).to_pylist()) == {2}
     assert (block.end, block.newest) == (10, NOW + 2)
 
 
 def test_a_missing_column_is_null_and_an_unknown_one_is_dropped() -> None:
     """Producers may know more or less than the source declares."""
     block = screened({"at": NOW, "colour": "red"})
-    row = block.accepted.to_pylist()[0]
+    row = block.accepted_events.to_pylist()[0]
     assert outcomes(block) == ["accepted"]
     assert (row["k"], row["x"], "colour" in row) == (None, None, False)
 
@@ -75,7 +75,7 @@ def test_a_value_of_another_type_is_malformed(column: str, value: Any) -> None:
     assert outcomes(block) == ["accepted", "malformed", "accepted"]
     (letter,) = block.letters("s/2").to_pylist()
     assert column in letter[REASON_COLUMN]
-    assert letter[OFFSET] == 8
+    assert letter[OFFSET_COLUMN] == 8
     assert all(letter[name] == ROW[name] for name in ("k", "x", "n", "b") if name != column)
 
 
@@ -87,7 +87,7 @@ def test_what_a_type_can_hold_is_accepted(column: str, value: Any) -> None:
     """Whole numbers may stand for floats; the ends of a range are within it."""
     block = screened(ROW, ROW | {column: value}, made=source(lateness=None))
     assert outcomes(block) == ["accepted"] * 2
-    found = block.accepted.column(column)[1]
+    found = block.accepted_events.column(column)[1]
     assert repr(found.value if column == "at" else found.as_py()) == repr(
         float(value) if column == "x" else value
     )
@@ -116,7 +116,7 @@ def test_the_edges_of_lateness_and_of_the_future() -> None:
     ]  # fmt: skip
     letters = block.letters("s/2").to_pylist()
     declared = block.letters("s/2").column("known").cast(pa.int64()).to_pylist()
-    assert [letter[OFFSET] for letter in letters] == [8, 10, 12, 13]
+    assert [letter[OFFSET_COLUMN] for letter in letters] == [8, 10, 12, 13]
     assert declared[:3] == [NOW + 1, NOW + 3 + 501, NOW + 9_999]
     assert [letter[REASON_COLUMN] for letter in letters[:2]] == [
         "known more than 1ms after at", "known is more than 500µs in the future",
@@ -140,7 +140,7 @@ def test_a_source_that_cannot_be_streamed_is_refused() -> None:
 
 def test_an_erased_event_is_neither_accepted_nor_a_dead_letter() -> None:
     """It is counted as what it is, and has its place, whatever else would be said of it."""
-    events = [Event(7, NOW, ROW), Event(8, NOW, NO_ROW), Event(9, NOW, NO_ROW)]
+    events = [Event(7, NOW, ROW), Event(8, NOW, ERASED_ROW), Event(9, NOW, ERASED_ROW)]
     block = EventClassifier(source(), 2, tolerance=500, quarantined={9: "bad"})(events)
     assert outcomes(block) == ["accepted", "erased", "erased"]
-    assert (block.end, block.accepted.num_rows, block.letters("s").num_rows) == (10, 1, 0)
+    assert (block.end, block.accepted_events.num_rows, block.letters("s").num_rows) == (10, 1, 0)

@@ -10,16 +10,16 @@ import pytest
 from tests.support.features.snapshots import found, saved
 from tondo.features.errors import Conflict
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint
 from tondo.training.artifacts import LocalArtifacts
 
 SECRET = b"a key that is erased"
 
 
 @pytest.fixture
-def snapshots(tmp_path: Path) -> Snapshots:
+def snapshots(tmp_path: Path) -> CheckpointSnapshots:
     """Where nobody has put one yet."""
-    return Snapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
+    return CheckpointSnapshots(tmp_path / "shared", LocalArtifacts(tmp_path / "shared"))
 
 
 def stored(folder: Path) -> list[Path]:
@@ -31,14 +31,16 @@ def stored(folder: Path) -> list[Path]:
     ]
 
 
-def test_another_node_begins_where_the_snapshot_is(tmp_path: Path, snapshots: Snapshots) -> None:
+def test_another_node_begins_where_the_snapshot_is(
+    tmp_path: Path, snapshots: CheckpointSnapshots
+) -> None:
     """Whole: offset, cells and meta; without one it begins with nothing."""
     assert found(tmp_path / "b", snapshots) == (0, None, None)
     saved(tmp_path / "a", snapshots, 5, 7)
     assert found(tmp_path / "b", snapshots) == (7, b"7", b"7")
 
 
-def test_who_is_further_counts(tmp_path: Path, snapshots: Snapshots) -> None:
+def test_who_is_further_counts(tmp_path: Path, snapshots: CheckpointSnapshots) -> None:
     """A checkpoint that is ahead of all snapshots stays, one that is behind gives way."""
     saved(tmp_path / "a", snapshots, 5)
     with Checkpoint(tmp_path / "a") as checkpoint:
@@ -52,7 +54,7 @@ def test_who_is_further_counts(tmp_path: Path, snapshots: Snapshots) -> None:
     assert found(tmp_path / "c", snapshots) == (9, b"9", b"9")
 
 
-def test_old_snapshots_are_removed(tmp_path: Path, snapshots: Snapshots) -> None:
+def test_old_snapshots_are_removed(tmp_path: Path, snapshots: CheckpointSnapshots) -> None:
     """Two stay, and of the others no byte; nor of what a crash left."""
     torn = tmp_path / "shared" / "sha256" / ".part-x"
     saved(tmp_path / "a", snapshots, 1)
@@ -65,7 +67,7 @@ def test_old_snapshots_are_removed(tmp_path: Path, snapshots: Snapshots) -> None
 
 
 def test_a_damaged_snapshot_is_passed_over(
-    tmp_path: Path, snapshots: Snapshots, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, snapshots: CheckpointSnapshots, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It is told, and the one before is begun from; if all are, the log is read from its start."""
     saved(tmp_path / "a", snapshots, 5, 7)
@@ -78,7 +80,7 @@ def test_a_damaged_snapshot_is_passed_over(
 
 
 def test_a_damaged_checkpoint_gives_way(
-    tmp_path: Path, snapshots: Snapshots, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, snapshots: CheckpointSnapshots, caplog: pytest.LogCaptureFixture
 ) -> None:
     """To a snapshot, whether the damage shows when it is opened or only when it is read."""
     saved(tmp_path / "a", snapshots, 5)
@@ -93,7 +95,9 @@ def test_a_damaged_checkpoint_gives_way(
     assert caplog.text == ""
 
 
-def test_a_checkpoint_that_is_open_is_left_alone(tmp_path: Path, snapshots: Snapshots) -> None:
+def test_a_checkpoint_that_is_open_is_left_alone(
+    tmp_path: Path, snapshots: CheckpointSnapshots
+) -> None:
     """Somebody works on it: no snapshot takes its place."""
     saved(tmp_path / "b", snapshots, 9)
     with Checkpoint(tmp_path / "a") as checkpoint:
@@ -102,7 +106,7 @@ def test_a_checkpoint_that_is_open_is_left_alone(tmp_path: Path, snapshots: Snap
         checkpoint.save(1, {})
 
 
-def test_what_is_erased_is_in_no_snapshot(tmp_path: Path, snapshots: Snapshots) -> None:
+def test_what_is_erased_is_in_no_snapshot(tmp_path: Path, snapshots: CheckpointSnapshots) -> None:
     """Nor a cell that was deleted before, which LMDB keeps in its file; everything else stays."""
     with Checkpoint(tmp_path / "a") as checkpoint:
         checkpoint.save(1, {"s": [(SECRET, b"1"), (SECRET + b"2", b"1"), (b"k", b"1")]})

@@ -14,7 +14,7 @@ import pytest
 from tests.support.features.memory_log import MemoryLog
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
@@ -38,7 +38,7 @@ class Stream:
         self.clock = SystemClock()
         self.log, self.lake = MemoryLog(1, self.clock), MemoryLake()
         self.store = LmdbStore(folder)
-        self.lake.create(source_table(SOURCE))
+        self.lake.create(source_table_spec(SOURCE))
         self.visible = 0
         self._turn = threading.Lock()
         self._worker = StreamProcessor(SOURCE, [VIEW], 0, log=self.log, checkpoint=checkpoint,

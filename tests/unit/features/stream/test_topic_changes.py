@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.support.features.topic_messages import conversion, message
-from tondo.features.stream.screen import PROBLEM
+from tondo.features.stream.classifier import PROBLEM_FIELD
 
 OLD, NEW = {"id": 1, "x": 1}, {"id": 1, "x": 2}
 PLACEHOLDER, FULL = "__debezium_unavailable_value", "REPLICA IDENTITY FULL"
@@ -64,7 +64,7 @@ def test_changes_become_rows(event: dict[str, Any], images: list[tuple[int, bool
 def test_an_incomplete_change_is_one_misfit(event: dict[str, Any], reason: str) -> None:
     """It keeps its key, so that it can be erased."""
     (row,) = rows_of(event, before_image="was")
-    assert reason in row[PROBLEM]
+    assert reason in row[PROBLEM_FIELD]
     assert row["id"] == 1
 
 
@@ -72,7 +72,7 @@ def test_a_flattened_delete_is_no_new_row() -> None:
     """Flattened changes cannot cancel rows."""
     deleted = {"ts_ms": 1_735_689_600_000, "x": 1, "__deleted": "true"}
     assert rows_of(deleted) == []
-    assert "ExtractNewRecordState" in rows_of(deleted, before_image="was")[0][PROBLEM]
+    assert "ExtractNewRecordState" in rows_of(deleted, before_image="was")[0][PROBLEM_FIELD]
     assert rows_of(deleted | {"__deleted": "false"})[0]["x"] == 1
 
 
@@ -114,16 +114,16 @@ def test_an_order_of_dates_does_not_explain_debeziums_numbers(dates) -> None:
     """The source may have that option for its files."""
     for number, zone in ((20_270, "UTC"), (1_751_371_200_000, "Europe/Berlin")):
         (row,) = rows_of(change("c", None, {"x": number}), datetime, times=zone, dates=dates)
-        assert "schemas.enable" in row[PROBLEM]
+        assert "schemas.enable" in row[PROBLEM_FIELD]
     if dates != "serial":
         (row,) = rows_of({"x": 20_270}, datetime, times="UTC", dates=dates)
-        assert "schemas.enable" in row[PROBLEM]
+        assert "schemas.enable" in row[PROBLEM_FIELD]
 
 
 def test_a_truncate_is_a_misfit() -> None:
     """It cannot be applied, and must not go unnoticed."""
     (row,) = rows_of(change("t", None, None))
-    assert "truncated" in row[PROBLEM]
+    assert "truncated" in row[PROBLEM_FIELD]
 
 
 @pytest.mark.parametrize(
@@ -145,8 +145,8 @@ def test_a_truncate_is_a_misfit() -> None:
 )
 def test_doubtful_values_name_a_setting(value: Any, kind: Any, times: Any, setting: str) -> None:
     """They do no harm in a column that the source does not read."""
-    assert setting in rows_of(change("u", None, {"x": value}), kind, times=times)[0][PROBLEM]
-    assert PROBLEM not in rows_of(change("u", None, {"y": value}), kind, times=times)[0]
+    assert setting in rows_of(change("u", None, {"x": value}), kind, times=times)[0][PROBLEM_FIELD]
+    assert PROBLEM_FIELD not in rows_of(change("u", None, {"y": value}), kind, times=times)[0]
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from tests.support.features.topic_messages import (
     serialized,
 )
 from tondo.features.errors import Unavailable
-from tondo.features.stream.screen import PROBLEM
+from tondo.features.stream.classifier import PROBLEM_FIELD
 
 AT, HOUR = 1_735_689_600_000, 3_600_000_000
 SCHEMA = {"at": datetime, "id": int}
@@ -64,7 +64,7 @@ def test_a_misfit_has_its_reason_and_readable_values(value: Any, reason: str, ke
     """Its neighbours and tombstones are not affected."""
     values = (value, GOOD, None, {"schema": None, "payload": None})
     (misfit,), *others = conversion(SCHEMA)(list(map(message, values)))
-    assert reason in misfit.pop(PROBLEM)
+    assert reason in misfit.pop(PROBLEM_FIELD)
     assert (misfit, others) == (kept, [[ROW], [], []])
 
 
@@ -80,10 +80,10 @@ def test_unknown_schemas_are_misfits_until_registered(
     """A stray message must not block its partition."""
     convert = conversion(SCHEMA, registry.url)
     strays = [message(data) for data in (b"\0\0\0\0\1\2\2", b"\0", b"\0" + b"\xff" * 5, b"\1" * 20)]
-    assert all(PROBLEM in row for (row,) in convert(strays))
+    assert all(PROBLEM_FIELD in row for (row,) in convert(strays))
     client.register_schema("o", Schema(json.dumps(avro_record("O", id="int", at=MILLIS)), "AVRO"))
     assert convert(strays[:1]) == [[{"id": 1, "at": 1_000}]]
-    assert "trailing bytes" in convert([message(b"\0\0\0\0\1\2\2\2")])[0][0][PROBLEM]
+    assert "trailing bytes" in convert([message(b"\0\0\0\0\1\2\2\2")])[0][0][PROBLEM_FIELD]
 
 
 @pytest.mark.parametrize("status", [200, 401, 403, 404, 429, 500, 503])
@@ -134,7 +134,7 @@ def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> N
     assert convert([message({}, envelope)])[0][0]["kafka.key"] == "1"
     assert convert([message({}, b"")])[0][0]["kafka.key"] is None
     for data in (b"\xc8", (200).to_bytes(8, "big")):
-        assert "must be UTF-8" in convert([message({}, data)])[0][0][PROBLEM]
+        assert "must be UTF-8" in convert([message({}, data)])[0][0][PROBLEM_FIELD]
 
 
 def test_json_schema_references_keep_units(registry: SchemaRegistry, client: Any) -> None:
@@ -158,7 +158,7 @@ def test_a_protobuf_value_of_another_type_is_not_zero(registry: SchemaRegistry, 
     kind = protobuf_class("decoding.Mismatch", x="double")
     data = serialized(ProtobufSerializer(kind, client), kind()).value + bytes.fromhex("0d00002040")
     ((row,),) = conversion({"kafka.time": datetime, "x": float}, registry.url)([message(data)])
-    assert "does not match its schema" in row[PROBLEM]
+    assert "does not match its schema" in row[PROBLEM_FIELD]
 
 
 @pytest.mark.parametrize("number", [864_000_000, 864_000_000.0, "864000000"])
@@ -228,9 +228,9 @@ def test_debezium_in_protobuf(registry: SchemaRegistry, client: Any, label: str)
     convert = conversion(SCHEMA | {"was": bool}, registry.url, before_image="was", times="CET")
     *rows, (zero,) = convert(messages)
     assert rows == [[{"id": 1, "at": AT * 1_000 - HOUR, "was": was}] for was in (False, True)]
-    assert zero["id"] == 0 if label else "optional.for.nullables" in zero[PROBLEM]
+    assert zero["id"] == 0 if label else "optional.for.nullables" in zero[PROBLEM_FIELD]
     ((day,),) = conversion({"day": datetime}, registry.url)(messages[:1])
-    assert "time.precision.mode" in day[PROBLEM]
+    assert "time.precision.mode" in day[PROBLEM_FIELD]
 
 
 def test_debezium_in_avro(registry: SchemaRegistry, client: Any) -> None:

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.features.memory_topic import AT, CORRECTED, SOURCE, FailingLog, Pipeline
-from tondo.app.catalog.reads import addresses_read, is_within
+from tondo.app.catalog.reads import input_addresses, is_under_any_root
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.stream.screen import POSITIONS
+from tondo.features.stream.classifier import POSITIONS_FIELD
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.stream.topics.offsets import Stopped
 
@@ -37,9 +37,12 @@ RESETS = ["expire", "truncate", "recreate"]
     ),
 )
 @patch.multiple(
-    "tondo.features.stream.topics.feed", _CHECK_INTERVAL_S=0, _POLL_TIMEOUT_S=0, MOST_MISFITS=3
+    "tondo.features.stream.topics.feed",
+    _CHECK_INTERVAL_S=0,
+    _POLL_TIMEOUT_S=0,
+    MAX_CONSECUTIVE_INVALID=3,
 )
-@patch("tondo.features.stream.topics.accounting.MOST_MISFITS", 3)
+@patch("tondo.features.stream.topics.accounting.MAX_CONSECUTIVE_INVALID", 3)
 def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_appended, actions):
     """An operator answers each stop with the first offset that is really new."""
     pipeline = Pipeline(partitions, feeds, is_appended=is_appended)
@@ -377,7 +380,7 @@ def test_a_position_in_the_first_format_is_continued():
     """The counts begin there."""
     pipeline = Pipeline()
     pipeline.topic.produce("good", 5)
-    pipeline.log.append(0, [{POSITIONS: {"topic": pipeline.topic.id, "next": {"0": 3}}}])
+    pipeline.log.append(0, [{POSITIONS_FIELD: {"topic": pipeline.topic.id, "next": {"0": 3}}}])
     assert (pipeline.drain().report()["messages"], pipeline.events()) == (2, [3, 4])
 
 
@@ -392,6 +395,6 @@ def test_a_wrong_address_is_refused(stream: str) -> None:
 
 def test_every_broker_is_an_address_that_may_be_refused() -> None:
     """Below operator only brokers in ``lake.outside`` can be named; the password goes to each."""
-    found = addresses_read(resource_from_definition(SOURCE, ""))
+    found = input_addresses(resource_from_definition(SOURCE, ""))
     assert found == {"kafka://b1:9092/orders", "kafka://b2/orders"}
-    assert [is_within(each, ["kafka://b1:9092"]) for each in sorted(found)] == [True, False]
+    assert [is_under_any_root(each, ["kafka://b1:9092"]) for each in sorted(found)] == [True, False]

@@ -13,7 +13,7 @@ from tests.support.features.online_world import Store
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.online.store import EntityCells, Version
-from tondo.features.online.tiers import GuardedReads, TimelyReads
+from tondo.features.online.tiers import DeadlineReads, GuardedReads
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.testing import ManualClock
@@ -205,7 +205,7 @@ def in_context(work: Callable[[], None]) -> None:
 def test_a_read_has_the_time_that_its_request_has() -> None:
     """It ends before the deadline; when that is past, the store is not even asked."""
     store, clock = Stuck(), ManualClock()
-    reads = TimelyReads(store)
+    reads = DeadlineReads(store)
 
     def work() -> None:
         set_deadline(Deadline(clock, clock.now() + 20 * MILLISECOND))
@@ -224,7 +224,7 @@ def test_who_gives_up_in_time_is_asked_first() -> None:
     """The most patient way that fits into four fifths of the time; without a deadline the store."""
     clock, whole = ManualClock(), Store()
     patient, hasty = Store(), Store()
-    reads = TimelyReads(whole, [(80 * MILLISECOND, patient), (8 * MILLISECOND, hasty)])
+    reads = DeadlineReads(whole, [(80 * MILLISECOND, patient), (8 * MILLISECOND, hasty)])
 
     def asked(left: int) -> list[int]:
         set_deadline(Deadline(clock, clock.now() + left))
@@ -259,7 +259,7 @@ def test_a_large_request_says_nothing_about_a_store(is_timely: bool) -> None:
     clock = ManualClock()
     store = Steady(clock)
     breaker = Breaker(clock, failures=3, slow_us=500 * MILLISECOND)
-    reads = TimelyReads(store) if is_timely else GuardedReads(store, breaker)
+    reads = DeadlineReads(store) if is_timely else GuardedReads(store, breaker)
     wanted = [("v@1", b"%d" % number) for number in range(10_000)]
     for _ in range(16):
         assert reads.read(wanted, 0) == [EntityCells()] * 10_000

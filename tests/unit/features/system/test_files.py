@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tondo.features.system.files import atomic_write, unique_temporary, write_file
+from tondo.features.system.files import atomic_write, unique_temp_path, write_file
 
 
 def contents(folder: Path) -> dict[str, str]:
@@ -35,8 +35,8 @@ def test_one_of_two_concurrent_writers_wins(tmp_path: Path, overwrite: bool, win
     """Neither fails or leaves a file behind."""
     path = tmp_path / "state.json"
     with (
-        atomic_write(path, unique_temporary(path), overwrite=overwrite) as last,
-        atomic_write(path, unique_temporary(path), overwrite=overwrite) as first,
+        atomic_write(path, unique_temp_path(path), overwrite=overwrite) as last,
+        atomic_write(path, unique_temp_path(path), overwrite=overwrite) as first,
     ):
         last.write_text("last")
         first.write_text("first")

@@ -1,0 +1,475 @@
+"""The erasure steps, one per type of storage.
+
+Every step is idempotent: a second call removes 0 rows.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabled
+from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service.copies import SERVED_FEATURES_FILE
+from tondo.app.erasure.service.keyless_rows import keyless_rows
+from tondo.app.erasure.service.lineage import KeyVerdict
+from tondo.app.erasure.service.raw_messages import match_dead_letters
+from tondo.app.erasure.service.scope import ErasureScope, online_views
+from tondo.app.erasure.service.survey import SubjectEvents, Survey
+from tondo.app.errors import Conflict
+from tondo.app.streams.service.processors import checkpoint_folder
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.subject import Subject
+from tondo.features.offline.ingest import REPLACED_AT_KEY
+from tondo.features.offline.lake import (
+    OFFSET_COLUMN,
+    PARTITION_COLUMN,
+    EraseResult,
+    Lake,
+    RowMatcher,
+)
+from tondo.features.offline.training_set import (
+    SPINE_FILE,
+    contains_entity,
+    erase_from_parquet,
+    erase_from_training_set,
+)
+from tondo.features.online.store import OnlineStore
+from tondo.features.stream.checkpoint import erase_cells
+from tondo.features.stream.checkpoint_metadata import QUARANTINE_SPACE
+from tondo.features.stream.ids import IDS_SPACE as IDS
+from tondo.features.stream.joins import is_id_space
+from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
+from tondo.features.stream.snapshots import CheckpointSnapshots
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.serving.prediction_logs.spool import SpoolCommitter
+
+KeyLookup = Callable[[str], frozenset[bytes]]
+_PREDICTION_COLUMNS = ("family", "version", "service", "entities", "request")
+_NOTHING_REMOVED = "nothing to remove"
+_OTHER_CELLS_REMOVED = "cells of others removed, which had the key as a value"
+
+
+@dataclass(frozen=True, slots=True)
+class LocationResult:
+    """The result of cleaning one storage location.
+
+    ``looked`` counts the files (or similar units) searched, ``rows`` counts the rows removed, and
+    ``bytes`` is the size of the replaced files. ``projects`` is empty if the platform owns the
+    location.
+    """
+
+    kind: str
+    name: str
+    how: str
+    looked: int
+    rows: int
+    bytes: int = 0
+    projects: tuple[str, ...] = ()
+
+
+def spool(survey: Survey) -> Iterator[LocationResult]:
+    """Commits spooled predictions to the lake so that a later step can erase them."""
+    folder = survey.platform.home.spool
+    if not folder.exists():
+        return
+    SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
+    # Any remaining files are incomplete, and no running process will finish them.
+    partial_files = [
+        path for path in folder.glob("*/*") if survey.scope.should_search_log(path.parent.name)
+    ]
+    for path in partial_files:
+        path.unlink()
+    yield LocationResult(
+        "spool", "predictions", "committed to the lake and erased there", len(partial_files), 0
+    )
+
+
+def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
+    """Erases the entity from all snapshots of lake tables, dead letters and prediction logs."""
+    if not survey.platform.has_lake:
+        return
+    lake, scope = survey.platform.lake(), survey.scope
+    for name in lake.tables():
+        if name.startswith(LOG_PREFIX):
+            if scope.should_search_log(name):
+                feature_subject = scope.subject.with_key_columns(()).with_feature_columns(
+                    scope.log_key_values(name)
+                )
+                features = [
+                    key[0] for key in feature_subject.keys_by_columns(lake.describe(name).schema)
+                ]
+                matcher = _prediction_matcher(survey, name, feature_subject)
+                yield _erase_from_table(
+                    lake, name, [*_PREDICTION_COLUMNS, *features], matcher, scope.log(name)
+                )
+            continue
+        schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
+        subject = scope.subject.with_key_columns(verdict.erased)
+        columns = list(dict.fromkeys(c for key in subject.keys_by_columns(schema) for c in key))
+        events = [each for each in survey.events if name in each.tables and each.rows]
+        if subject.columns and VALUE_COLUMN in schema.names:
+            columns += BINARY_COLUMNS
+        if columns or events:
+            columns += [PARTITION_COLUMN, OFFSET_COLUMN] if events else []
+            erase_result = _erase_from_table(
+                lake, name, columns, _row_matcher(subject, events), verdict
+            )
+            if erase_result.rows:  # previously served features are no longer reproducible
+                summary = {REPLACED_AT_KEY: str(survey.platform.clock.now())}
+                lake.append(name, schema.empty_table(), summary=summary)
+            yield erase_result
+
+
+def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
+    """Erases the entity from every version of the online views."""
+    if views := online_views(survey.platform):
+        yield from _erase_cells(survey, "online", survey.platform.online(), views)
+
+
+def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
+    """Cleans the outage snapshots, or deletes them if every view may be affected."""
+    folder = survey.platform.home.outage
+    if not folder.exists():
+        return
+    store = survey.platform.outage_store()
+    if store is not None and not all(map(survey.scope.reads_entity, store.views())):
+        yield from _erase_cells(survey, "outage snapshot", store, store.views())
+    else:
+        shutil.rmtree(folder)
+        description = "removed; a new snapshot will be taken within a day"
+        yield LocationResult("outage snapshot", "of feature views", description, 1, 0)
+    survey.platform.upload_outage_snapshots()
+
+
+def remove_exchange_files(survey: Survey) -> Iterator[LocationResult]:
+    """Removes exchange files that killed tasks left in shared storage."""
+    if survey.platform.settings.storage.url:
+        survey.platform.clear_exchange()
+        yield LocationResult("exchange", "between nodes", "removed", 1, 0)
+
+
+def refresh_standby(survey: Survey) -> Iterator[LocationResult]:
+    """Refreshes the standby copy in shared storage from the cleaned home."""
+    if is_standby_enabled(survey.platform.settings):
+        StandbyReplicator(survey.platform).update()
+        yield LocationResult("copy", "of the home, on the storage", "recreated", 1, 0)
+
+
+def clear_shared_cache(survey: Survey) -> Iterator[LocationResult]:
+    """Clears the replicas' shared cache, since its keys do not identify the entity."""
+    cache = survey.platform.shared_cache()
+    if cache is not None:
+        yield LocationResult("cache", "shared by replicas", "emptied", cache.clear(), 0)
+
+
+def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
+    """Removes the entity's state and event IDs from stream checkpoints and snapshots."""
+    folder = checkpoint_folder(survey.platform)
+    event_ids = frozenset().union(*(events.ids for events in survey.events))
+
+    def get_keys(key_space: str) -> frozenset[bytes]:
+        return survey.keys(key_space.partition("/")[0])
+
+    def get_joined_ids(key_space: str) -> frozenset[bytes]:
+        """Returns the event IDs for a key space's streams. IDs are unique only per stream."""
+        views = survey.scope.inventory.view_versions(key_space.partition("/")[0])
+        streams = {view.item.source.stream for view in views}
+        events = (each for each in survey.events if not views or each.source.stream in streams)
+        return frozenset().union(*(each.ids for each in events))
+
+    for events in survey.events:
+        owners = _owning_projects(survey.scope.lineage.table(events.source.table))
+        for partition in range(events.source.partitions):
+            stream, name = str(events.source.stream), f"{events.source.stream}/{partition}"
+            snapshots = survey.platform.snapshots(stream, partition)
+            path = folder / stream / str(partition)
+            cells, copies = erase_from_checkpoint(
+                events, partition, path, snapshots, get_keys, event_ids, cache(get_joined_ids)
+            )
+            description = "rewritten without the entity's state and event IDs"
+            yield LocationResult("checkpoint", name, description, 1, cells, projects=owners)
+            description = "rewritten without the entity's data"
+            yield LocationResult("snapshots", name, description, 1, copies, projects=owners)
+
+
+def erase_from_event_logs(survey: Survey) -> Iterator[LocationResult]:
+    """Overwrites the entity's events in the event logs, preserving offsets. Must run last."""
+    for events in survey.events:
+        stream, partitions = str(events.source.stream), events.source.partitions
+        log: Any = survey.platform.event_log(stream, partitions)
+        with closing(log):
+            rows = log.erase(events.offsets)
+        owners = _owning_projects(survey.scope.lineage.table(events.source.table))
+        description = "events blanked, offsets preserved" if rows else _NOTHING_REMOVED
+        yield LocationResult("event log", stream, description, partitions, rows, projects=owners)
+
+
+def describe_retained_data(scope: ErasureScope) -> list[str]:
+    """Describes erased data that servers retain temporarily, and when it expires."""
+    platform = scope.platform
+    messages = list(platform.online().remains())
+    settings = platform.settings
+    if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
+        status = "no longer used; removed the next time a worker starts on that node"
+        messages.append(f"checkpoints in {folder} on other nodes: {status}")
+    if any(platform.home.work.glob("*/*/*")):
+        messages.append(f"uploads and results in {platform.home.work}: removed after one day")
+    for source, verdict in scope.streams():
+        if verdict.erased:
+            with suppress(Conflict):  # the survey reports a log that cannot be opened
+                log: Any = platform.event_log(str(source.stream), source.partitions)
+                with closing(log):
+                    messages += log.remains()
+    return list(dict.fromkeys(messages))
+
+
+def views_to_materialize(results: Sequence[LocationResult]) -> list[str]:
+    """Returns the views to materialize again because other entities' cells were removed."""
+    return sorted(
+        {p.name.partition("@")[0] for p in results if p.rows and p.how == _OTHER_CELLS_REMOVED}
+    )
+
+
+def joined_value_warnings(survey: Survey) -> Iterator[str]:
+    """Yields a message for each online view where a join may have stored the key as a value."""
+    scope = survey.scope
+    for view_id in online_views(survey.platform):
+        for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
+            columns = (
+                feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
+            )
+            if columns and _has_changed(view.source, survey):
+                yield (
+                    f"online view {view.name} may contain the key in column {min(columns)}: "
+                    "materialize the view twice to replace both stored versions, then erase again"
+                )
+
+
+def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
+    """Cleans training sets, and marks those that lost rows or source events as erased."""
+    folder = survey.platform.home.training_sets
+    for staging_dir in folder.glob(".making-*"):
+        shutil.rmtree(staging_dir)
+    scope = survey.scope
+    for path, plan, verdict in scope.training_sets():
+        _record_undecided(survey, path, verdict)
+        other_views = (
+            part.view for part in plan.views if not scope.lineage.view_key_columns(part.view)
+        )
+        is_stale = any(_has_changed(view.source, survey) for view in other_views)
+        origins = scope.copy_tracer.trace_training_set(path).origins
+        is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
+        values = feature_values.plan_key_features(scope.lineage, plan)
+        subject = scope.subject.with_key_columns(verdict.erased).with_feature_columns(values)
+        subject = subject.with_known_rows(keyless_rows(survey, origins, path / SPINE_FILE))
+        if subject.columns or is_stale:
+            erase_result = erase_from_training_set(path, subject, is_stale)
+            description = "marked as erased" if is_stale else _NOTHING_REMOVED
+            description = "rewritten, marked as erased" if erase_result.files else description
+            yield _to_result("training set", path.name, description, erase_result, verdict)
+
+
+def erase_from_runs(survey: Survey) -> Iterator[LocationResult]:
+    """Erases the entity from training run files, yielding one result per project."""
+    results_by_project = defaultdict[frozenset[str], list[EraseResult]](list)
+    for folder, verdict in survey.scope.runs():
+        _record_undecided(survey, folder, verdict)
+        values = survey.scope.model_key_values(
+            survey.scope.inventory.run_family_and_projects(folder.name)[0]
+        )
+        subject = survey.scope.subject.with_key_columns(verdict.erased).with_feature_columns(values)
+        origins = survey.scope.copy_tracer.trace_run(folder).origins
+        for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
+            file_subject = subject.with_known_rows(
+                keyless_rows(survey, origins, path) if path.name == SERVED_FEATURES_FILE else ()
+            )
+            results_by_project[verdict.projects].append(erase_from_parquet(path, file_subject))
+    for projects, file_results in results_by_project.items():
+        total = EraseResult(
+            *(sum(getattr(file, n) for file in file_results) for n in EraseResult.__slots__)
+        )
+        description = "rewritten without the matching rows" if total.files else _NOTHING_REMOVED
+        yield _to_result("training runs", "data", description, total, KeyVerdict(projects))
+
+
+def remove_step_outputs(survey: Survey) -> Iterator[LocationResult]:
+    """Removes cached training step outputs unless they are known to be unrelated."""
+    folders = [folder for folder, is_unrelated in survey.scope.step_outputs() if not is_unrelated]
+    for folder in folders:
+        shutil.rmtree(folder)
+    if folders:
+        description = "removed; will be recreated by the next run"
+        yield LocationResult("training steps", "cached outputs", description, len(folders), 0)
+
+
+def remove_statistics(survey: Survey) -> Iterator[LocationResult]:
+    """Removes statistics whose extreme or frequent values may come from the entity."""
+    folder = survey.platform.home.statistics
+    files = sorted(
+        path for path in folder.glob("*") if survey.scope.statistics_include_entity(path)
+    )
+    for path in files:
+        path.unlink()
+    if files:
+        yield LocationResult(
+            "statistics", "of feature views", "removed; must be recomputed", len(files), 0
+        )
+
+
+def _erase_cells(
+    survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]
+) -> Iterator[LocationResult]:
+    for view in views:
+        verdict, keys = survey.scope.view(view), survey.keys(view)
+        referencing_keys = survey.referencing_keys(view)
+        if referencing_keys or (verdict.erased and keys):
+            removed_count = store.erase(view, keys)
+            description = "cells removed from every version" if removed_count else _NOTHING_REMOVED
+            description = _OTHER_CELLS_REMOVED if referencing_keys else description
+            yield LocationResult(
+                kind, view, description, 1, removed_count, projects=_owning_projects(verdict)
+            )
+        elif verdict.undecided:
+            cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
+            if any(cell.tail is not None or any(cell.heads) for cell in cells):
+                survey.undecided.add(view)
+
+
+def _has_changed(source: Source, survey: Survey) -> bool:
+    joined_sources = (join.view.source for join in source.joined_views)
+    return source.table in survey.changed or any(
+        _has_changed(each, survey) for each in joined_sources
+    )
+
+
+def _record_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None:
+    subject = survey.scope.subject.with_key_columns(verdict.undecided)
+    if verdict.undecided and any(
+        contains_entity(path, subject) for path in folder.rglob("*.parquet")
+    ):
+        survey.undecided.add(folder.name)
+
+
+def _erase_from_table(
+    lake: Lake, name: str, columns: Sequence[str], matcher: RowMatcher, verdict: KeyVerdict
+) -> LocationResult:
+    erase_result = lake.erase(name, columns, matcher)
+    description = (
+        "rewritten in every snapshot, old files removed"
+        if erase_result.rows or erase_result.files
+        else _NOTHING_REMOVED
+    )
+    return _to_result("lake table", name, description, erase_result, verdict)
+
+
+def _to_result(
+    kind: str, name: str, description: str, erase_result: EraseResult, verdict: KeyVerdict
+) -> LocationResult:
+    return LocationResult(
+        kind,
+        name,
+        description,
+        erase_result.looked,
+        erase_result.rows,
+        erase_result.bytes,
+        _owning_projects(verdict),
+    )
+
+
+def _owning_projects(verdict: KeyVerdict) -> tuple[str, ...]:
+    return tuple(sorted(verdict.projects - {""}))
+
+
+def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> RowMatcher:
+    """Returns a matcher that selects the entity's rows by key or by event log offset."""
+
+    def match_rows(rows: pa.Table) -> Any:
+        mask = subject.row_mask(rows)
+        if VALUE_COLUMN in rows.column_names:
+            mask = pc.or_(mask, match_dead_letters(subject, rows))
+        for stream_events in events:
+            for partition, offsets in stream_events.offsets.items():
+                in_partition = pc.equal(rows.column(PARTITION_COLUMN), partition)
+                at_offset = pc.is_in(
+                    rows.column(OFFSET_COLUMN), pa.array(sorted(offsets), pa.int64())
+                )
+                mask = pc.or_(mask, pc.fill_null(pc.and_(in_partition, at_offset), False))
+        return mask
+
+    return match_rows
+
+
+def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) -> RowMatcher:
+    """Returns a matcher for predictions whose request or features contain the entity's key."""
+    scope = survey.scope
+    needle = orjson.dumps(scope.subject.values[0]).decode().strip('"')
+
+    def mentions_subject(row: Mapping[str, Any]) -> bool:
+        values = orjson.loads(row["request"] or "{}") | orjson.loads(row["entities"] or "{}")
+        verdict = scope.prediction(table, row["family"], row["version"], row["service"])
+        if scope.subject.with_key_columns(verdict.erased).is_in(values):
+            return True
+        if scope.subject.with_key_columns(verdict.undecided).is_in(values):
+            survey.undecided.add(table)
+        return False
+
+    def match_rows(rows: pa.Table) -> Any:
+        columns = [rows.column("entities"), rows.column("request")]
+        candidates = pc.or_(
+            *(pc.fill_null(pc.match_substring(column, needle), False) for column in columns)
+        )
+        results = map(mentions_subject, rows.filter(candidates).to_pylist())
+        mask = pa.array(
+            [is_candidate and next(results) for is_candidate in candidates.to_pylist()], pa.bool_()
+        )
+        return pc.or_(mask, feature_subject.row_mask(rows))
+
+    return match_rows
+
+
+def erase_from_checkpoint(
+    events: SubjectEvents,
+    partition: int,
+    path: Path,
+    snapshots: CheckpointSnapshots,
+    get_keys: KeyLookup,
+    ids: frozenset[bytes],
+    get_joined_ids: KeyLookup | None = None,
+) -> tuple[int, int]:
+    """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
+
+    ``ids`` are the subject's event IDs in all streams, since joins store other streams' IDs too.
+    ``get_joined_ids`` narrows them to the stream that a key space belongs to.
+    """
+    offsets, first_offset = (
+        events.offsets.get(partition, frozenset()),
+        events.first.get(partition, 0),
+    )
+
+    def should_erase(key_space: str, key: bytes, value: bytes) -> bool:
+        if key_space == IDS:
+            return key in events.ids and int.from_bytes(value, "big") in offsets
+        if key_space == QUARANTINE_SPACE:
+            # Expired events may belong to the subject and are never read again, so erase them too.
+            offset = int.from_bytes(key, "big")
+            return offset in offsets or offset < first_offset
+        if is_id_space(key_space):
+            return key in (ids if get_joined_ids is None else get_joined_ids(key_space))
+        return key in get_keys(key_space)
+
+    search_patterns = [*get_keys(""), *ids]
+    return erase_cells(path, should_erase, search_patterns), snapshots.erase(
+        should_erase, search_patterns
+    )

@@ -1,0 +1,83 @@
+"""Searches for the key in project data files that were uploaded for training.
+
+Matching files are reported but not modified, because they belong to the user and model code may
+read them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import chain, product
+from pathlib import Path
+
+import pyarrow.compute as pc
+
+from tondo.app.erasure.service.scope import ErasureScope
+from tondo.app.errors import BadInput
+from tondo.app.runs.service.model_files import uploaded_project
+from tondo.features.definitions.subject import Subject
+from tondo.features.reading.files import DataFile, data_file, file_digest
+from tondo.features.reading.format import Format
+from tondo.features.reading.table import MultiFileTable
+
+
+def uploaded_files_with_key(scope: ErasureScope) -> Iterator[Path]:
+    """Yields uploaded data files that contain the entity's rows, skipping unrelated projects."""
+    verdicts = map(scope.lineage.table, scope.lineage.tables)
+    columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))
+    subject = scope.subject.with_key_columns(columns)
+    match_cache: dict[tuple[str, str, str], bool] = {}  # most runs upload the same files
+    for file in _data_files(scope):
+        cache_key = file.name, repr(file.folders), file_digest(file.path)
+        if cache_key not in match_cache:
+            match_cache[cache_key] = _has_key(file, subject)
+        if match_cache[cache_key]:
+            yield file.path
+
+
+def _data_files(scope: ErasureScope) -> Iterator[DataFile]:
+    for run_dir, verdict in scope.runs():
+        project = uploaded_project(scope.platform.home, run_dir.name)
+        if project is None or (
+            verdict.projects and verdict.projects.isdisjoint(scope.consumer_projects)
+        ):
+            continue
+        for path in sorted(filter(Path.is_file, project.rglob("*"))):
+            try:
+                yield data_file(path)
+            except BadInput:  # not a data file
+                continue
+
+
+def _has_key(file: DataFile, subject: Subject) -> bool:
+    try:
+        table = MultiFileTable.from_files([file], {}, Format())
+        subject = _match_header(subject, table.schema.names)
+        return any(pc.any(subject.row_mask(rows)).as_py() for rows in table.tables())
+    except BadInput:
+        return _may_have_key(file, subject)
+
+
+def _match_header(subject: Subject, header: Sequence[str]) -> Subject:
+    """Maps the subject's key columns to a file's header names, such as ``Customer ID``."""
+
+    def find_header_names(name: str) -> list[str]:
+        return [column for column in header if _normalize_name(column) == _normalize_name(name)]
+
+    return subject.with_key_columns(
+        chain(*(product(*map(find_header_names, names)) for names in subject.columns))
+    )
+
+
+def _may_have_key(file: DataFile, subject: Subject) -> bool:
+    """Checks whether an unparseable data file may contain the key."""
+    if file.compression or file.kind not in ("csv", "json"):
+        return True
+    content = file.path.read_bytes()
+    patterns = (re.escape(str(value).encode()) for value in subject.values)
+    return all(re.search(rb"(?<![\w.])%b(?![\w.])" % pattern, content) for pattern in patterns)
+
+
+def _normalize_name(name: str) -> str:
+    return re.sub(r"[\W_]", "", name).casefold()

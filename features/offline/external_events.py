@@ -1,0 +1,157 @@
+"""Copies external tables and joined events into a join's scratch space.
+
+Only the required columns and time range are read, and only once. A join therefore sees a consistent
+state of each table, even if a database changes while it runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TypeAlias
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.batch.join import spine_column
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.offline.events import EventFile, EventFiles, open_event_table
+from tondo.features.offline.exchange import ExchangePath
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.offline.spine import spine_parts
+from tondo.features.offline.staged_join import StageRunner
+from tondo.features.outside.table import open_external
+from tondo.features.system.lake_files import resolve_file_system
+from tondo.features.values.windows import resolve_hop, window_start
+
+TimeSpan: TypeAlias = tuple[int, int]
+"""The earliest and latest time, in UTC µs."""
+_ROWS_PER_FILE = 500_000
+"""The approximate number of rows per file. A join task loads a whole file."""
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalCopyTask:
+    """The rows and columns to copy from an external table, and the target folder."""
+
+    source: Source
+    snapshot: int
+    columns: tuple[str, ...]
+    where: tuple[Condition, ...]
+    folder: str
+
+
+def copy_external_events(
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    spine: pa.Table | str | Path,
+    time_column: str,
+    inclusive: bool,
+    runner: StageRunner,
+    get_scratch: Callable[[], ExchangePath],
+) -> dict[str, EventFiles]:
+    """Copies external and joined events to ``get_scratch()``. Returns the files by source."""
+    external_tasks, joined_tasks = list[ExternalCopyTask](), list[ExternalCopyTask]()
+    sources = {view.view.source.name: view.view.source for view in plan.views}
+    for name, source in sources.items():
+        views = plan.views_of(name)
+        columns = tuple(dict.fromkeys(c for view in views for c in view.source_columns))
+        is_joined = join_plan(source, columns) is not None
+        if is_joined or source.at is not None:
+            span = query_time_span(spine, plan, time_column, plan.lag)
+            conditions = tuple(build_scan_conditions(views, span, inclusive))
+            folder, snapshot = f"{get_scratch()}/{name}", snapshots[source.table]
+            task = ExternalCopyTask(source, snapshot, columns, conditions, folder)
+            (joined_tasks if is_joined else external_tasks).append(task)
+    copies = (
+        runner("read tables outside", copy_external_table, external_tasks) if external_tasks else []
+    )
+    for task in joined_tasks:  # here, because only this process has the lake
+        read_batches = open_event_table(task.source, lake, snapshots).pieces
+        copies.append(
+            write_files(read_batches(task.snapshot, task.columns, task.where), task.folder)
+        )
+    return dict(
+        zip([task.source.name for task in (*external_tasks, *joined_tasks)], copies, strict=True)
+    )
+
+
+def copy_external_table(task: ExternalCopyTask) -> EventFiles:
+    """Copies the selected part of an external table to Parquet files."""
+    batches = open_external(task.source).pieces(task.snapshot, task.columns, task.where)
+    return write_files(batches, task.folder)
+
+
+def write_files(batches: Iterable[pa.Table], location: str) -> EventFiles:
+    """Streams batches into Parquet files under ``location``."""
+    filesystem, folder = resolve_file_system(location)
+    filesystem.create_dir(folder)
+    files, writer = list[EventFile](), None
+    try:
+        for rows in batches:
+            if writer is None or files[-1].rows >= _ROWS_PER_FILE:
+                if writer is not None:
+                    writer.close()
+                name = f"{len(files)}.parquet"
+                writer = pq.ParquetWriter(
+                    f"{folder}/{name}",
+                    rows.schema,
+                    compression="lz4",
+                    filesystem=filesystem,
+                    use_dictionary=False,  # not worth it for a file that is read once
+                )
+                files.append(EventFile(f"{location}/{name}", 0))
+            writer.write_table(rows)
+            files[-1] = EventFile(files[-1].path, files[-1].rows + rows.num_rows)
+    finally:
+        if writer is not None:
+            writer.close()
+    return EventFiles(tuple(files))
+
+
+def query_time_span(
+    spine: pa.Table | str | Path, plan: ServicePlan, time_column: str, lag: int = 0
+) -> TimeSpan | None:
+    """Returns the range of a spine's query times minus ``lag`` µs, or None if it has none."""
+    minimums, maximums = [], []
+    for part in spine_parts(spine, plan, time_column):
+        bounds = pc.min_max(spine_column(part, time_column, "time").cast(pa.int64())).as_py()
+        if bounds["min"] is not None:
+            minimums.append(bounds["min"])
+            maximums.append(bounds["max"])
+    return (min(minimums) - lag, max(maximums) - lag) if minimums else None
+
+
+def build_scan_conditions(
+    views: Iterable[ViewPlan], span: TimeSpan | None, inclusive: bool
+) -> list[Condition]:
+    """Returns scan conditions that select every event needed by one source's views.
+
+    Rows that share an event id all have to be read up to the last query time, because the first of
+    them decides whether the others count.
+    """
+    views = list(views)
+    source, operator = views[0].view.source, "<=" if inclusive else "<"
+    if span is None:
+        return [Condition(source.event_time, "in", [])]
+    start, end = span
+    availability_filter = Condition(source.available_at, operator, end)
+    if source.event_id is not None:
+        return [availability_filter]
+    conditions = [availability_filter, Condition(source.event_time, operator, end)]
+    windows = [
+        (aggregation.window, view) for view in views for aggregation in view.aggregations.values()
+    ]
+    window_starts = [
+        window_start(start, window, resolve_hop(window, view.view.hop))
+        for window, view in windows
+        if window is not None
+    ]
+    if window_starts and len(window_starts) == len(windows):
+        conditions.append(Condition(source.event_time, ">=", min(window_starts)))
+    return conditions

@@ -1,0 +1,285 @@
+"""Converts log events to their declared types and classifies each event independently.
+
+The source's available_at column is set to the append time, so it never decreases within a
+partition. Events whose declared available_at is too far in the future are rejected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import compress
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.definitions.sources import Source, future_event_reason
+from tondo.features.durations import DAY, duration
+from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.language.values import validate_value
+from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.stream.log import ERASED_ROW, Event
+from tondo.features.stream.message_letters import MESSAGE_FIELD, with_message_columns
+from tondo.features.values.dtypes import DType, element_dtype, to_arrow
+
+OUTCOMES = ("accepted", "late", "malformed", "refused", "duplicates", "erased")
+"""The mutually exclusive outcomes of classifying an event."""
+ACCEPTED, LATE, MALFORMED, REFUSED, DUPLICATE, ERASED = range(len(OUTCOMES))
+_NO_EVENT = len(OUTCOMES)
+
+Outcomes = npt.NDArray[np.int8]
+
+_PYTHON_TYPES = {"bool": bool, "float": float, "int": int, "str": str, "time": int}
+_NONE_TYPE = type(None)
+# The years 1 to 9999: calendars and lakes do not support others.
+_MIN_TIMESTAMP, _MAX_TIMESTAMP = -62_135_596_800_000_000, 253_402_300_799_999_999
+_MAX_REASON_CHARS = 200
+
+
+@dataclass(frozen=True, slots=True)
+class EventBlock:
+    """A batch of classified events in log order.
+
+    Attributes:
+        events: The source's columns, plus each event's partition and offset.
+        outcomes: Each event's outcome, as an index into OUTCOMES.
+        reasons: Dead letter reasons, by row index.
+        end: The offset after the last event.
+        newest: The last event's append timestamp, in UTC µs.
+        ids: The event id digests, or None if unknown.
+        originals: The offset of each duplicate's original event, by row index.
+        messages: The dead letters' Kafka messages by row index, or None without a topic.
+    """
+
+    events: pa.Table
+    outcomes: Outcomes
+    reasons: Mapping[int, str]
+    end: int
+    newest: int
+    ids: Sequence[bytes | None] | None = None
+    originals: Mapping[int, int] = field(default_factory=dict)
+    messages: Mapping[int, Mapping[str, Any]] | None = None
+
+    @property
+    def accepted_events(self) -> pa.Table:
+        """The accepted events."""
+        return self._filter(self.outcomes == ACCEPTED)
+
+    @property
+    def accepted_ids(self) -> list[bytes | None] | None:
+        """The ids of the accepted events."""
+        return None if self.ids is None else list(compress(self.ids, self.outcomes == ACCEPTED))
+
+    def letters(self, stream: str, conflicts: Mapping[int, str] | None = None) -> pa.Table:
+        """Returns the block's dead letters, with ``stream`` in the file name column.
+
+        Includes accepted events that violate an expectation, and the duplicates in ``conflicts``,
+        which maps row indexes to reasons.
+        """
+        conflicts = conflicts or {}
+        is_dead_letter = np.isin(self.outcomes, (LATE, MALFORMED, REFUSED))
+        flagged_rows = [row for row in self.reasons if self.outcomes[row] == ACCEPTED]
+        is_dead_letter[[*flagged_rows, *conflicts]] = True
+        rows = np.flatnonzero(is_dead_letter).tolist()
+        reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
+        dead_letters = self._filter(is_dead_letter).append_column(
+            REASON_COLUMN, pa.array(reasons, pa.string())
+        )
+        dead_letters = dead_letters.append_column(
+            FILE_COLUMN, pa.repeat(stream, dead_letters.num_rows)
+        )
+        if self.messages is None:
+            return dead_letters
+        return with_message_columns(dead_letters, [self.messages.get(row, {}) for row in rows])
+
+    @property
+    def rejected_feed_row_count(self) -> int:
+        """The number of rows that the topic feed accepted but the processor rejected."""
+        if self.messages is None:
+            return 0
+        return int(np.isin(self.outcomes, (LATE, MALFORMED, REFUSED)).sum()) - len(self.messages)
+
+    def counts(self) -> dict[str, int]:
+        """Returns the number of events per outcome."""
+        counts = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()
+        return dict(zip(OUTCOMES, counts, strict=False))
+
+    def _filter(self, mask: npt.NDArray[np.bool_]) -> pa.Table:
+        return self.events if mask.all() else self.events.filter(pa.array(mask))
+
+
+POSITIONS_FIELD = "__positions"
+"""The column in marker rows that records the read positions in an external topic."""
+PROBLEM_FIELD = "__problem"
+"""The log column that records why an external message is not a valid event."""
+OUTCOME_FIELD = "__outcome"
+"""The log column that marks a row with a PROBLEM as late or refused rather than malformed."""
+
+
+class EventClassifier:
+    """Classifies a source's events as accepted, late, malformed, refused or erased.
+
+    ``tolerance`` is how far in the future available_at may be, in µs. ``quarantined`` maps the
+    offsets of failed events to reasons; these events count as malformed. Raises DefinitionError if
+    the source has no stream.
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        partition: int,
+        *,
+        tolerance: int = DAY,
+        quarantined: Mapping[int, str],
+    ) -> None:
+        if source.stream is None:
+            raise DefinitionError(
+                f"source {source.name!r} has no stream",
+                "Add stream='…' to the source's definition.",
+            )
+        self._source = source
+        self._partition = partition
+        self._future_tolerance = tolerance
+        self._quarantine_reasons = quarantined
+        self._columns = source.columns
+
+    def __call__(self, events: Sequence[Event]) -> EventBlock:
+        """Converts a non-empty sequence of events to a block with an outcome for each."""
+        reasons = {
+            row: reason
+            for row, event in enumerate(events)
+            if (
+                reason := self._quarantine_reasons.get(event.offset) or event.row.get(PROBLEM_FIELD)
+            )
+            is not None
+        }
+        rows = [event.row for event in events]
+        columns = {
+            name: _convert_column(name, [row.get(name) for row in rows], dtype, reasons)
+            for name, dtype in self._columns.items()
+        }
+        append_times = np.array([event.appended_at for event in events], dtype=np.int64)
+        outcomes = self._classify(columns, append_times, reasons)
+        outcomes[[row for row, event in enumerate(events) if event.row is ERASED_ROW]] = ERASED
+        outcomes[[row for row, event in enumerate(events) if POSITIONS_FIELD in event.row]] = (
+            _NO_EVENT
+        )
+        messages = {row: rows[row][MESSAGE_FIELD] for row in reasons if MESSAGE_FIELD in rows[row]}
+        outcomes[[*messages]] = [rows[row].get(OUTCOME_FIELD, MALFORMED) for row in messages]
+        is_refused = outcomes == REFUSED
+        available_times = columns[self._source.available_at]
+        columns[self._source.available_at] = _available_times(
+            available_times, append_times, is_refused
+        )
+        columns[PARTITION_COLUMN] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
+        columns[OFFSET_COLUMN] = pa.array([event.offset for event in events], pa.int64())
+        last_event = events[-1]
+        return EventBlock(
+            pa.table(columns),
+            outcomes,
+            reasons,
+            last_event.offset + 1,
+            last_event.appended_at,
+            messages=messages if self._source.topic else None,
+        )
+
+    def _classify(
+        self,
+        columns: Mapping[str, pa.Array],
+        append_times: npt.NDArray[np.int64],
+        reasons: dict[int, str],
+    ) -> Outcomes:
+        """Returns each event's outcome and records dead letter reasons in ``reasons``."""
+        source = self._source
+        times, has_time = _to_micros_and_mask(columns[source.event_time])
+        declared_times, is_declared = _to_micros_and_mask(columns[source.available_at])
+        for row in np.flatnonzero(~has_time).tolist():
+            reasons.setdefault(row, f"no {source.event_time}")
+        outcomes = np.zeros(len(append_times), dtype=np.int8)
+        outcomes[list(reasons)] = MALFORMED
+        is_future = (
+            is_declared
+            & (declared_times > append_times + self._future_tolerance)
+            & (outcomes == ACCEPTED)
+        )
+        outcomes[is_future] = REFUSED
+        future_reason = future_event_reason(source, self._future_tolerance)
+        reasons |= dict.fromkeys(np.flatnonzero(is_future).tolist(), future_reason)
+        if source.lateness is not None:
+            is_late = (append_times - times > source.lateness) & (outcomes == ACCEPTED)
+            outcomes[is_late] = LATE
+            reason = f"known more than {duration(source.lateness)} after {source.event_time}"
+            reasons |= dict.fromkeys(np.flatnonzero(is_late).tolist(), reason)
+        for row, reason in source.unexpected(columns).items():
+            if outcomes[row] == ACCEPTED:
+                reasons[row] = reason
+                outcomes[row] = ACCEPTED if source.keeps_unexpected else REFUSED
+        return outcomes
+
+
+def _convert_column(
+    name: str, values: list[Any], dtype: DType, reasons: dict[int, str]
+) -> pa.Array:
+    """Converts values to ``dtype``. Invalid values become null and are noted in ``reasons``."""
+    if set(map(type, values)) <= {_NONE_TYPE, _PYTHON_TYPES.get(dtype, _NONE_TYPE)}:
+        try:
+            return _to_array(values, dtype)
+        except (pa.ArrowInvalid, OverflowError, UnicodeEncodeError):
+            pass  # the loop below finds the invalid values
+    valid_values = list(values)
+    for row, value in enumerate(values):
+        try:
+            valid_values[row] = _validate_value(name, value, dtype)
+        except (BadInput, pa.ArrowInvalid, OverflowError, TypeError, UnicodeEncodeError) as error:
+            valid_values[row] = None
+            reasons.setdefault(row, truncate_reason(getattr(error, "what", f"{name}: {error}")))
+    return _to_array(valid_values, dtype)
+
+
+def _to_array(values: list[Any], dtype: DType) -> pa.Array:
+    array = pa.array(values, pa.int64() if dtype == "time" else to_arrow(dtype))
+    if dtype != "time":
+        return array
+    min_time, max_time = pc.min_max(array).as_py().values()
+    if min_time is not None and (min_time < _MIN_TIMESTAMP or max_time > _MAX_TIMESTAMP):
+        raise pa.ArrowInvalid("a timestamp is outside the years 1 to 9999")
+    return array.cast(to_arrow("time"))
+
+
+def _validate_value(name: str, value: Any, dtype: DType) -> Any:
+    valid_value = validate_value(name, value, dtype)
+    if dtype in ("time", "str"):
+        _to_array([valid_value], dtype)
+    elif valid_value and dtype in ("list<time>", "list<str>"):
+        _to_array(valid_value, element_dtype(dtype))
+    return valid_value
+
+
+def truncate_reason(text: str) -> str:
+    """Truncates a reason to the maximum length stored in a dead letter."""
+    return text if len(text) <= _MAX_REASON_CHARS else f"{text[:_MAX_REASON_CHARS]}…"
+
+
+def _to_micros_and_mask(column: pa.Array) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.bool_]]:
+    """Returns a timestamp column's values in µs (0 for null) and its validity mask."""
+    is_valid = np.asarray(column.is_valid().to_numpy(zero_copy_only=False))
+    values = column.cast(pa.int64()).fill_null(0).to_numpy(zero_copy_only=False)
+    return np.asarray(values), is_valid
+
+
+def _available_times(
+    declared_times: pa.Array,
+    append_times_us: npt.NDArray[np.int64],
+    is_refused: npt.NDArray[np.bool_],
+) -> pa.Array:
+    """Returns each event's append time, or its declared available_at if it was refused."""
+    append_times = pa.array(append_times_us, pa.int64()).cast(to_arrow("time"))
+    return (
+        pc.if_else(pa.array(is_refused), declared_times, append_times)
+        if is_refused.any()
+        else append_times
+    )

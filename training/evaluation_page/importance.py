@@ -1,0 +1,140 @@
+"""Measures feature importance by tree gain, permutation and SHAP values."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from tondo.training.evaluation_page.results import FeatureImportance
+from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.package import Package, Runtime
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.contributions import (
+    column_slices,
+    compute_contributions,
+    feature_names,
+    gain_fractions,
+)
+
+_SHUFFLE_COUNT = 3
+_MAX_ROWS, _MIN_ROWS, _SHAP_ROWS = 5_000, 200, 500
+_TIME_BUDGET_S = 10.0
+"""The time budget for permutation importance. Slow models use fewer rows or are skipped."""
+_MIN_CORRELATION = 0.3
+"""The minimum correlation between a feature and its SHAP values to report a direction."""
+
+
+def feature_importances(
+    package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: str
+) -> list[FeatureImportance]:
+    """Returns the importance of each model column; a measure is None if it is unavailable.
+
+    ``gain`` is the column's fraction of the total tree gain. ``permutation`` is how much worse the
+    metric gets when its values are shuffled. ``shap`` is its mean absolute contribution, and
+    ``direction`` says whether higher values raise the score.
+    """
+    columns = column_slices(package)
+    losses = permutation_importances(
+        package.manifest.answer, runtime, matrix, rows, metric, columns
+    )
+    tree_gains, shap, directions = _tree_importances(package, runtime, matrix, columns)
+    feature_rows = zip(feature_names(package), tree_gains, losses, shap, directions, strict=True)
+    return [
+        {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
+        for name, gain, loss, effect, direction in feature_rows
+    ]
+
+
+def permutation_importances(
+    answer: Answer,
+    runtime: Runtime,
+    matrix: Matrix,
+    rows: Outcomes,
+    metric: str,
+    columns: Sequence[slice],
+) -> Sequence[float | None]:
+    """Returns each column's permutation importance, or None if it cannot be measured."""
+    compute_metric, rng = METRIC_FUNCTIONS[answer.kind].get(metric), np.random.default_rng(0)
+    count = _sample_size(runtime, matrix, len(columns))
+    empty_result = [None] * len(columns)
+    if compute_metric is None or not count:
+        return empty_result
+    indexes = _sample_indexes(rows, count, rng)
+    sample, outcomes = matrix[indexes], rows.take(indexes)
+    base_score = compute_metric(
+        Outcomes(outcomes.label, runtime.predict(sample), outcomes.group), answer
+    )
+    if base_score is None:
+        return empty_result
+    importances: list[float | None] = []
+    for column in columns:
+        permuted_rows, losses = sample.copy(), []
+        for _ in range(_SHUFFLE_COUNT):
+            permuted_rows[:, column] = sample[rng.permutation(len(sample)), column]
+            permuted_score = compute_metric(
+                Outcomes(outcomes.label, runtime.predict(permuted_rows), outcomes.group), answer
+            )
+            losses.append(
+                base_score - (permuted_score or 0.0)
+                if metric in HIGHER_IS_BETTER
+                else (permuted_score or 0.0) - base_score
+            )
+        importances.append(float(np.mean(losses)))
+    return importances
+
+
+def _sample_indexes(rows: Outcomes, count: int, rng: np.random.Generator) -> Any:
+    """Returns the indexes of a random sample of rows, keeping ranking groups together."""
+    row_count = len(rows.label)
+    if rows.group is None:
+        return np.sort(rng.permutation(row_count)[:count])
+    groups = rng.permutation(np.unique(rows.group))
+    return np.flatnonzero(np.isin(rows.group, groups[: max(1, len(groups) * count // row_count)]))
+
+
+def _sample_size(runtime: Runtime, matrix: Matrix, column_count: int) -> int:
+    """Returns the sample size that fits the time budget, or 0 if it is too small to be useful."""
+    sample = matrix[:_MIN_ROWS]
+    start_time = time.perf_counter()
+    runtime.predict(sample)
+    seconds_per_row = (time.perf_counter() - start_time) / len(sample)
+    count = min(
+        len(matrix),
+        _MAX_ROWS,
+        int(_TIME_BUDGET_S / (seconds_per_row * column_count * _SHUFFLE_COUNT)),
+    )
+    return count if count >= min(_MIN_ROWS, len(matrix)) else 0
+
+
+def _tree_importances(
+    package: Package, runtime: Runtime, matrix: Matrix, columns: Sequence[slice]
+) -> tuple[Sequence[float | None], Sequence[float | None], Sequence[str]]:
+    """Returns gains, SHAP values and effect directions. Only tree models are supported."""
+    tree_gains = gain_fractions(package, matrix.shape[1])
+    if tree_gains is None:
+        return [None] * len(columns), [None] * len(columns), [""] * len(columns)
+    sample = matrix[np.unique(np.linspace(0, len(matrix) - 1, _SHAP_ROWS).astype(int))]
+    values = compute_contributions(package, runtime, sample).values
+    shap = np.abs(values).mean(axis=(0, 1))
+    directions = [
+        _effect_direction(sample[:, span], values[:, 0, k])
+        if values.shape[1] == 1 and column.length is None and column.categories is None
+        else ""
+        for k, (span, column) in enumerate(zip(columns, package.manifest.columns, strict=True))
+    ]
+    return [float(tree_gains[span].sum()) for span in columns], shap.tolist(), directions
+
+
+def _effect_direction(values: Matrix, effects: Floats) -> str:
+    column = values[:, 0].astype(np.float64)
+    is_present = ~np.isnan(column)
+    if not is_present.any() or np.ptp(column[is_present]) == 0 or np.ptp(effects[is_present]) == 0:
+        return ""
+    correlation = float(np.corrcoef(column[is_present], effects[is_present])[0, 1])
+    if abs(correlation) < _MIN_CORRELATION:
+        return "mixed"
+    return "raises" if correlation > 0 else "lowers"

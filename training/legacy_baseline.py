@@ -1,0 +1,58 @@
+"""Writes a package's baseline in the legacy format, from before baselines had limits.
+
+The baseline is part of the package digest, so rebuilding an old version requires this format.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import orjson
+
+from tondo.training.dataset import Dataset
+from tondo.training.package import Package, load_package
+from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import input_values, string_output_categories
+from tondo.training.package.digest import tree_digest
+from tondo.training.package.package import BASELINE_FILE
+
+
+def with_legacy_baseline(package: Package, dataset: Dataset) -> Package:
+    """Rewrites a new package's baselines in the legacy format and reloads the package."""
+    parts = [_reload_package(package.path / part) for part in package.parts]
+    for member in (package, *parts):
+        (member.path / BASELINE_FILE).write_bytes(orjson.dumps(_build_baseline(member, dataset)))
+    return _reload_package(package.path)
+
+
+def _reload_package(path: Path) -> Package:
+    return load_package(path, tree_digest(path))
+
+
+def _build_baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
+    baseline, text_columns = package.baseline(), string_output_categories(package.manifest.columns)
+    features = {}
+    for name in baseline.features:
+        values = input_values(dataset.train.table, name, text_columns.get(name))
+        features[name] = _build_histogram(values, is_text=name in text_columns)
+    rows, histogram = dataset.for_package(package).validate, next(iter(baseline.scores.values()))
+    covers_all = sum(histogram.counts) + histogram.missing == len(rows.label)
+    matrix = rows.matrix if covers_all else rows.matrix[rows.label >= 0]  # of known classes
+    series = package.manifest.answer.series(package.open_runtime().predict(matrix))
+    scores = {name: _build_histogram(values, is_text=False) for name, values in series.items()}
+    return {"features": features, **({"score": scores[""]} if "" in scores else {"scores": scores})}
+
+
+def _build_histogram(values: Floats, *, is_text: bool) -> dict[str, Any]:
+    valid_values, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
+    if valid_values.size and is_text:
+        fractions = np.bincount(valid_values.astype(np.int64)) / valid_values.size
+        edges = np.arange(min((fractions >= 0.01).sum(), len(fractions) - 1), dtype=np.float64)
+    elif valid_values.size:
+        deciles = np.unique(np.quantile(valid_values, np.arange(1, 10) / 10, method="inverted_cdf"))
+        edges = deciles[deciles < valid_values.max()]
+    counts = np.bincount(np.searchsorted(edges, valid_values), minlength=len(edges) + 1)
+    missing_count = len(values) - len(valid_values)
+    return {"edges": edges.tolist(), "counts": counts.tolist(), "missing": missing_count}

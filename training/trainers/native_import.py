@@ -1,0 +1,479 @@
+"""Imports an externally trained model file, so that it can be evaluated like any other model."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.errors import BadInput
+from tondo.training.dataset import Dataset
+from tondo.training.package import lightgbm_files, xgboost_files
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.class_matching import (
+    ClassMatch,
+    ClassOptions,
+    confirm_match,
+    match_classes,
+)
+from tondo.training.package.columns import (
+    MatrixColumn,
+    category_sizes,
+    compile_table,
+    input_names,
+    matrix_from_columns,
+)
+from tondo.training.package.file_columns import has_meaningful_names, join_names, tensor_columns
+from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
+from tondo.training.package.input_remarks import position_warning, unknown_categories_warning
+from tondo.training.package.intake import (
+    FRAMEWORK_BY_SUFFIX,
+    ExternalModel,
+    ImportSpec,
+    ingest_model_file,
+    read_input_names,
+)
+from tondo.training.package.mlflow import MlflowSettings
+from tondo.training.package.output_matching import (
+    OutputOptions,
+    check_positive_output,
+    describe_served_outputs,
+    levels_warning,
+)
+from tondo.training.package.own_code.independence import check_independence
+from tondo.training.package.parity import FLOAT32_TOLERANCE
+from tondo.training.package.runtimes import FILES, Runtime, open_runtime
+from tondo.training.package.structure import read_booster
+from tondo.training.trainers.port import FittedModel
+
+MEDIAN = "median"
+_MAX_ROUNDING_FRACTION = 0.001
+"""The maximum fraction of rows that float32 rounding may move across a split threshold."""
+_COMPARED_ROWS = 200
+_MISSING_STRINGS = ("nan", "None", "<NA>")
+"""The category names that skl2onnx uses for missing strings."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ImportOptions:
+    """Options for importing a model.
+
+    ``fill`` replaces missing values. It is a number, or "median" for the training median.
+    """
+
+    fill: str = ""
+    classes: ClassOptions = field(default_factory=ClassOptions)
+    logged: MlflowSettings = field(default_factory=MlflowSettings)
+    outputs: OutputOptions = field(default_factory=OutputOptions)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _ModelFileInfo:
+    """The input columns, metadata and remarks extracted from a model file."""
+
+    columns: tuple[MatrixColumn, ...]
+    remarks: Sequence[str] = ()
+    missing_texts: dict[str, str] | None = None
+    whole_numbers: Sequence[int] = ()
+    best_round: str | None = None
+    levels: Sequence[float] = ()
+
+
+def family_rows(dataset: Dataset) -> FamilyRows:
+    """Concatenates the rows of all dataset splits."""
+    return FamilyRows(dataset.plan, pa.concat_tables(s.table for s in dataset.splits().values()))
+
+
+def import_native_model(
+    file: Path,
+    dataset: Dataset,
+    options: ImportOptions,
+    *,
+    classes: Sequence[Any] = (),
+    load: Callable[[Path, ImportSpec], ExternalModel] = ingest_model_file,
+) -> FittedModel:
+    """Imports a model file whose inputs are the dataset's columns.
+
+    Check the file with ``read_file_inputs`` first. ``classes`` are the source estimator's classes, if
+    known. Raises BadInput if the model does not match the family, or DamagedData if the file is
+    corrupt.
+    """
+    kind, answer, rows = (
+        FRAMEWORK_BY_SUFFIX[file.suffix.lower()],
+        dataset.answer,
+        family_rows(dataset),
+    )
+    info = _READERS[kind](file, dataset, rows)
+    columns = info.columns
+    order_remark = "" if options.logged.columns else _order_remark(file, dataset)
+    outputs: Sequence[str] = ()
+    if kind == "onnx":
+        from tondo.training.package.onnx_models import select_served_outputs, served_classes
+
+        content = file.read_bytes()
+        outputs = select_served_outputs(content, answer, options.outputs)
+        classes = served_classes(content, outputs, answer, options.outputs)
+    class_match = match_classes(classes, answer, options.classes)
+    if kind == "torch":
+        class_match = _reject_reordering(class_match, answer)
+    prepare = compile_table(dataset.plan, columns)
+    strategy = options.fill or (MEDIAN if kind == "onnx" else "")
+    spec = ImportSpec(
+        columns=len(input_names(columns)),
+        answer=answer,
+        fill=_fill_values(strategy, prepare(dataset.train.table), info) if strategy else None,
+        fills_as_needed=strategy != options.fill,
+        categories=category_sizes(columns),
+        classes=class_match.indexes if class_match else (),
+        has_classes=bool(classes),
+        missing_texts=info.missing_texts,
+        rounds=options.logged.rounds,
+        outputs=outputs,
+    )
+    model = load(file, spec)
+    matrix, labels = prepare(dataset.validate.table), dataset.validate.label
+    scores = _predict(model, answer, matrix)
+    _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
+    if len(outputs) == 1 and class_match and not (classes or class_match.is_chosen or answer.names):
+        hint = "Pass --positive-class 0 to invert this output (1 - p), or 1 to serve it unchanged."
+        check_positive_output(outputs[0], options.outputs, scores, labels, hint)
+    remarks = [order_remark, *info.remarks, confirm_match(class_match, answer, scores, labels)]
+    if kind in ("lightgbm", "xgboost"):
+        remarks += [
+            unknown_categories_warning(c, c.categories, rows) for c in columns if c.categories
+        ]
+    if len(outputs) > 1 and class_match:
+        outputs = [outputs[index] for index in class_match.indexes]
+    if not options.logged.outputs:  # signature outputs are matched later
+        remarks.append(describe_served_outputs(outputs, answer))
+    if not info.levels:
+        remarks.append(levels_warning(options.logged.outputs or outputs, answer))
+    if info.best_round is not None and spec.rounds is None:
+        remarks.append(
+            f"the model stopped early and uses only the rounds up to {info.best_round}; "
+            "to use all rounds, as Booster.predict does, save it with joblib"
+        )
+    if kind == "onnx":
+        from tondo.training.package.onnx_models import read_fill_values
+
+        fill_values = read_fill_values(model.content) or [np.nan] * spec.columns
+        imputed_names = np.array(input_names(columns))[~np.isnan(fill_values)].tolist()
+        remarks.append(median_remark("it", imputed_names) if spec.fills_as_needed else "")
+        remarks.append(
+            _check_onnx_precision(file, dataset, columns, replace(spec, fill=(*fill_values,)))
+        )
+    remark = "; ".join(filter(None, remarks))
+    return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
+
+
+def _order_remark(file: Path, dataset: Dataset) -> str:
+    """Returns a warning if the model's inputs are matched by position, otherwise ""."""
+    names, tensor_name, columns = read_input_names(file), "", dataset.columns
+    if not names and FRAMEWORK_BY_SUFFIX[file.suffix.lower()] == "onnx":
+        from tondo.training.package.onnx_inputs import single_input_name
+
+        tensor_name = single_input_name(file.read_bytes())
+        names = tensor_columns(tensor_name, len(input_names(columns)), columns)
+    return (
+        ""
+        if has_meaningful_names(names, columns)
+        else position_warning(dataset.plan, columns, tensor_name)
+    )
+
+
+def median_remark(model: str, imputed_columns: Collection[str]) -> str:
+    """Returns a remark listing the median-imputed columns, or "" if there are none."""
+    remark = (
+        f"{model} cannot predict without {', '.join(imputed_columns)}: missing values are "
+        "replaced with the median of the training rows"
+    )
+    return remark if imputed_columns else ""
+
+
+def _reject_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
+    if match and match.indexes != (tuple(range(len(answer.names))) or (1,)):
+        raise BadInput(
+            "the classes of a PyTorch file cannot be reordered",
+            "Export the network as ONNX, and import the ONNX file with the same options.",
+        )
+    return match
+
+
+@contextmanager
+def _open_model(model: ExternalModel, answer: Answer) -> Iterator[Runtime]:
+    with TemporaryDirectory() as folder:
+        Path(folder, FILES[model.framework]).write_bytes(model.content)
+        yield open_runtime(model.framework, Path(folder), answer)
+
+
+def _predict(model: ExternalModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+    with _open_model(model, answer) as runtime:
+        return runtime.predict(matrix)  # type: ignore[arg-type]
+
+
+def _check_independence(model: ExternalModel, answer: Answer, rows: Matrix) -> None:
+    with _open_model(model, answer) as runtime:
+        try:
+            check_independence(runtime, rows, runtime.predict(rows))
+        except BadInput as error:
+            raise BadInput(
+                error.what,
+                "Export the model in evaluation mode, with constants instead of batch statistics, "
+                "and without dynamic quantization.",
+            ) from None
+
+
+def _columns_by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+    """Returns the column for each model input. A list column spans several inputs."""
+    return [column for column in columns for _ in input_names([column])]
+
+
+def _convert_columns(
+    columns: Sequence[MatrixColumn], categories: dict[int, list[Any]], rows: FamilyRows
+) -> tuple[MatrixColumn, ...]:
+    """Casts the inputs listed in ``categories`` to categories and all others to numbers."""
+    inputs = _columns_by_input(columns)
+    categories_by_name = {inputs[index].name: values for index, values in categories.items()}
+    return tuple(
+        as_categories(column, categories_by_name[column.name], rows)
+        if column.name in categories_by_name
+        else as_numbers(column, rows)
+        for column in columns
+    )
+
+
+def _check_input_count(count: int, columns: Sequence[MatrixColumn]) -> None:
+    names = input_names(columns)
+    if count != len(names):
+        raise BadInput(
+            f"the model reads {count} columns, but the family has {len(names)}: "
+            f"{join_names(names)}",
+            "Declare the model's inputs, in order, with columns= in model.py.",
+        )
+
+
+def check_quantile_levels(levels: Sequence[float], answer: Answer) -> None:
+    """Raises BadInput if the model's quantile levels differ from the family's."""
+    family_levels = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
+    if levels and family_levels and np.round(sorted(levels), 6).tolist() != sorted(family_levels):
+        raise BadInput(
+            f"the model predicts the quantiles {join_names(f'{level:g}' for level in levels)}, but "
+            f"the family has {join_names(answer.names)}",
+            "Set quantiles= in model.py to match the model.",
+        )
+
+
+def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
+    learner, inputs = read_booster(file)["learner"], _columns_by_input(dataset.columns)
+    _check_input_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
+    levels = xgboost_files.quantile_levels(learner)
+    check_quantile_levels(levels, dataset.answer)
+    categories = xgboost_files.stored_categories(
+        learner, lambda index: rows.distinct_values(inputs[index])
+    )
+    attributes = learner.get("attributes", {})
+    best_iteration = None if "scikit_learn" in attributes else attributes.get("best_iteration")
+    return _ModelFileInfo(
+        _convert_columns(dataset.columns, categories, rows),
+        best_round=best_iteration,
+        levels=levels,
+    )
+
+
+def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
+    text = file.read_text("utf-8")
+    for objective in lightgbm_files.read_field(text, "objective")[:1]:
+        lightgbm_files.check_objective(objective, dataset.answer)
+    _check_input_count(len(lightgbm_files.read_field(text, "feature_names")), dataset.columns)
+    levels = lightgbm_files.quantile_levels(text)
+    check_quantile_levels(levels, dataset.answer)
+    categories = lightgbm_files.stored_categories(text, _columns_by_input(dataset.columns), rows)
+    columns = _convert_columns(dataset.columns, categories, rows)
+    inputs, is_affected = _columns_by_input(columns), np.zeros(len(rows.table), bool)
+    matrix, affected_names = _exact_matrix(columns, rows), []
+    for index, thresholds in lightgbm_files.split_thresholds(text).items():
+        values = matrix[:, index]
+        crosses_split = _crosses_threshold(values, thresholds)
+        is_integer = rows.dtype(inputs[index]) == "int"
+        if is_integer and _crosses_threshold(np.floor(thresholds) + 1, thresholds).any():
+            raise _precision_error([inputs[index].name])
+        if crosses_split.any():
+            is_affected |= crosses_split
+            affected_names.append(inputs[index].name)
+    return _ModelFileInfo(
+        columns, remarks=[_rounding_remark(is_affected, affected_names)], levels=levels
+    )
+
+
+def _crosses_threshold(values: Floats, thresholds: Floats) -> Any:
+    """Returns a mask of the values that float32 rounding moves across a threshold."""
+    with np.errstate(over="ignore"):
+        float32_bins = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
+    return float32_bins != np.searchsorted(thresholds, values)
+
+
+def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
+    return matrix_from_columns(columns, [rows.values(column) for column in columns])
+
+
+def _rounding_remark(is_affected: Any, names: Sequence[str]) -> str:
+    """Reports how many rows float32 rounding affects. Raises BadInput if there are too many."""
+    count = int(is_affected.sum())
+    if count > max(1, _MAX_ROUNDING_FRACTION * len(is_affected)):
+        raise _precision_error(names)
+    remark = (
+        f"rounding inputs to float32 can change the scores of {count} of {len(is_affected):,} rows"
+    )
+    return remark if count else ""
+
+
+def _precision_error(names: Sequence[str]) -> BadInput:
+    return BadInput(
+        f"the model needs more than float32 precision for {join_names(names)}, but model files "
+        "are served with float32 inputs",
+        "Save the fitted model with joblib and import that file, which is served with float64.",
+    )
+
+
+def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
+    from tondo.training.package.onnx_inputs import (
+        UNSEEN_CATEGORY,
+        imputes_empty_strings,
+        input_columns,
+    )
+
+    content, family_columns = file.read_bytes(), _columns_by_input(dataset.columns)
+    inputs = input_columns(content, len(family_columns))
+    _check_input_count(len(inputs), dataset.columns)
+    integer_inputs = [index for index, spec in enumerate(inputs) if spec.is_integral]
+    columns, missing_strings, remarks = {}, {}, []
+    for spec, column in zip(inputs, family_columns, strict=True):
+        if spec.is_float32:
+            columns[column.name] = as_numbers(column, rows)
+            continue
+        if spec.texts is None:
+            if column.name not in columns:  # a list fills several inputs
+                columns[column.name] = as_type(
+                    column, spec.dtype, rows, via="float32", allows_rounding=bool(spec.read_as)
+                )
+            continue
+        distinct_values = set(rows.distinct_values(column))
+        names = [
+            name for name in _MISSING_STRINGS if name in spec.texts and name not in distinct_values
+        ]
+        converted_column = as_categories(column, spec.texts, rows)
+        columns[column.name] = replace(
+            converted_column, categories=(*(converted_column.categories or ()), spec.categories[-1])
+        )
+        if len(spec.texts) > 1:  # a comparison with one string is a flag, which may well be rare
+            remarks.append(
+                unknown_categories_warning(
+                    converted_column, converted_column.categories or (), rows
+                )
+            )
+        if names:
+            missing_strings[spec.name] = names[0]
+            remarks.append(f"missing {spec.name} values are treated as category {names[0]!r}")
+        elif "" in spec.texts and imputes_empty_strings(content):
+            remarks.append(f"missing {spec.name} values are treated as empty strings")
+        elif "" in spec.texts:
+            missing_strings[spec.name] = UNSEEN_CATEGORY
+    for dtype, digits in (("float16", "three"), ("float64", "seven")):
+        if names := [spec.name for spec in inputs if spec.texts is None and spec.dtype == dtype]:
+            remarks.append(
+                f"{dtype} inputs are rounded to about {digits} digits: {join_names(names)}"
+            )
+    if names := [spec.name for spec in inputs if spec.read_as == "float64"]:
+        remarks.append(
+            f"integers beyond 2**24 are rounded to about seven digits: {join_names(names)}"
+        )
+    return _ModelFileInfo(tuple(columns.values()), remarks, missing_strings, integer_inputs)
+
+
+def _check_onnx_precision(
+    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], spec: ImportSpec
+) -> str:
+    """Compares an ONNX model's scores on exact and float32 inputs, and returns a remark."""
+    from tondo.training.package.onnx_inputs import input_columns, with_single_input
+    from tondo.training.package.onnx_models import with_scores_last
+
+    content = file.read_bytes()
+    inputs = input_columns(content, spec.columns)
+    exact_matrix = _exact_matrix(columns, family_rows(dataset))
+    exact_matrix = np.where(np.isnan(exact_matrix), np.array(spec.fill, np.float32), exact_matrix)
+    with np.errstate(over="ignore"):
+        rounded_matrix = exact_matrix.astype(np.float32).astype(np.float64)
+    is_changed = ((rounded_matrix != exact_matrix) & ~np.isnan(exact_matrix)).any(axis=0)
+    names = [column.name for column, changed in zip(inputs, is_changed, strict=True) if changed]
+    names = [column.name for column in inputs if column.name in names and not column.is_float32]
+    if not names:
+        return ""
+    single_input_model = with_single_input(content, spec.columns, spec.missing_texts, is_exact=True)
+    model = ExternalModel(
+        "onnx", with_scores_last(single_input_model, dataset.answer, spec.outputs)
+    )
+    exact_scores, served_scores = (
+        _predict(model, dataset.answer, matrix) for matrix in (exact_matrix, rounded_matrix)
+    )
+    is_different = np.abs(exact_scores - served_scores) > FLOAT32_TOLERANCE * np.maximum(
+        1.0, np.abs(exact_scores)
+    )
+    return _rounding_remark(is_different.reshape(len(exact_matrix), -1).any(axis=1), names)
+
+
+def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _ModelFileInfo:
+    categorical_names = [column.name for column in dataset.columns if column.categories is not None]
+    remark = (
+        f"the file does not list the categories of {join_names(categorical_names)}, so they are "
+        "numbered by their frequency in the family's training rows; the model must have been "
+        "trained on the same rows"
+    )
+    return _ModelFileInfo(dataset.columns, [remark] if categorical_names else [])
+
+
+_READERS = {
+    "lightgbm": _read_lightgbm,
+    "onnx": _read_onnx,
+    "torch": _read_torch,
+    "xgboost": _read_xgboost,
+}
+
+
+def _check_fill(value: float, column: MatrixColumn) -> None:
+    if column.conversion is None:
+        return
+    try:
+        column.conversion.check(column.name, [value])
+    except BadInput:
+        raise BadInput(
+            f"--fill {value:g} is not valid for {column.name}, which the model reads as "
+            f"{column.conversion.dtype}",
+            "Pass --fill median or --fill 0.",
+        ) from None
+
+
+def _fill_values(strategy: str, rows: Matrix, info: _ModelFileInfo) -> tuple[float, ...]:
+    """Returns each input's fill value. The median of an all-missing column is 0."""
+    if strategy == MEDIAN:
+        valid_values = (column[~np.isnan(column)] for column in rows.T)
+        values = [float(np.median(array)) if array.size else 0.0 for array in valid_values]
+    else:
+        try:
+            values = np.asarray_chkfinite([float(strategy)] * rows.shape[1]).tolist()
+        except ValueError:
+            message = f"--fill={strategy} must be a number or median"
+            raise BadInput(message, "Pass --fill median or --fill 0.") from None
+        for column in info.columns:
+            _check_fill(float(strategy), column)
+    for index in info.whole_numbers:
+        values[index] = float(np.trunc(values[index]))
+    # A missing string has the code after the last category.
+    sizes = category_sizes(info.columns)
+    return tuple(float(size) or value for size, value in zip(sizes, values, strict=True))

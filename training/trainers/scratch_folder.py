@@ -1,0 +1,43 @@
+"""A per-process scratch folder on the local disk."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+
+_FOLDER_PREFIX = "tondo-own-"
+_GRACE_PERIOD_S = 60
+_folder: list[Path] = []
+
+
+def scratch_folder() -> Path:
+    """Returns this process's scratch folder, creating it on first use.
+
+    Ray kills processes before they can clean up, so this also removes folders left by dead
+    processes.
+    """
+    if not _folder:
+        for old_folder in Path(tempfile.gettempdir()).glob(f"{_FOLDER_PREFIX}*"):
+            _remove_if_abandoned(old_folder)
+        _folder.append(Path(tempfile.mkdtemp(prefix=_FOLDER_PREFIX)))
+        # The OS releases this lock when the process exits, even after a crash.
+        fcntl.flock(os.open(_folder[0], os.O_RDONLY), fcntl.LOCK_SH)
+    return _folder[0]
+
+
+def _remove_if_abandoned(folder: Path) -> None:
+    """Removes a dead process's folder. Skips new folders, which may not be locked yet."""
+    with suppress(OSError):  # still in use, already removed, or owned by another user
+        if folder.stat().st_mtime > time.time() - _GRACE_PERIOD_S:
+            return
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            shutil.rmtree(folder)
+        finally:
+            os.close(descriptor)
