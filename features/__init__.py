@@ -115,7 +115,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "distinct first histogram last max mean min stddev sum top_k variance",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
             "durations": "Duration days hours milliseconds minutes seconds",
-            "definitions.expecting": "Expect",
+            "definitions.expectations": "Expect",
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
             "TondoError Unavailable",
             "language.expressions": "Expr col cosine dot geo_distance lit query_time ref when",

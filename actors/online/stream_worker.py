@@ -387,7 +387,7 @@ class StreamWorker:
                 is_behind = processor.step(before=self._before(processor, now)) > 0
                 if self._throttle.is_due(is_behind):
                     is_current = not (is_behind or self._is_topic_disconnected)
-                    processor.flush(self._heard_until(now) if is_current else None)
+                    processor.flush(self._idle_watermark(now) if is_current else None)
                     self._updated_stats(processor)
                 backlog = processor.backlog() if is_behind else 0
                 self._health.record_backlog(backlog, now, is_cut_off=self._is_topic_disconnected)
@@ -397,7 +397,7 @@ class StreamWorker:
         has_stream_join = any(join.view.source.stream for join in processor.source.joined_views)
         return now - JOIN_DELAY if has_stream_join else FOREVER
 
-    def _heard_until(self, now: int) -> int:
+    def _idle_watermark(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).
 
         The watermark distinguishes an idle source from a stopped worker. It lags ``now`` to allow

@@ -109,7 +109,7 @@ class ValueHistogram(BoundedMap):
     _bound, _entry_label = MAX_HISTOGRAM_ENTRIES, "values in a histogram"
 
     def finish(self, partial: Partial) -> dict[str, int]:
-        """Returns the counts, sorted by string key. Raises ValueStateError above the limit."""
+        """Returns the counts, sorted by string key. Raises ValueStateError on overflow."""
         counts = {
             format_map_key(value): count for value, count in self.sorted_entries(partial).items()
         }

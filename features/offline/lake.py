@@ -438,7 +438,7 @@ def filter_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
 
 
 def exclude_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
-    """Returns the rows that do not match all conditions, preserving their order."""
+    """Returns the rows that fail at least one condition, preserving their order."""
     rows = pa.array(np.arange(table.num_rows))
     matches = filter_rows(table.append_column("__row", rows), conditions).column("__row")
     return table.filter(pc.invert(pc.is_in(rows, matches)))

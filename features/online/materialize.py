@@ -73,7 +73,7 @@ def materialize(
     """
     if cut > now:
         raise BadInput(
-            f"view {view.name!r}: the cut is in the future",
+            f"view {view.name!r}: the cutoff time is in the future",
             "Specify a timestamp in the past.",
         )
     source = view.source

@@ -281,7 +281,7 @@ class StreamProcessor:
             return None
 
     def _run_or_roll_back(self, operation: Callable[[], None]) -> bool:
-        """Calls ``operation``. If an event cannot be computed, rolls back and returns False."""
+        """Calls ``operation``. If processing an event fails, rolls back and returns False."""
         try:
             operation()
         except STORAGE_ERRORS as error:

@@ -101,8 +101,8 @@ def import_native_model(
 ) -> FittedModel:
     """Imports a model file whose inputs are the dataset's columns.
 
-    Check the file with ``read_file_inputs`` first. ``classes`` are the source estimator's classes, if
-    known. Raises BadInput if the model does not match the family, or DamagedData if the file is
+    Check the file with ``read_file_inputs`` first. ``classes`` are the source estimator's classes,
+    if known. Raises BadInput if the model does not match the family, or DamagedData if the file is
     corrupt.
     """
     kind, answer, rows = (

@@ -34,7 +34,7 @@ class HealthSignals:
     """
 
     is_running: bool = True
-    has_door: bool = True
+    is_proxy_up: bool = True
     unobserved: int = 0
     last_minute: Mapping[str, SloCounts] = field(default_factory=dict)
     alerts: Mapping[str, str] = field(default_factory=dict)
@@ -47,7 +47,7 @@ class HealthSignals:
         if self.unobserved:
             minutes = self.unobserved // MINUTE
             return Health("unknown", f"no request metrics recorded for {minutes:,} min")
-        if not self.has_door:
+        if not self.is_proxy_up:
             return Health("down", "the HTTP proxy is not responding")
         if address in self.unserved:
             return Health("down", self.unserved[address])

@@ -171,7 +171,7 @@ class _LedgerSnapshot:
         alerts, _ = AlertStore(platform.home.alerts).read(now)
         self.signals = HealthSignals(
             is_running=is_running,
-            has_door=not any(
+            is_proxy_up=not any(
                 end == coverage.until and fraction == 1 for _, end, fraction in self.downtime
             ),
             unobserved=self._unobserved_us,

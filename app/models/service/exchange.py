@@ -86,8 +86,8 @@ def import_version(
 ) -> ImportedModel:
     """Registers an exported version as its family's next version.
 
-    Importing is idempotent, but restores a pruned package. Raises BadInput or DamagedData before
-    writing anything if the file is untrusted or corrupt.
+    Importing a version again creates no duplicate, and restores its package if it was pruned.
+    Raises BadInput or DamagedData before writing anything if the file is untrusted or corrupt.
     """
     installation_key = installation_public_key(platform.home.signing_key)
     trusted_keys = {*extra_keys, *platform.settings.models.keys, installation_key}

@@ -67,7 +67,7 @@ def with_import_step(
 ) -> CanvasModel:
     """Returns the model with a ``train`` step that imports the request's file.
 
-    Raises BadInput or DamagedData for a file that is invalid regardless of the data.
+    Raises BadInput or DamagedData if the file fails a check that needs no training data.
     """
     from tondo.training.package.class_matching import ClassOptions
     from tondo.training.package.intake import read_file_inputs

@@ -170,7 +170,7 @@ def test_what_the_stream_has_passed_is_answered_offline(online: Platform) -> Non
 
 def test_a_cut_in_the_future_is_refused(platform: Platform) -> None:
     """By the platform's clock; nothing comes online."""
-    with pytest.raises(BadInput, match="the cut is in the future"):
+    with pytest.raises(BadInput, match="the cutoff time is in the future"):
         materialize(platform, VIEW, NOON + 1, nothing)
     assert set(get(platform)["states"].values()) == {"error"}
 

@@ -50,7 +50,7 @@ def test_versions_count_from_one_and_two_stay() -> None:
 def test_a_cut_in_the_future_is_refused() -> None:
     """What will be known then is not known yet; the present moment has passed."""
     lake, store = lake_of(event("a", 1.0, 10)), MemoryStore()
-    with pytest.raises(BadInput, match="the cut is in the future") as error:
+    with pytest.raises(BadInput, match="the cutoff time is in the future") as error:
         bring(lake, store, 101, now=100)
     assert "in the past" in error.value.hint
     assert store.versions(NAME) == ()
