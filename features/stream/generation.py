@@ -169,7 +169,7 @@ class Generation:
         return states
 
     def put(self, states: dict[bytes, EntityState], events: pa.Table) -> None:
-        """Commits the entity states that ``try_rows`` computed for these events."""
+        """Commits the entity states that ``dry_run_rows`` computed for these events."""
         self._states.load(()).update(states)
         self._states.touched |= states.keys()
         self._update_latest_time(events)
