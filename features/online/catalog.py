@@ -10,24 +10,28 @@ import dataclasses
 import zlib
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import orjson
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.features.online.store import Version
+from tondo.features.online.store import TailSummary, Version
+
+_LAYERED_FORMAT = 2
 
 
 @dataclass(frozen=True, slots=True)
 class TailFile:
-    """The name, size and CRC-32 of a completed tail.
+    """The name, size and CRC-32 of one immutable layer of a tail.
 
     File-based stores measure the size in bytes. Server-based stores measure it in cells and set the
-    CRC-32 to 0.
+    CRC-32 to 0. ``written_by`` is the number of the version that wrote an inherited layer, or 0.
     """
 
     name: str
     size: int
     checksum: int
+    written_by: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +39,25 @@ class VersionEntry:
     """A catalog entry that links a version to its stored tail and heads.
 
     ``heads`` contains each partition's head name, or None if that head has not been written.
+    ``tail`` is the tail's top layer, and ``lower_layers`` are below it, newest first.
     """
 
     version: Version
     tail: TailFile | None = None
     heads: tuple[str | None, ...] = ()
     published: bool = False
+    lower_layers: tuple[TailFile, ...] = ()
+    summary: TailSummary | None = None
+
+    @property
+    def layers(self) -> tuple[TailFile, ...]:
+        """The tail's layers, newest first. An entity's cell is in the first layer that has one."""
+        return () if self.tail is None else (self.tail, *self.lower_layers)
+
+    def with_layers(self, layers: Iterable[TailFile]) -> VersionEntry:
+        """Returns a copy whose tail consists of ``layers``."""
+        layers = tuple(layers)
+        return dataclasses.replace(self, tail=next(iter(layers), None), lower_layers=layers[1:])
 
 
 Entries = tuple[VersionEntry, ...]
@@ -53,9 +70,9 @@ def get_entry(entries: Entries, version: Version) -> VersionEntry:
     return next(matching_entries, VersionEntry(version, heads=(None,) * version.partitions))
 
 
-def with_tail(entries: Entries, version: Version, tail: TailFile) -> Entries:
+def with_tail(entries: Entries, version: Version, *layers: TailFile) -> Entries:
     """Returns the entries with a new tail, dropping failed attempts at the same version number."""
-    entry = dataclasses.replace(get_entry(entries, version), tail=tail)
+    entry = dataclasses.replace(get_entry(entries, version).with_layers(layers), summary=None)
     remaining_entries = (
         e
         for e in entries
@@ -71,7 +88,9 @@ def with_head(entries: Entries, version: Version, partition: int, name: str) -> 
     return _upsert_entry(entries, dataclasses.replace(entry, heads=heads))
 
 
-def with_current_version(entries: Entries, version: Version) -> Entries:
+def with_current_version(
+    entries: Entries, version: Version, summary: TailSummary | None = None
+) -> Entries:
     """Returns the entries with ``version`` as current, dropping older versions without a tail.
 
     Raises NotFound if it has no tail.
@@ -83,7 +102,7 @@ def with_current_version(entries: Entries, version: Version) -> Entries:
             "Materialize the view first.",
         )
     retained_entries = (e for e in entries if e.tail or e.version.number > version.number)
-    current_entry = dataclasses.replace(entry, published=True)
+    current_entry = dataclasses.replace(entry, published=True, summary=summary or entry.summary)
     return (current_entry, *(e for e in retained_entries if e.version != version))
 
 
@@ -109,7 +128,7 @@ def referenced_files(entries: Iterable[VersionEntry]) -> set[str]:
 
 def encode_entries(entries: Entries) -> bytes:
     """Serializes entries as a checksum followed by JSON."""
-    text = orjson.dumps(entries)
+    text = orjson.dumps([_encode_entry(entry) for entry in entries])
     return zlib.crc32(text).to_bytes(4, "big") + text
 
 
@@ -120,21 +139,40 @@ def decode_entries(raw: bytes) -> Entries:
             "a view's version list is damaged",
             "Materialize the view into an empty online store.",
         )
-    return tuple(
-        VersionEntry(
-            Version(**item["version"]),
-            TailFile(**item["tail"]) if item["tail"] else None,
-            tuple(item["heads"]),
-            item["published"],
-        )
-        for item in orjson.loads(raw[4:])
+    return tuple(_decode_entry(item) for item in orjson.loads(raw[4:]))
+
+
+def _encode_entry(entry: VersionEntry) -> dict[str, Any]:
+    tail: dict[str, Any] | None = None
+    if any(layer.written_by for layer in entry.layers):
+        # Releases that only know format 1 fail on this, instead of serving a single layer.
+        tail = {"format": _LAYERED_FORMAT, "layers": entry.layers}
+    elif entry.tail:
+        tail = {"name": entry.tail.name, "size": entry.tail.size, "checksum": entry.tail.checksum}
+    item = {
+        "version": entry.version,
+        "tail": tail,
+        "heads": entry.heads,
+        "published": entry.published,
+    }
+    return item if entry.summary is None else {**item, "summary": entry.summary}
+
+
+def _decode_entry(item: dict[str, Any]) -> VersionEntry:
+    tail = item["tail"]
+    layers = tail.get("layers", [tail]) if tail else ()
+    entry = VersionEntry(
+        Version(**item["version"]),
+        heads=tuple(item["heads"]),
+        published=item["published"],
+        summary=TailSummary(**item["summary"]) if "summary" in item else None,
     )
+    return entry.with_layers(TailFile(**layer) for layer in layers)
 
 
 def part_names(entry: VersionEntry) -> list[str]:
-    """Returns the names of a version's tail and heads, in that order."""
-    tail_names = [entry.tail.name] if entry.tail else []
-    return tail_names + [name for name in entry.heads if name]
+    """Returns the names of a version's tail layers and heads, in that order."""
+    return [layer.name for layer in entry.layers] + [name for name in entry.heads if name]
 
 
 def _upsert_entry(entries: Entries, entry: VersionEntry) -> Entries:

@@ -8,7 +8,16 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, TailFile
-from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
+from tondo.features.online.store import (
+    Cell,
+    EntityCells,
+    EntityKey,
+    Head,
+    OnlineStore,
+    TailSummary,
+    Version,
+)
+from tondo.features.online.tail_layers import TailUpdate
 
 
 class MemoryStore(OnlineStore):
@@ -31,6 +40,25 @@ class MemoryStore(OnlineStore):
             )
         return len(tail)
 
+    def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
+        new_cells = dict(cells)
+        with self._lock:
+            entries = self._entries.get(version.view, ())
+            update = TailUpdate.plan(entries, version, base, new_cells.items())
+            if update.is_empty:
+                self._update_entries(version.view, update.commit)
+                return
+            layer_cells: dict[bytes, bytes] = {}
+            for layer in update.merged:
+                layer_cells |= self._cells_by_part[layer.name]
+            layer_cells |= new_cells
+            file = TailFile(next(self._names), len(layer_cells), 0)
+            self._cells_by_part[file.name] = layer_cells
+            self._update_entries(version.view, lambda entries: update.commit(entries, file))
+
+    def tail_summary(self, version: Version) -> TailSummary | None:
+        return catalog.get_entry(self._entries.get(version.view, ()), version).summary
+
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
@@ -47,10 +75,11 @@ class MemoryStore(OnlineStore):
                 self._cells_by_part[name] |= new_cells
                 self._positions[name] = head
 
-    def publish(self, version: Version) -> None:
+    def publish(self, version: Version, summary: TailSummary | None = None) -> None:
         with self._lock:
             self._update_entries(
-                version.view, lambda entries: catalog.with_current_version(entries, version)
+                version.view,
+                lambda entries: catalog.with_current_version(entries, version, summary),
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -94,8 +123,8 @@ class MemoryStore(OnlineStore):
         if version is None:
             return EntityCells()
         entry, initial_position = catalog.get_entry(entries, version), Head(0, None, version.cut)
-        assert entry.tail is not None, "a published version must have a tail"
-        tail = self._cells_by_part[entry.tail.name].get(key)
+        layers = (self._cells_by_part[layer.name] for layer in entry.layers)
+        tail = next((cells[key] for cells in layers if key in cells), None)
         heads = tuple(self._cells_by_part.get(name, {}).get(key) for name in entry.heads)
         return EntityCells(
             version,

@@ -40,6 +40,21 @@ class Version:
 
 
 @dataclass(frozen=True, slots=True)
+class TailSummary:
+    """Describes how a tail was built, so that the next materialization can continue from it.
+
+    Attributes:
+        entities: The number of entities with a cell.
+        source_rows: The row count of the version's lake snapshot. Only an erasure changes it.
+        recipe: A digest of everything besides the view's fingerprint that affects the cells.
+    """
+
+    entities: int
+    source_rows: int
+    recipe: str
+
+
+@dataclass(frozen=True, slots=True)
 class Head:
     """The position of one partition's head.
 
@@ -112,6 +127,21 @@ class OnlineStore(OnlineReads, Protocol):
         """
         ...
 
+    def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
+        """Atomically writes a version's tail as the tail of ``base`` with ``cells`` upserted.
+
+        Unchanged cells are shared rather than rewritten. ``base`` is unaffected, and can be dropped
+        later. Raises Conflict if ``base`` is dropped or changed during the write.
+        """
+        ...
+
+    def tail_summary(self, version: Version) -> TailSummary | None:
+        """Returns the summary that a version was published with, if any.
+
+        Raises DamagedData if the tail is known to be corrupt or incomplete.
+        """
+        ...
+
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
@@ -121,10 +151,11 @@ class OnlineStore(OnlineReads, Protocol):
         """
         ...
 
-    def publish(self, version: Version) -> None:
+    def publish(self, version: Version, summary: TailSummary | None = None) -> None:
         """Sets the view's current version. The previous version is retained until dropped.
 
         Publishing the previous version is a rollback. Raises NotFound if the version has no tail.
+        Without ``summary``, the version retains any summary that it already has.
         """
         ...
 

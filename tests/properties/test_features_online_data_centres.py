@@ -17,6 +17,7 @@ from tondo.features.online.cassandra.ledger import (
 )
 from tondo.features.online.cassandra.parts import Backlog
 from tondo.features.online.store import Head, Version
+from tondo.features.online.tail_layers import TailUpdate
 
 ALL = ("eu", "us", "asia")
 SOME = st.sets(st.sampled_from(ALL), min_size=1)
@@ -79,7 +80,9 @@ def test_a_ledger_remembers_who_lacks_a_tail_until_it_is_gone() -> None:
     ledger = ViewLedger()
     for number, lacking in ((1, ()), (2, ("us",)), (3, ())):
         version, tail = Version("view", number, number), VersionPart(number, f"tail.{number}", 0)
-        ledger = ledger.with_new_tail(tail).with_complete_tail(version, tail, 1, 0, lacking)
+        ledger = ledger.with_new_tail(tail).with_complete_tail(
+            TailUpdate(version, ()), tail, 1, 0, lacking
+        )
         entries = tuple(dataclasses.replace(e, published=True) for e in ledger.entries)
         ledger = unpack_ledger(
             "view", pack_ledger("view", dataclasses.replace(ledger, entries=entries))
@@ -87,4 +90,7 @@ def test_a_ledger_remembers_who_lacks_a_tail_until_it_is_gone() -> None:
     assert [e.version.number for e in ledger.complete_versions("us")] == [1, 3]
     assert [e.version.number for e in ledger.complete_versions("eu")] == [1, 2, 3]
     version, tail = Version("view", 2, 2), VersionPart(2, "tail.2b", 0)
-    assert ledger.with_new_tail(tail).with_complete_tail(version, tail, 1, 0).lacking == ()
+    assert (
+        ledger.with_new_tail(tail).with_complete_tail(TailUpdate(version, ()), tail, 1, 0).lacking
+        == ()
+    )

@@ -15,14 +15,13 @@ from tondo.features.errors import Conflict
 from tondo.features.online.catalog import (
     Entries,
     TailFile,
+    VersionEntry,
     decode_entries,
     encode_entries,
     get_entry,
-    part_names,
-    with_tail,
 )
 from tondo.features.online.sealing import seal_cell, unseal_cell
-from tondo.features.online.store import Version
+from tondo.features.online.tail_layers import TailUpdate
 
 ABANDONED_AFTER_US = 86_400_000_000
 """The age (µs) at which an unfinished tail is considered abandoned."""
@@ -58,7 +57,7 @@ class ViewLedger:
         return tuple(
             entry
             for entry in self.entries
-            if entry.published and entry.tail and entry.tail.name not in incomplete_tails
+            if entry.published and not any(layer.name in incomplete_tails for layer in entry.layers)
         )
 
     def parts(self) -> list[VersionPart]:
@@ -83,7 +82,7 @@ class ViewLedger:
 
     def with_complete_tail(
         self,
-        version: Version,
+        update: TailUpdate,
         tail: VersionPart,
         cell_count: int,
         now: int,
@@ -94,7 +93,7 @@ class ViewLedger:
         ``incomplete_data_centers`` lists the data centers that missed part of the write. Raises
         Conflict if the tail has already been marked as abandoned.
         """
-        file = TailFile(tail.name, cell_count, 0)
+        version, file = update.version, TailFile(tail.name, cell_count, 0)
         if get_entry(self.entries, version).tail == file:
             return self
         if tail not in self.building:
@@ -108,7 +107,7 @@ class ViewLedger:
             *((name, tail.name) for name in sorted(incomplete_data_centers)),
         )
         ledger = replace(self, building=pending_tails, lacking=incomplete_tails)
-        return ledger.with_entries(with_tail(self.entries, version, file), now)
+        return ledger.with_entries(update.commit(self.entries, file), now)
 
     def with_failed_tail(self, tail: VersionPart, now: int) -> ViewLedger:
         """Returns a copy with the in-progress ``tail`` marked as garbage."""
@@ -162,5 +161,12 @@ def unpack_ledger(view: str, raw: bytes) -> ViewLedger:
     )
 
 
+def version_parts(entry: VersionEntry) -> list[tuple[int, str]]:
+    """Returns the version number and name under which each tail layer and head is stored."""
+    number = entry.version.number
+    layers = [(layer.written_by or number, layer.name) for layer in entry.layers]
+    return layers + [(number, name) for name in entry.heads if name]
+
+
 def _referenced_parts(entries: Entries) -> list[tuple[int, str]]:
-    return [(entry.version.number, name) for entry in entries for name in part_names(entry)]
+    return list(dict.fromkeys(part for entry in entries for part in version_parts(entry)))

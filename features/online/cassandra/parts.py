@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra.cells import (
@@ -14,6 +14,7 @@ from tondo.features.online.cassandra.cells import (
 )
 from tondo.features.online.cassandra.connection import Database, Row, Statement
 from tondo.features.online.cassandra.ledger import VersionPart
+from tondo.features.online.catalog import TailFile
 from tondo.features.online.sealing import seal_cell
 from tondo.features.online.store import Cell, Head, batch_cells
 
@@ -30,6 +31,7 @@ _READ_CELLS = Statement(
     "SELECT part, cell FROM {keyspace}.cells "
     "WHERE entity = ? AND (feature_view, version, part) IN ?"
 )
+_READ_CELL = Statement(f"SELECT cell FROM {{keyspace}}.cells {_WHERE_CELL}")
 _CELL_EXISTS = Statement(f"SELECT part FROM {{keyspace}}.cells {_WHERE_CELL}")
 _DELETE_CELL = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_WHERE_CELL}")
 _READ_WRITE_TIME = Statement(f"SELECT WRITETIME(cell) FROM {{keyspace}}.cells {_WHERE_CELL}")
@@ -63,14 +65,26 @@ class PartStore:
         self.backlog = Backlog(database.data_centres.all)
 
     def write_tail(
-        self, view: str, tail: VersionPart, cells: Iterable[Cell]
+        self,
+        view: str,
+        tail: VersionPart,
+        cells: Iterable[Cell],
+        merged_layers: Sequence[TailFile] = (),
     ) -> tuple[int, frozenset[str]]:
         """Writes a tail. Returns the cell count and the data centers with a complete copy.
 
         For duplicate keys, the last cell wins. Each out-of-order key requires a read to detect
         duplicates. Only one chunk is held in memory at a time.
+
+        ``merged_layers`` are copied first, oldest first. Their overridden cells are counted too.
         """
         count, acked_by = 0, frozenset(self._database.data_centres.all)
+        # The highest write timestamp wins, so each layer gets a lower one than the next.
+        for timestamp, layer in enumerate(merged_layers, tail.since - len(merged_layers)):
+            for chunk in batch_cells(self._scan_layer(view, layer), _CHUNK_BYTES, _CHUNK_CELLS):
+                count += len(chunk)
+                self._add_to_manifest(tail.name, list(chunk))
+                acked_by &= self._write_cells(view, tail, chunk, timestamp)
         max_key: bytes | None = None
         for index, chunk in enumerate(batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
             out_of_order_keys = [] if max_key is None else [key for key in chunk if key <= max_key]
@@ -113,6 +127,19 @@ class PartStore:
             for key, rows in zip(places, results, strict=True)
             for part, cell in rows
         }
+
+    def _scan_layer(self, view: str, layer: TailFile) -> Iterator[tuple[bytes, bytes]]:
+        """Yields each partition key and stored cell of an inherited layer once."""
+        # A merged layer's manifest repeats keys. Copying the repeats would make it grow forever.
+        seen_entities: set[bytes] = set()
+        for bucket in range(_MANIFEST_BUCKETS):
+            for (chunk,) in self._database.rows(_READ_MANIFEST, (layer.name, bucket)):
+                entities = [entity for entity in chunk if entity not in seen_entities]
+                seen_entities.update(entities)
+                queries = [(entity, view, layer.written_by, layer.name) for entity in entities]
+                results = self._database.execute_many(_READ_CELL, queries)
+                for entity, rows in zip(entities, results, strict=True):
+                    yield from ((entity, cell) for (cell,) in rows)
 
     def remove(self, view: str, part: VersionPart, timestamp: int) -> None:
         """Deletes a part's cells and then its manifest. Safe to retry if interrupted."""

@@ -108,7 +108,7 @@ def _check_replication(
             f"keyspace {keyspace} has no replicas in {', '.join(missing_data_centers)}",
             f"Run `ALTER KEYSPACE {keyspace} WITH replication = "
             f"{_replication_cql(replica_counts)}`, then "
-            "`nodetool rebuild` there, and materialize every view.",
+            "`nodetool rebuild` there, and materialize every view with --full.",
         )
 
 

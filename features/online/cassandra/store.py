@@ -12,7 +12,7 @@ import contextlib
 import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from tondo.features.errors import Unavailable
+from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.cassandra.cells import (
     new_head_name,
@@ -21,13 +21,22 @@ from tondo.features.online.cassandra.cells import (
     unpack_head_cell,
 )
 from tondo.features.online.cassandra.connection import Database, first_success
-from tondo.features.online.cassandra.ledger import VersionPart, ViewLedger
+from tondo.features.online.cassandra.ledger import VersionPart, ViewLedger, version_parts
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.parts import PartKey, PartStore
 from tondo.features.online.cassandra.positions import Positions
 from tondo.features.online.catalog import VersionEntry
 from tondo.features.online.sealing import unseal_cell
-from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
+from tondo.features.online.store import (
+    Cell,
+    EntityCells,
+    EntityKey,
+    Head,
+    OnlineStore,
+    TailSummary,
+    Version,
+)
+from tondo.features.online.tail_layers import TailUpdate
 from tondo.features.system.clock import Clock
 
 GRACE_PERIOD_S = 600.0
@@ -70,17 +79,43 @@ class CassandraStore(OnlineStore):
 
         Raises Conflict if that takes longer than a day.
         """
-        view, ledgers = version.view, self._ledgers
+        return self._write_layer(TailUpdate(version, cells))
+
+    def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
+        update = TailUpdate.plan(self._ledgers.now(version.view).entries, version, base, cells)
+        if update.is_empty:
+            self._ledgers.change(
+                version.view,
+                lambda ledger: ledger.with_entries(
+                    update.commit(ledger.entries), self._clock.now()
+                ),
+            )
+        else:
+            self._write_layer(update)
+
+    def tail_summary(self, version: Version) -> TailSummary | None:
+        ledger = self._ledgers.now(version.view)
+        entry = catalog.get_entry(ledger.entries, version)
+        for data_center, name in ledger.lacking:
+            if name in catalog.part_names(entry):
+                raise DamagedData(
+                    f"data center {data_center} has incomplete data for {version.view}",
+                    "Materialize the view again.",
+                )
+        return entry.summary
+
+    def _write_layer(self, update: TailUpdate) -> int:
+        view, ledgers = update.version.view, self._ledgers
         now = self._clock.now()
-        tail = VersionPart(version.number, new_tail_name(now), now)
+        tail = VersionPart(update.version.number, new_tail_name(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
-            count, acked_by = self._parts.write_tail(view, tail, cells)
+            count, acked_by = self._parts.write_tail(view, tail, update.cells, update.merged)
             incomplete_data_centers = set(self._database.data_centres.all) - acked_by
             ledgers.change(
                 view,
                 lambda ledger: ledger.with_complete_tail(
-                    version, tail, count, self._clock.now(), incomplete_data_centers
+                    update, tail, count, self._clock.now(), incomplete_data_centers
                 ),
             )
         except BaseException:
@@ -114,11 +149,11 @@ class CassandraStore(OnlineStore):
         )
         self._positions.write(name, dataclasses.replace(position, behind=lagging_data_centers))
 
-    def publish(self, version: Version) -> None:
+    def publish(self, version: Version, summary: TailSummary | None = None) -> None:
         self._ledgers.change(
             version.view,
             lambda ledger: ledger.with_entries(
-                catalog.with_current_version(ledger.entries, version), self._clock.now()
+                catalog.with_current_version(ledger.entries, version, summary), self._clock.now()
             ),
         )
 
@@ -323,8 +358,7 @@ def _entry_at(
 
 
 def _part_keys(entry: VersionEntry) -> list[PartKey]:
-    version = entry.version
-    return [(version.view, version.number, name) for name in catalog.part_names(entry)]
+    return [(entry.version.view, number, name) for number, name in version_parts(entry)]
 
 
 def _decode_entity_cells(
@@ -340,6 +374,9 @@ def _decode_entity_cells(
     description = f"a cell of view {entry.version.view}"
     assert entry.tail is not None, "a published version must have a tail"
     raw = cells.get((key, entry.tail.name))
+    for layer in entry.lower_layers:
+        if raw is None:
+            raw = cells.get((key, layer.name))
     tail = None if raw is None else unseal_cell(key, raw, description)
     heads: list[bytes | None] = []
     head_positions: list[Head] = []

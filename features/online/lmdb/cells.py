@@ -52,10 +52,13 @@ class VersionFiles:
     heads: tuple[HeadFile | None, ...]
     never: Head
     positions: tuple[Head, ...] = ()
+    lower_layers: tuple[Callable[[], Any], ...] = ()
 
     def open_snapshot(self) -> ReadSnapshot:
         """Opens a snapshot of the version, which stays readable while it is referenced."""
         get_tail_cell = self.tail().get
+        for begin_txn in self.lower_layers:
+            get_tail_cell = _with_fallback(get_tail_cell, begin_txn().get)
         if not self.heads:
             return self.version, get_tail_cell, (), ()
         head_getters: list[KeyLookup | None] = []
@@ -76,6 +79,11 @@ class VersionFiles:
         if not cached_positions or any(map(operator.is_not, positions, cached_positions)):
             cached_positions = self.positions = tuple(positions)
         return self.version, get_tail_cell, head_getters, cached_positions
+
+
+def _with_fallback(upper: KeyLookup, lower: KeyLookup) -> KeyLookup:
+    # A stored cell ends with its checksum, so it is never empty.
+    return lambda key: upper(key) or lower(key)
 
 
 def find_cells(snapshot: ReadSnapshot, key: bytes) -> EntityCells:

@@ -42,9 +42,20 @@ _ENVIRONMENTS: weakref.WeakValueDictionary[tuple[int, int], Any] = weakref.WeakV
 _OPEN_LOCK = threading.Lock()
 
 
-def build_tail(path: Path, cells: Iterable[Cell]) -> int:
-    """Writes cells to a new tail file, syncs it to disk and returns the cell count."""
-    return _build_file(path, ((to_lmdb_key(key), seal_cell(key, cell)) for key, cell in cells))
+def build_tail(path: Path, cells: Iterable[Cell], merged_layers: Iterable[Any] = ()) -> int:
+    """Writes cells to a new tail file, syncs it to disk and returns the cell count.
+
+    The open files in ``merged_layers`` are copied first. For each key, the last cell wins.
+    """
+
+    def rows() -> Iterator[tuple[bytes, bytes]]:
+        for environment in merged_layers:
+            with environment.begin(buffers=False) as txn:
+                yield from txn.cursor()
+        for key, cell in cells:
+            yield to_lmdb_key(key), seal_cell(key, cell)
+
+    return _build_file(path, rows())
 
 
 def copy_without(environment: Any, path: Path, excluded_keys: Collection[bytes]) -> None:

@@ -43,9 +43,11 @@ from tondo.features.online.store import (
     EntityKey,
     Head,
     OnlineStore,
+    TailSummary,
     Version,
     view_file_prefix,
 )
+from tondo.features.online.tail_layers import TailUpdate
 from tondo.features.system.files import sync_folder
 
 HEAD_MAP_SIZE = 16 << 30
@@ -119,16 +121,32 @@ class LmdbStore(OnlineStore):
             self._catalog.reader_check()
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
-        with (
-            files.translate_errors(f"the tail of view {version.view}"),
-            self._create_tail_file(version) as path,
-        ):
-            count = files.build_tail(path, cells)
-            tail = _describe_tail_file(path)
-            self._update_entries(
-                version.view, lambda entries: catalog.with_tail(entries, version, tail)
-            )
+        with files.translate_errors(f"the tail of view {version.view}"):
+            return self._write_layer(TailUpdate(version, cells))
+
+    def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
+        with files.translate_errors(f"the tail of view {version.view}"):
+            entries = self._current_state().entries_for(version.view)
+            update = TailUpdate.plan(entries, version, base, cells)
+            if update.is_empty:
+                self._update_entries(version.view, update.commit)
+            else:
+                self._write_layer(update)
+
+    def _write_layer(self, update: TailUpdate) -> int:
+        with self._create_tail_file(update.version) as path:
+            merged_layers = [self._open_tail(layer) for layer in update.merged]
+            count = files.build_tail(path, update.cells, merged_layers)
+            layer = _describe_tail_file(path)
+            self._update_entries(update.version.view, lambda entries: update.commit(entries, layer))
             return count
+
+    def tail_summary(self, version: Version) -> TailSummary | None:
+        with files.translate_errors(f"the tail of view {version.view}"):
+            entry = catalog.get_entry(self._current_state().entries_for(version.view), version)
+            for layer in entry.layers:
+                self._check_tail(layer)
+            return entry.summary
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
@@ -138,17 +156,20 @@ class LmdbStore(OnlineStore):
         with files.translate_errors(f"the head of view {version.view}"):
             write_to_head(self._head(version, partition), rows, head)
 
-    def publish(self, version: Version) -> None:
+    def publish(self, version: Version, summary: TailSummary | None = None) -> None:
         """Sets the view's current version.
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with files.translate_errors(f"version {version.number} of view {version.view}"):
-            tail = catalog.get_entry(self._current_state().entries_for(version.view), version).tail
-            if tail is not None:
-                self._check_tail(tail)
+            entry = catalog.get_entry(self._current_state().entries_for(version.view), version)
+            for layer in entry.layers:
+                # A new version's inherited layers were just checked by ``tail_summary``.
+                if entry.published or not layer.written_by:
+                    self._check_tail(layer)
             self._update_entries(
-                version.view, lambda entries: catalog.with_current_version(entries, version)
+                version.view,
+                lambda entries: catalog.with_current_version(entries, version, summary),
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -178,11 +199,10 @@ class LmdbStore(OnlineStore):
             with files.translate_errors(f"the version list of view {view}"):
                 state = self._current_state()
                 for version in catalog.published_versions(state.entries_for(view)):
-                    tail = catalog.get_entry(state.entries_for(view), version).tail
                     open_view = state.serving.get(view) or self._open_view(state, view)
-                    assert tail is not None, "a published version must have a tail"
                     assert open_view is not None, "a published version must be readable"
-                    self._check_tail(tail)
+                    for layer in catalog.get_entry(state.entries_for(view), version).layers:
+                        self._check_tail(layer)
                     open_view.at(version.cut)
 
     def _check_tail(self, tail: TailFile) -> None:
@@ -213,6 +233,18 @@ class LmdbStore(OnlineStore):
         """
         stored_keys, removed_counts = frozenset(map(to_lmdb_key, keys)), list[int]()
 
+        @functools.cache  # versions share layers
+        def erase_from_file(file: TailFile) -> TailFile:
+            name = self._rewrite_without_keys(
+                self._open_tail(file), file.name, stored_keys, removed_counts
+            )
+            return file if name == file.name else _describe_tail_file(self._root / name)
+
+        def erase_from_layer(layer: TailFile) -> TailFile:
+            return replace(
+                erase_from_file(replace(layer, written_by=0)), written_by=layer.written_by
+            )
+
         def erase_from_entry(entry: VersionEntry) -> VersionEntry:
             heads = tuple(
                 name
@@ -221,13 +253,7 @@ class LmdbStore(OnlineStore):
                 )
                 for name in entry.heads
             )
-            tail = entry.tail
-            if tail is not None:
-                name = self._rewrite_without_keys(
-                    self._open_tail(tail), tail.name, stored_keys, removed_counts
-                )
-                tail = tail if name == tail.name else _describe_tail_file(self._root / name)
-            return replace(entry, tail=tail, heads=heads)
+            return replace(entry.with_layers(map(erase_from_layer, entry.layers)), heads=heads)
 
         with files.translate_errors(f"the version list of view {view}"):
             self._update_entries(view, lambda entries: tuple(map(erase_from_entry, entries)))
@@ -287,6 +313,7 @@ class LmdbStore(OnlineStore):
             self._open_tail(entry.tail).begin,
             tuple(HeadFile(begin_txn) if begin_txn else None for begin_txn in txn_factories),
             Head(0, None, entry.version.cut),
+            lower_layers=tuple(self._open_tail(layer).begin for layer in entry.lower_layers),
         )
 
     def _open_tail(self, tail: TailFile) -> Any:

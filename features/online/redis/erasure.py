@@ -14,7 +14,6 @@ import redis
 
 from tondo.features.online.catalog import (
     Entries,
-    TailFile,
     VersionEntry,
     encode_entries,
     referenced_files,
@@ -51,7 +50,7 @@ class CellEraser:
         self, view: str, known: StoredVersions, after: Entries, keys: Collection[bytes]
     ) -> bool:
         """Deletes the cells atomically. Returns False if the versions changed concurrently."""
-        tails = [entry.tail for entry in after if entry.tail is not None]
+        tails = [layer for entry in after for layer in entry.layers]
         heads = [name for entry in after for name in entry.heads if name is not None]
         piece_names = [*(tail.name for tail in tails), *heads]
         fields = [CELL_FIELD_PREFIX + key for key in keys]
@@ -90,8 +89,7 @@ def keys_with_prefix(client: redis.Redis, prefix: bytes) -> list[bytes]:
 
 
 def _reduce_tail_size(entry: VersionEntry, erased_counts: dict[str, int]) -> VersionEntry:
-    tail = entry.tail
-    if tail is None:
-        return entry
-    new_tail = TailFile(tail.name, tail.size - erased_counts[tail.name], tail.checksum)
-    return dataclasses.replace(entry, tail=new_tail)
+    return entry.with_layers(
+        dataclasses.replace(layer, size=layer.size - erased_counts[layer.name])
+        for layer in entry.layers
+    )

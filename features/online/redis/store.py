@@ -13,6 +13,7 @@ anyway is detected as damage, never read as "no events".
 from __future__ import annotations
 
 import contextlib
+import itertools
 import secrets
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -35,9 +36,19 @@ from tondo.features.online.redis.versions import (
     VersionCatalog,
 )
 from tondo.features.online.sealing import damaged_data_error, unpack_head, unseal_cell
-from tondo.features.online.store import Cell, EntityCells, EntityKey, Head, OnlineStore, Version
+from tondo.features.online.store import (
+    Cell,
+    EntityCells,
+    EntityKey,
+    Head,
+    OnlineStore,
+    TailSummary,
+    Version,
+)
+from tondo.features.online.tail_layers import TailUpdate
 
 _UNPUBLISHED_CELLS = EntityCells()
+_SCAN_BATCH_SIZE = 500
 
 
 class RedisStore(OnlineStore):
@@ -61,6 +72,44 @@ class RedisStore(OnlineStore):
         self._erasure = CellEraser(client, self._versions)
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
+        return self._write_layer(TailUpdate(version, cells))
+
+    def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
+        with translate_errors(f"the tail of {version.view}"):
+            update = TailUpdate.plan(self._versions.now(version.view).entries, version, base, cells)
+            if update.is_empty:
+                self._versions.change(version.view, update.commit)
+            else:
+                self._write_layer(update)
+
+    def tail_summary(self, version: Version) -> TailSummary | None:
+        with translate_errors(f"the tail of {version.view}"):
+            return self._verify_entry(version).summary
+
+    def _verify_entry(self, version: Version) -> VersionEntry:
+        """Returns a version's entry. Raises DamagedData if its tail has lost cells."""
+        entry = catalog.get_entry(self._versions.now(version.view).entries, version)
+        for layer in entry.layers:
+            self._check_layer(version.view, layer)
+        return entry
+
+    def _check_layer(self, view: str, layer: TailFile) -> None:
+        if self._client.hlen(self._versions.piece_key(layer.name)) != layer.size + 1:
+            raise damaged_data_error(f"the tail of view {view}")
+
+    def _scan_layer(self, view: str, layer: TailFile) -> Iterator[Cell]:
+        """Yields a layer's cells, possibly more than once. Raises DamagedData if any are lost."""
+        hash_key, description = self._versions.piece_key(layer.name), f"a cell of view {view}"
+        for name, raw in self._client.hscan_iter(hash_key, count=_SCAN_BATCH_SIZE):
+            if name.startswith(CELL_FIELD_PREFIX):
+                key = name.removeprefix(CELL_FIELD_PREFIX)
+                yield key, unseal_cell(key, raw, description)
+        self._check_layer(view, layer)
+
+    def _write_layer(self, update: TailUpdate) -> int:
+        version = update.version
+        merged_cells = (self._scan_layer(version.view, layer) for layer in update.merged)
+        cells = itertools.chain(*merged_cells, update.cells)
         name = f"{versions.TAIL}:{secrets.token_hex(8)}"
         with translate_errors(f"the tail of {version.view}"):
             try:
@@ -68,7 +117,7 @@ class RedisStore(OnlineStore):
                 tail = TailFile(name, count, 0)
                 self._versions.change(
                     version.view,
-                    lambda entries: catalog.with_tail(entries, version, tail),
+                    lambda entries: update.commit(entries, tail),
                     PendingPiece(versions.TAIL, name, b"%d" % count),
                 )
             except BaseException:
@@ -88,19 +137,16 @@ class RedisStore(OnlineStore):
         with translate_errors(f"the head of view {version.view}"):
             self._heads.write(version, partition, cells, head)
 
-    def publish(self, version: Version) -> None:
+    def publish(self, version: Version, summary: TailSummary | None = None) -> None:
         """Sets the view's current version.
 
         Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
         """
         with translate_errors(f"version {version.number} of view {version.view}"):
-            tail = catalog.get_entry(self._versions.now(version.view).entries, version).tail
-            if tail is not None:
-                key = self._versions.piece_key(tail.name)
-                if self._client.hlen(key) != tail.size + 1:
-                    raise damaged_data_error(f"the tail of view {version.view}")
+            self._verify_entry(version)
             self._versions.change(
-                version.view, lambda entries: catalog.with_current_version(entries, version)
+                version.view,
+                lambda entries: catalog.with_current_version(entries, version, summary),
             )
 
     def versions(self, view: str) -> tuple[Version, ...]:
@@ -196,7 +242,7 @@ class ViewQuery:
 
     @property
     def hash_names(self) -> list[str]:
-        """The names of the Redis hashes to read: the tail, then each head's pieces."""
+        """The names of the Redis hashes to read: the tail's layers, then each head's pieces."""
         names = [] if self.entry is None else catalog.part_names(self.entry)
         return [piece for name in names for piece in versions.split_layers(name)]
 
@@ -206,6 +252,8 @@ class ViewQuery:
             return dict.fromkeys(self.keys, _UNPUBLISHED_CELLS)
         entry, version = self.entry, self.entry.version
         tail_cells = self._verify_cells(next(replies))[1:]
+        for _ in entry.lower_layers:
+            tail_cells = self._fill_missing(tail_cells, next(replies))
         heads: list[Sequence[bytes | None]] = []
         positions: list[Head] = []
         for name in entry.heads:
@@ -218,11 +266,7 @@ class ViewQuery:
                 unpack_head(unseal_cell(MARKER_FIELD, marker or b"", f"a head of view {self.view}"))
             )
             for _ in versions.split_layers(name)[1:]:
-                base_cells = self._verify_cells(next(replies))[1:]
-                cells = [
-                    base_cell if cell is None else cell
-                    for cell, base_cell in zip(cells, base_cells, strict=True)
-                ]
+                cells = self._fill_missing(cells, next(replies))
             heads.append(cells)
         head_cells_per_key = zip(*heads, strict=True) if heads else ((),) * len(tail_cells)
         head_positions = tuple(positions)
@@ -230,6 +274,15 @@ class ViewQuery:
             key: EntityCells(version, cell, tuple(head_cells), head_positions)
             for key, cell, head_cells in zip(self.keys, tail_cells, head_cells_per_key, strict=True)
         }
+
+    def _fill_missing(
+        self, cells: list[bytes | None], lower_reply: list[bytes | None]
+    ) -> list[bytes | None]:
+        """Replaces absent cells with the cells of the next lower layer."""
+        lower_cells = self._verify_cells(lower_reply)[1:]
+        return [
+            lower if cell is None else cell for cell, lower in zip(cells, lower_cells, strict=True)
+        ]
 
     def _verify_cells(self, reply: list[bytes | None]) -> list[bytes | None]:
         """Returns a piece's marker and verified cells. A missing marker means data loss."""
