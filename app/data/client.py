@@ -197,14 +197,20 @@ class DataMethods(OperationClient):
             )
         )
 
-    def materialize(self, view: str, until: TimestampLike | None = None) -> MaterializeResult:
+    def materialize(
+        self, view: str, until: TimestampLike | None = None, *, full: bool = False
+    ) -> MaterializeResult:
         """Loads a view's history into the online store.
 
         Args:
             view: The view's name.
             until: Only load rows that were available before this time.
+            full: Rebuild from the entire history, instead of adding only the new rows.
         """
-        request, title = {"until": format_time_arg(until)}, f"materialize {view}"
+        request: dict[str, Any] = {"until": format_time_arg(until)}
+        if full:  # servers of earlier releases reject the field
+            request["full"] = full
+        title = f"materialize {view}"
         return as_result(
             self._run_long_operation(
                 feature_operations.materialize, title, view=view, request=request

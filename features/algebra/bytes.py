@@ -246,4 +246,6 @@ class BinaryReader:
 
 def damaged_partial_error() -> DamagedData:
     """Returns the error to raise when a partial aggregate cannot be decoded."""
-    return DamagedData("a stored partial aggregate is damaged", "Materialize the view again.")
+    return DamagedData(
+        "a stored partial aggregate is damaged", "Materialize the view again with --full."
+    )

@@ -31,7 +31,7 @@ from tondo.features.values.windows import floor_to_hop, window_start
 FORMAT, HEAD_FORMAT = 1, 2
 """Format tags for tail cells and head cells. A head cell stores its latest hop separately."""
 NEVER = -(1 << 63)
-_REMATERIALIZE_HINT = "Materialize the view again."
+_REMATERIALIZE_HINT = "Materialize the view again with --full."
 _HOP_BYTES, _OFFSET_BYTES = 8, 4
 _OFFSET_STRUCT = struct.Struct("<I")
 _HOPS_HEADER = struct.Struct("<Iq")
@@ -272,6 +272,15 @@ class OpenCell:
                 ]
             self._decode_cache[key] = partials
         return partials
+
+    def hops(self, group_index: int) -> Sequence[int]:
+        """Returns the start times (µs) of a windowed group's hops, in ascending order."""
+        return self._read_hops(group_index)[0]
+
+    def block(self, group_index: int) -> bytes:
+        """Returns a group's encoded partials. The last index is that of the future events."""
+        start, *ends = self._block_offsets[group_index : group_index + 2]
+        return self._data[start : ends[0] if ends else None]
 
     def locate_since(
         self, group_index: int, start: int, buffers: list[bytes], offsets: list[int]

@@ -34,7 +34,8 @@ class CellErrors:
         self._error_counts, self._entity_count = Counter[str](), 0
 
     def count(self, cells: Iterable[Cell]) -> Iterator[Cell]:
-        """Yields the cells unchanged, and counts their errors."""
+        """Yields the cells unchanged, and counts their errors. Discards any earlier counts."""
+        self._error_counts, self._entity_count = Counter(), 0
         if not self._plan.features:
             yield from cells
             return
@@ -47,9 +48,8 @@ class CellErrors:
             self._entity_count += 1
             yield cell
 
-    def remarks(self) -> list[str]:
+    def remarks(self, *, is_incremental: bool = False) -> list[str]:
         """Returns messages that summarize the errors and their causes."""
-        total_label = (
-            f"{self._entity_count:,} {'entity' if self._entity_count == 1 else 'entities'}"
-        )
+        noun = "entity" if self._entity_count == 1 else "entities"
+        total_label = f"{self._entity_count:,} {'updated ' if is_incremental else ''}{noun}"
         return error_remarks(self._causes, self._error_counts, total_label)

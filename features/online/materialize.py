@@ -13,13 +13,20 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
+from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake, filter_rows
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.store import Cell, OnlineStore, Version
+from tondo.features.online.incremental import (
+    CellInspector,
+    FullLoadRequired,
+    IncrementalLoad,
+    tail_recipe,
+)
+from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version
 from tondo.features.online.tail_cells import compute_cells_with_spill, rechunk_tables, tail_cells
 from tondo.features.system.progress import ProgressCallback
 
@@ -34,11 +41,16 @@ class MaterializeOutcome:
 
     ``left_out`` counts events that were loaded from files into a streaming source at or after the
     cut. These events are in neither the tail nor a head.
+
+    ``updated_keys`` counts the entities that an incremental load wrote, and is None for a full
+    load. ``full_load_reason`` explains why an existing version could not be updated incrementally.
     """
 
     version: Version
     keys: int
     left_out: int = 0
+    updated_keys: int | None = None
+    full_load_reason: str = ""
 
 
 def view_id(view: FeatureView) -> str:
@@ -57,9 +69,13 @@ def materialize(
     progress: ProgressCallback | None = None,
     run: StageRunner | None = None,
     scratch: ExchangePath | None = None,
-    inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
+    inspect: CellInspector = iter,
+    full: bool = False,
 ) -> MaterializeOutcome:
     """Builds and publishes a view version from the events available before ``cut`` (UTC µs).
+
+    Only entities with new events are written, unless ``full`` is set or the current version cannot
+    be updated exactly.
 
     Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
     executes (sequentially by default). The cells pass through ``inspect`` before they are stored.
@@ -78,20 +94,33 @@ def materialize(
         )
     source = view.source
     snapshot = open_event_table(source, lake).latest()
-    version_number = max((v.number for v in store.versions(view_id(view))), default=0) + 1
+    versions = store.versions(view_id(view))
+    version_number = max((v.number for v in versions), default=0) + 1
     partition_count = 0 if source.stream is None else source.partitions
     version = Version(view_id(view), version_number, cut, partition_count, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
         skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0
-        with nested_scratch_dir(scratch) as folder:
-            run = run or thread_runner(progress, job="materialize")
-            cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
-            keys = store.write_tail(version, inspect(cells))
+        # Count before reading, so that the next load notices an erasure that runs in between.
+        source_rows = snapshot_rows(lake, source.table, snapshot) if source.at is None else 0
+        run = run or thread_runner(progress, job="materialize")
+        updated_keys, full_load_reason = None, ""
+        if versions and not full:
+            load = IncrementalLoad(view, lake, store, versions[0], version)
+            try:
+                with nested_scratch_dir(scratch) as folder:
+                    load.write(folder, run, inspect)
+                keys, updated_keys = load.entities, load.updated_entities
+            except FullLoadRequired as reason:
+                full_load_reason = str(reason)
+        if updated_keys is None:
+            with nested_scratch_dir(scratch) as folder:
+                cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
+                keys = store.write_tail(version, inspect(cells))
         if start_heads is not None and partition_count:
             start_heads(version)
         try:
-            store.publish(version)
+            store.publish(version, TailSummary(keys, source_rows or 0, tail_recipe(view)))
         except NotFound:  # another attempt with the same number has removed the tail
             store.drop(version)
             raise Conflict(
@@ -100,7 +129,7 @@ def materialize(
             ) from None
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
-    return MaterializeOutcome(version, keys, skipped_count)
+    return MaterializeOutcome(version, keys, skipped_count, updated_keys, full_load_reason)
 
 
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:

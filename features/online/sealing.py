@@ -41,4 +41,4 @@ def unpack_head(raw: bytes) -> Head:
 
 def damaged_data_error(description: str) -> DamagedData:
     """Returns the error for corrupt stored data."""
-    return DamagedData(f"{description} is damaged", "Materialize the view again.")
+    return DamagedData(f"{description} is damaged", "Materialize the view again with --full.")

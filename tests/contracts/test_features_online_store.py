@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.features.online_promises import OnlineStorePromises
+from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import OnlineStore
@@ -23,5 +24,5 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> OnlineStore:
     return made[request.param]()
 
 
-class TestEmbeddedStores(OnlineStorePromises):
+class TestEmbeddedStores(OnlineStorePromises, RefreshContract):
     """The store in memory and the one in LMDB files."""

@@ -183,3 +183,15 @@ def test_a_project_that_stayed_behind_is_told(shop: Path, tondo: Tondo) -> None:
     ran = tondo("train", "shop.returned", "--local")
     assert ran.code == 1
     assert "tondo apply" in ran.err
+
+
+@pytest.mark.parametrize("home_format", [1, 2, 3])
+def test_a_released_view_is_rebuilt_once_and_then_refreshed(
+    home_format: int, tmp_path: Path, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    entered(unpacked(tmp_path / "another place", home_format), monkeypatch)
+    first, second = (
+        tondo("features", "materialize", "spending", "-o", "json").data for _ in range(2)
+    )
+    assert first["fullLoadReason"].endswith("an earlier release")
+    assert (second["keys"], second["updatedKeys"]) == (first["keys"], 0)

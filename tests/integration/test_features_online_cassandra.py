@@ -25,6 +25,7 @@ from tests.support.features.online_promises import (
     published,
 )
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
+from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.cells import StoredPosition, new_tail_name
@@ -32,6 +33,7 @@ from tondo.features.online.cassandra.ledger import VersionPart
 from tondo.features.online.catalog import with_head
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
+from tondo.features.online.tail_layers import TailUpdate
 from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 
@@ -68,7 +70,7 @@ def store(database: Database) -> OnlineStore:
     return CassandraStore(emptied(database), clock=SystemClock())
 
 
-class TestCassandra(OnlineStorePromises):
+class TestCassandra(OnlineStorePromises, RefreshContract):
     """The promises of every store."""
 
     @pytest.mark.release
@@ -141,7 +143,8 @@ def test_what_a_dead_writer_began_is_removed_a_day_later(database: Database) -> 
     assert count(database, "cells") == 3
     with pytest.raises(Conflict, match="was abandoned"):
         store._ledgers.change(
-            VIEW, lambda ledger: ledger.with_complete_tail(FIRST, dead, 100, clock.now())
+            VIEW,
+            lambda ledger: ledger.with_complete_tail(TailUpdate(FIRST, ()), dead, 100, clock.now()),
         )
 
 

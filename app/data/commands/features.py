@@ -88,17 +88,23 @@ def materialize(
         str | None,
         typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
     ] = None,
+    full: Annotated[
+        bool, typer.Option("--full", help="Rebuild from the entire history, not just the new rows.")
+    ] = False,
     output: OutputOption = Output.table,
 ) -> None:
     """Load a view's history into the online store.
 
-    Creates a new online version. Also loads any earlier definitions of the view that deployed
-    models were trained on. Pass view@fingerprint to load a single definition.
+    Creates a new online version, updating only the entities with new rows where possible. Also
+    loads any earlier definitions of the view that deployed models were trained on. Pass
+    view@fingerprint to load a single definition.
     """
-    result = current_client().materialize(view, until)
+    result = current_client().materialize(view, until, full=full)
     for remark in result.get("remarks", ()):
         print_note(remark)
     for version in (result, *result.get("kept", ())):
+        if "fullLoadReason" in version:
+            print_note(f"{version['view']} needed a full load: {version['fullLoadReason']}")
         if "earlierThan" in version:
             print_note(
                 f"{version['view']} now has an earlier cutoff than online version "
@@ -199,5 +205,6 @@ def _format_ingest_result(result: IngestResult) -> str:
 def _format_materialize_result(result: MaterializeResult) -> str:
     return "\n".join(
         f"{version['view']} is online as version {version['version']}: {version['keys']:,} entities"
+        + (f", {version['updatedKeys']:,} updated" if "updatedKeys" in version else "")
         for version in (result, *result.get("kept", ()))
     )

@@ -36,6 +36,12 @@ class Values(BaseModel):
     text: bool = False
 
 
+class MaterializeRequest(Until):
+    """A request to materialize a view. With ``full``, it is rebuilt from its entire history."""
+
+    full: bool = False
+
+
 class Sample(BaseModel):
     """A request for a view's statistics, with the time range and the maximum sample size."""
 
@@ -48,11 +54,11 @@ class Sample(BaseModel):
 
 @operation("POST", "/views/{view}/materialization", Role.DEVELOPER, noted="FeatureView")
 def materialize(
-    platform: Platform, view: str, request: Until, advance: ProgressCallback
+    platform: Platform, view: str, request: MaterializeRequest, advance: ProgressCallback
 ) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = parse_cutoff(platform.clock, request.until) if request.until else None
-    return online.materialize_with_older_versions(platform, view, until, advance)
+    return online.materialize_with_older_versions(platform, view, until, advance, full=request.full)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)

@@ -13,6 +13,9 @@ class MaterializedVersion(TypedDict):
     ``keys`` is the number of entities. ``earlierThan`` is set to the previous version if that
     version had a later cutoff. ``leftOut`` is the number of batch rows that were omitted because
     they became available after the cutoff.
+
+    An incremental load sets ``updatedKeys``, the number of entities with new events.
+    ``fullLoadReason`` explains why an existing version could not be updated incrementally.
     """
 
     view: str
@@ -22,6 +25,8 @@ class MaterializedVersion(TypedDict):
     remarks: NotRequired[list[str]]
     earlierThan: NotRequired[int]
     leftOut: NotRequired[int]
+    updatedKeys: NotRequired[int]
+    fullLoadReason: NotRequired[str]
 
 
 class MaterializeResult(MaterializedVersion):

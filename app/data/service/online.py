@@ -60,7 +60,12 @@ _WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
 
 
 def materialize_with_older_versions(
-    platform: Platform, ref: str, until: int | None, on_progress: ProgressCallback
+    platform: Platform,
+    ref: str,
+    until: int | None,
+    on_progress: ProgressCallback,
+    *,
+    full: bool = False,
 ) -> MaterializeResult:
     """Materializes a view and any of its older definitions that are still in use.
 
@@ -76,8 +81,10 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
-    result = materialize(platform, main_view, cutoff, on_progress)
-    older_results = [materialize(platform, view, cutoff, on_progress) for view in older_views]
+    result = materialize(platform, main_view, cutoff, on_progress, full=full)
+    older_results = [
+        materialize(platform, view, cutoff, on_progress, full=full) for view in older_views
+    ]
     now = platform.clock.now()
     warnings = stale_data_warnings(platform.library(), main_view, platform.lake(), cutoff, now)
     warnings = [
@@ -115,7 +122,12 @@ def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView
 
 
 def materialize(
-    platform: Platform, view: FeatureView, cut: int, advance: ProgressCallback
+    platform: Platform,
+    view: FeatureView,
+    cut: int,
+    advance: ProgressCallback,
+    *,
+    full: bool = False,
 ) -> MaterializeResult:
     """Materializes a view as a new online version, after stream workers have built its heads.
 
@@ -124,7 +136,7 @@ def materialize(
     Raises Conflict if another process is materializing the view.
     """
     with materialization_lock(platform, view, "materialize") as scratch:
-        return _materialize(platform, view, cut, advance, scratch)
+        return _materialize(platform, view, cut, advance, scratch, full)
 
 
 @contextmanager
@@ -152,7 +164,12 @@ def materialization_lock(platform: Platform, view: FeatureView, purpose: str) ->
 
 
 def _materialize(
-    platform: Platform, view: FeatureView, cutoff: int, on_progress: ProgressCallback, scratch: Path
+    platform: Platform,
+    view: FeatureView,
+    cutoff: int,
+    on_progress: ProgressCallback,
+    scratch: Path,
+    full: bool,
 ) -> MaterializeResult:
     store = platform.online()
     previous_versions = store.versions(view_id(view))[:1]
@@ -183,6 +200,7 @@ def _materialize(
         run=None if cluster is None else _ray_runner(cluster, view, on_progress),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
         inspect=errors.count,
+        full=full,
     )
     version = report.version
     later_versions = [
@@ -194,7 +212,11 @@ def _materialize(
         "cut": cutoff,
         "keys": report.keys,
     }
-    if warnings := errors.remarks():
+    if report.updated_keys is not None:
+        result["updatedKeys"] = report.updated_keys
+    if report.full_load_reason:
+        result["fullLoadReason"] = report.full_load_reason
+    if warnings := errors.remarks(is_incremental=report.updated_keys is not None):
         result["remarks"] = warnings
     if later_versions:
         result["earlierThan"] = later_versions[0]

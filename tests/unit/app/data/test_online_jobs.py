@@ -190,6 +190,19 @@ def test_one_materialization_of_a_view_at_a_time(platform: Platform) -> None:
     assert (first["version"], materialize(platform, VIEW, NOON, nothing)["version"]) == (1, 2)
 
 
+def test_the_command_says_which_kind_of_load_it_did(tondo: Tondo, shop: Path) -> None:
+    assert tondo("apply", shop, "--yes").code == 0
+    command = ("features", "materialize", "spending")
+    for card in "ab":
+        Path(f"{card}.csv").write_text(f"card,amount,paid_at\n{card},1.0,2013-01-01T00:00:00Z\n")
+        assert tondo("features", "ingest", "payments", f"{card}.csv").code == 0
+        output = tondo(*command).out
+    assert "2 entities, 1 updated" in output
+    assert "updatedKeys" not in tondo(*command, "--full", "-o", "json").data
+    earlier = tondo(*command, "--until", "2014-01-01T00:00:00Z")
+    assert "needed a full load: the cutoff time is earlier" in earlier.err
+
+
 def test_unmaterialized_file_rows_are_reported(tondo: Tondo, shop: Path) -> None:
     """A stream does not have them: when they come in, and when a cut leaves them out."""
     definitions, table = shop / "definitions.py", 'table="lake.payments"'

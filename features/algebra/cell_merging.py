@@ -1,0 +1,81 @@
+"""Merges tail cells without reading their events again.
+
+A cell stores, for each hop, the aggregate of that hop and all later ones. Merging is associative
+and commutative, so two cells' aggregates since the same hop merge into the aggregate of all their
+events.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import reduce
+from itertools import accumulate
+
+from tondo.features.algebra.bytes import BinaryWriter
+from tondo.features.algebra.compiled import AggregationGroup, Slots
+from tondo.features.algebra.kinds import Partial
+from tondo.features.algebra.state import FORMAT, EntityState, OpenCell, pack_hops
+from tondo.features.values.windows import window_start
+
+
+class CellMerger:
+    """Merges a view's tail cells for queries at or after ``cut`` (UTC µs)."""
+
+    def __init__(self, slots: Slots, cut: int) -> None:
+        self._slots = slots
+        self._cut = cut
+        self._window_starts = [
+            None
+            if group.window is None or group.hop is None
+            else window_start(cut, group.window, group.hop)
+            for group in slots.groups
+        ]
+
+    def merge(self, old_cell: bytes, new_cell: bytes) -> bytes:
+        """Returns a cell with the events of both. ``new_cell`` must be settled at the cut."""
+        old, new = OpenCell(self._slots, old_cell), OpenCell(self._slots, new_cell)
+        cells = [old, new]
+        if old.waiting:  # some of these future-dated events may be due by now
+            state = EntityState(self._slots)
+            state.waiting = [*old.waiting, *new.waiting]
+            state.settle(self._cut)
+            cells.append(OpenCell(self._slots, state.pack()))
+        blocks = [
+            self._merge_unwindowed(cells, index)
+            if start is None
+            else self._merge_hops(cells, index, start)
+            for index, start in enumerate(self._window_starts)
+        ]
+        header = self._slots.header
+        offsets = list(accumulate(map(len, blocks), initial=header.size))
+        blocks.append(cells[-1].block(len(blocks)))
+        return header.pack(FORMAT, len(blocks), *offsets) + b"".join(blocks)
+
+    def _merge_unwindowed(self, cells: Sequence[OpenCell], index: int) -> bytes:
+        tiles = [tile for cell in cells if (tile := cell.unwindowed_partials(index))]
+        out = BinaryWriter()
+        if tiles:
+            for newest_times in zip(*(times for _, times in tiles), strict=True):
+                out.time(max(newest_times))
+            _write_merged(self._slots.groups[index], [partials for partials, _ in tiles], out)
+        return out.done()
+
+    def _merge_hops(self, cells: Sequence[OpenCell], index: int, start: int) -> bytes:
+        old, new, *others = cells
+        hops = {hop for cell in (old, *others) for hop in cell.hops(index) if hop >= start}
+        if not hops:
+            return new.block(index)
+        all_hops, suffixes = sorted(hops.union(new.hops(index))), []
+        for hop in all_hops:
+            out = BinaryWriter()
+            partials = [part for cell in cells if (part := cell.partials_since(index, hop))]
+            _write_merged(self._slots.groups[index], partials, out)
+            suffixes.append(out.done())
+        return pack_hops(all_hops, suffixes)
+
+
+def _write_merged(
+    group: AggregationGroup, partials_by_cell: Sequence[Sequence[Partial]], out: BinaryWriter
+) -> None:
+    for algebra, partials in zip(group.algebras, zip(*partials_by_cell, strict=True), strict=True):
+        algebra.write(reduce(algebra.merge, partials), out)
