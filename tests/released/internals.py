@@ -213,7 +213,7 @@ class FakeTopic:
 
     def read(self, limit: int, seconds: float) -> list[Any]:
         """The remaining messages."""
-        message = import_module("tondo.features.stream.topics.conversion").Message
+        message = import_module("tondo.features.stream.topics.conversion").KafkaMessage
         offsets, self.offset = range(self.offset, self.size), self.size
         messages = []
         for offset in offsets:

@@ -31,7 +31,7 @@ class Network(torch.nn.Module):  # type: ignore[misc]
         raise NotImplementedError
 
     def precompute_inputs(self, rows: torch.Tensor) -> torch.Tensor:
-        """Precomputes the non-trainable part of the forward pass, as input for ``raw_from_precomputed``."""
+        """Precomputes the non-trainable part of the forward pass."""
         return rows
 
     def raw_from_precomputed(self, ahead: torch.Tensor) -> torch.Tensor:

@@ -86,7 +86,7 @@ def test_a_first_version_has_no_champion_beside_it(condition: str, holds: bool) 
         ("metrics.auc", "'metrics.auc' must be true or false, got a number"),
         ("metrics.auc > '0.7'", "\"'0.7'\" must be a number, got a string"),
         ("version in [1, 'a']", "\"'a'\" must be a number, got a string"),
-        ("expired and version", "'version' is a number"),
+        ("expired and version", "'version' must be true or false, got a number"),
         ("metrics.auc.real > 1", "a number has no attributes"),
         ("metrics.auc >", "is not a valid condition"),
         ("owner is 'ann'", "unsupported comparison with"),

@@ -50,7 +50,7 @@ def test_the_hint_for_a_date_is_a_moment() -> None:
     """What the hint shows is taken, as is the date with a zone: the day's first moment."""
     with pytest.raises(BadInput) as caught:
         parse_time("2013-11-01")
-    shown = caught.value.hint.split()[1]
+    shown = caught.value.hint.split()[-1].rstrip(".")
     assert format_time(parse_time(shown)) == "2013-11-01T00:00:00Z"
     assert parse_time("2013-11-01Z") == parse_time(shown)
     assert parse_time_range("2013-11-01Z") == parse_time_range("2013-11-01")

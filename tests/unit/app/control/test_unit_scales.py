@@ -61,7 +61,7 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         (EPOCH % 86_400, "* 1_000_000", EPOCH % (86_400 * 1_000_000)),
         (EPOCH / 1000 > 1_700_000_000, "* 1_000.", EPOCH / 1000 > 1_700_000_000_000),
         (LATE - col("w_ms"), "/ 1_000", LATE - col("w_ms") / 1_000),
-        (LATE - col("w_ms"), "* 1 if", LATE - col("w_ms") * 1),
+        (LATE - col("w_ms"), "* 1 to confirm", LATE - col("w_ms") * 1),
         (LATE / col("w_ms"), "/ 1_000", LATE / (col("w_ms") / 1_000)),
         (
             col("w_ms") > f.days(1),
