@@ -31,7 +31,7 @@ BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is les
 T = TypeVar("T")
 _FAILURE_STATUS = 3
 """The exit status of a child whose output is a ChildFailure."""
-_CHILD_SCRIPT = f"from {__name__} import answer_parent; answer_parent()"
+_CHILD_SCRIPT = f"from {__name__} import child_main; child_main()"
 
 
 class StepTimedOut(DamagedData):
