@@ -73,7 +73,7 @@ def gain_fractions(package: Package, inputs: int) -> Floats | None:
     library = tree_library(package)
     if library is None:
         return None
-    split_gains: Floats = library.gains_of(_model_path(package), inputs)
+    split_gains: Floats = library.read_gains(_model_path(package), inputs)
     return split_gains / (split_gains.sum() or 1.0)
 
 
@@ -85,7 +85,7 @@ def raw_output_unit(package: Package) -> str:
     """Returns the unit of the trees' raw output, or "" if it is the score's unit."""
     library = tree_library(package)
     if library is not None:  # an imported model may have another objective than its family
-        return _UNIT_BY_LINK.get(library.transform_of(_model_path(package)), "")
+        return _UNIT_BY_LINK.get(library.read_transform(_model_path(package)), "")
     return _UNIT_BY_LINK.get(OBJECTIVE_TRANSFORMS.get(package.manifest.objective, "none"), "")
 
 
@@ -113,7 +113,9 @@ def _tree_contributions(package: Package, matrix: Matrix) -> Contributions | Non
     library = tree_library(package)
     sizes = category_sizes(package.manifest.columns)
     values = (
-        None if library is None else library.contributions_of(_model_path(package), matrix, sizes)
+        None
+        if library is None
+        else library.compute_contributions(_model_path(package), matrix, sizes)
     )
     if values is None:
         return None

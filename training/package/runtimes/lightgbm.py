@@ -25,7 +25,7 @@ class LightGBMRuntime(Runtime):
         return np.asarray(self._booster.predict(matrix, num_threads=1), dtype=np.float64)
 
 
-def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
+def compute_contributions(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
     """Returns SHAP values of shape (rows, parts, inputs + 1), with the base value last."""
     text = path.read_text()
     if "\nis_linear=1" in text:  # LightGBM has no SHAP values for linear trees
@@ -35,13 +35,13 @@ def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> F
     return np.asarray(values, dtype=np.float64).reshape(len(matrix), -1, matrix.shape[1] + 1)
 
 
-def transform_of(path: Path) -> str:
+def read_transform(path: Path) -> str:
     """Returns the name of the transform that converts the trees' sum to a score."""
     objective = path.read_text().partition("\nobjective=")[2].split(maxsplit=1)[0]
     return TRANSFORM_BY_OBJECTIVE.get(objective, "none")
 
 
-def gains_of(path: Path, inputs: int) -> Floats:
+def read_gains(path: Path, inputs: int) -> Floats:
     """Returns each input's total split gain."""
     booster = lightgbm.Booster(model_str=path.read_text())
     return np.asarray(booster.feature_importance("gain"), dtype=np.float64)
