@@ -95,9 +95,12 @@ def quality(
         "VERSION": lambda row: row["version"],
         "FROM": lambda row: format_short_time(row["from"]),
         "PREDICTIONS": lambda row: row["predictions"],
+        "SAMPLED": lambda row: row.get("sampled", row["predictions"]),
         "LABELLED": lambda row: row["labelled"],
         **{name.upper(): _metric_getter(name) for name in names},
     }
+    if not any("sampled" in row for row in scores["versions"]):
+        del columns["SAMPLED"]
     metric = scores["metric"]
     if any(metric in row["expected"] for row in scores["versions"]):
         columns[f"{metric.upper()} EXPECTED"] = lambda row: row["expected"].get(metric)

@@ -129,11 +129,12 @@ def run_join(
     snapshots: Mapping[str, int] | None = None,
     exchange: str = "",
     always_staged: bool = False,
+    task_rows: int | None = None,
 ) -> JoinReport:
     """Joins a spine in memory if it is small, and otherwise in stages executed by ``run``.
 
     Tasks exchange files next to the output. If they do not share that disk, pass an object storage
-    URL as ``exchange``.
+    URL as ``exchange``. A smaller ``task_rows`` trades speed for memory.
     """
     start_time = time.monotonic()
     check_output(out)
@@ -171,8 +172,10 @@ def run_join(
             starts = range(0, joined_table.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined_table.slice(start, PART_ROWS) for start in starts))
         else:
-            buckets = choose_bucket_count(max(event_count, _count_spine_rows(spine)), workers)
-            job = JoinJob(plan, time_column, inclusive, scratch_folder(), buckets)
+            buckets = choose_bucket_count(
+                max(event_count, _count_spine_rows(spine)), workers, task_rows
+            )
+            job = JoinJob(plan, time_column, inclusive, scratch_folder(), buckets, task_rows)
             count = staged_join(job, spine, files_by_source, out, run, bad_values)
     return JoinReport(str(out), count, time.monotonic() - start_time, snapshot_ids, bad_values)
 

@@ -46,6 +46,8 @@ class JoinJob:
     inclusive: bool
     folder: ExchangePath
     buckets: int
+    task_rows: int | None = None
+    """The approximate number of events that one task loads, if not the default."""
 
     @property
     def spine(self) -> str:

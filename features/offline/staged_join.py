@@ -135,12 +135,12 @@ def run_sequentially(
     return [task(item) for item in work]
 
 
-def choose_bucket_count(row_count: int, workers: int) -> int:
-    """Chooses a bucket count that uses all workers and targets ``TASK_ROWS`` per task.
+def choose_bucket_count(row_count: int, workers: int, task_rows: int | None = None) -> int:
+    """Chooses a bucket count that uses all workers and targets ``task_rows`` per task.
 
     It is a power of two, so that it divides the number of buckets of a table.
     """
-    task_count = max(workers, -(-row_count // TASK_ROWS))
+    task_count = max(workers, -(-row_count // (task_rows or TASK_ROWS)))
     return min(MAX_BUCKETS, 1 << (task_count - 1).bit_length())
 
 
@@ -251,7 +251,7 @@ def _find_duplicate_rows(
                 column for view in job.plan.views_of(name) for column in view.source_columns
             )
             columns, paths = source.deciding_columns(input_columns), list[str]()
-            for files in group_files(sources[name].files, TASK_ROWS):
+            for files in group_files(sources[name].files, job.task_rows or TASK_ROWS):
                 paths.append(f"{job.folder}/ids-{name}-{len(paths)}.arrow")
                 chunks.append(IdChunk(source, columns, files, job.buckets, paths[-1]))
             for bucket in range(job.buckets if paths else 0):
@@ -289,7 +289,9 @@ def _event_chunks(
             views_by_key.setdefault(event_partition_key(view), []).append(view)
     for (source, _), views in views_by_key.items():
         columns = tuple(dict.fromkeys(name for view in views for name in view.source_columns))
-        for chunk, files in enumerate(group_files(sources[source].files, TASK_ROWS)):
+        for chunk, files in enumerate(
+            group_files(sources[source].files, job.task_rows or TASK_ROWS)
+        ):
             yield EventChunk(views[0], columns, chunk, files, duplicate_files.get(source, ()))
 
 

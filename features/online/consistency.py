@@ -7,18 +7,23 @@ freshness.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.view import late_event_mask, to_micros_array, well_formed_mask
+from tondo.features.algebra.view import (
+    late_event_mask,
+    to_micros_array,
+    valid_events,
+    well_formed_mask,
+)
 from tondo.features.batch.join import (
     assemble_output_table,
-    join_in_memory,
     key_table,
     stored_features_table,
 )
@@ -35,9 +40,10 @@ from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.served_events import (
     NEVER,
     ChunkReader,
+    EntityEvents,
     FreshnessGap,
-    load_entity_events,
     partition_offset,
+    regroup_by_id,
 )
 from tondo.features.values.windows import resolve_hop
 
@@ -55,12 +61,14 @@ class LoggedRows:
         values: The served values by output column.
         positions: Each row's served position, by role.
         checked: A mask per output column that excludes substituted and failed values.
+        omitted_rows: The number of logged rows that sampling omitted.
     """
 
     spine: pa.Table
     values: Mapping[str, pa.Array]
     positions: Mapping[str, Sequence[Position]]
     checked: Mapping[str, Mask]
+    omitted_rows: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,18 +162,25 @@ def check_in_chunks(
     sources: Mapping[str, ChunkReader],
     logged_rows: LoggedRows,
     rejoin: RejoinFunction = _skip_rejoin,
+    scratch: Path | None = None,
 ) -> ConsistencyReport:
-    """Checks consistency against sources of any size, loading only the served entities' events."""
-    events, gaps = dict[str, pa.Table](), []
+    """Checks consistency, reading each source once.
+
+    With a ``scratch`` folder, only one group of entities has its events in memory at a time.
+    """
+    spine, gaps = logged_rows.spine, list[Ints]()
+    at_position, at_time = dict[str, pa.Table](), dict[str, pa.Table]()
     for name, read_chunks in sources.items():
-        views = [view for view in plan.views if view.view.source.name == name]
-        keys = [key_table(view, logged_rows.spine, REQUEST_TIME_COLUMN, 0) for view in views]
-        events[name] = load_entity_events(views, keys, read_chunks)
-        gaps += _freshness_gaps(views, read_chunks, logged_rows)
-    events_by_role = {view.role: events[view.view.source.name] for view in plan.views}
-    outputs_at_position = recompute_outputs(plan, events_by_role, logged_rows, rejoin)
-    visible_events = {name: table.drop_columns(_POSITION_COLUMNS) for name, table in events.items()}
-    outputs_at_time = join_in_memory(plan, visible_events, logged_rows.spine, REQUEST_TIME_COLUMN)
+        collectors, source_gaps = _scan_source(plan, name, read_chunks, logged_rows, scratch)
+        gaps += source_gaps
+        for collector in collectors:
+            position_features, time_features = _recompute_groups(
+                plan, collector, logged_rows, rejoin
+            )
+            at_position |= position_features
+            at_time |= time_features
+    outputs_at_position = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_position)
+    outputs_at_time = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_time)
     return ConsistencyReport(
         rows=logged_rows.spine.num_rows,
         at_position=tuple(
@@ -180,21 +195,68 @@ def check_in_chunks(
     )
 
 
-def _freshness_gaps(
-    views: Sequence[ViewPlan], read_chunks: ChunkReader, logged_rows: LoggedRows
-) -> list[Ints]:
-    """Returns each view's freshness gap (µs) per request."""
-    gaps, source = (
-        [FreshnessGap(logged_rows.positions[view.role]) for view in views],
-        views[0].view.source,
-    )
-    if any(gap.is_streamed for gap in gaps):
-        for events in read_chunks([source.available_at, *_POSITION_COLUMNS]):
-            for gap in gaps:
-                gap.update(events, source)
-    return [
-        gap.gaps_at(to_micros_array(logged_rows.spine.column(REQUEST_TIME_COLUMN))) for gap in gaps
+def _scan_source(
+    plan: ServicePlan,
+    source_name: str,
+    read_chunks: ChunkReader,
+    logged_rows: LoggedRows,
+    scratch: Path | None,
+) -> tuple[list[EntityEvents], list[Ints]]:
+    """Collects the served entities' events, and each view's freshness gap (µs) per request."""
+    views = plan.views_of(source_name)
+    source, spine = views[0].view.source, logged_rows.spine
+    gaps = [FreshnessGap(logged_rows.positions[view.role]) for view in views]
+    columns = dict.fromkeys(name for view in views for name in view.source_columns)
+    views_by_key: dict[tuple[str, ...], list[ViewPlan]] = {}
+    for view in views:
+        views_by_key.setdefault((*view.view.entity.keys, *view.key_columns), []).append(view)
+    # Events with joined columns stay in one group, because each group rereads the joined tables.
+    folder = None if any(name in source.joined for name in columns) else scratch
+    collectors = [
+        EntityEvents(group, key_table(group[0], spine, REQUEST_TIME_COLUMN, plan.lag), folder)
+        for group in views_by_key.values()
     ]
+
+    def read_and_measure_gaps() -> Iterator[pa.Table]:
+        for chunk in read_chunks([*columns, *_POSITION_COLUMNS]):
+            for gap in gaps:
+                if gap.is_streamed:
+                    gap.update(chunk.select([source.available_at, *_POSITION_COLUMNS]), source)
+            yield chunk
+
+    for events in regroup_by_id(read_and_measure_gaps(), source, scratch):
+        for collector in collectors:
+            collector.add(events)
+    request_times = to_micros_array(spine.column(REQUEST_TIME_COLUMN))
+    return collectors, [gap.gaps_at(request_times) for gap in gaps]
+
+
+def _recompute_groups(
+    plan: ServicePlan, collector: EntityEvents, logged_rows: LoggedRows, rejoin: RejoinFunction
+) -> tuple[dict[str, pa.Table], dict[str, pa.Table]]:
+    """Returns the stored features by role: at the served positions, and at request time."""
+    at_position: dict[str, list[pa.Table]] = {view.role: [] for view in collector.views}
+    at_time: dict[str, list[pa.Table]] = {view.role: [] for view in collector.views}
+    source, groups = collector.views[0].view.source, []
+    for rows, events in collector.drain():
+        groups.append(rows)
+        spine = logged_rows.spine.take(rows)
+        counted_events = valid_events(events.drop_columns(_POSITION_COLUMNS), source)
+        known_from = to_micros_array(counted_events.column(source.available_at))
+        for view in collector.views:
+            positions = [logged_rows.positions[view.role][row] for row in rows]
+            features = features_at_positions(view, events, spine, positions, rejoin)
+            at_position[view.role].append(stored_features_table(plan, view, features))
+            keys = key_table(view, spine, REQUEST_TIME_COLUMN, plan.lag)
+            features = features_as_of(
+                view, counted_events, keys, lag=plan.lag, known_from=known_from
+            )
+            at_time[view.role].append(stored_features_table(plan, view, features))
+    order = np.argsort(np.concatenate(groups))
+    return (
+        {role: pa.concat_tables(parts).take(order) for role, parts in at_position.items()},
+        {role: pa.concat_tables(parts).take(order) for role, parts in at_time.items()},
+    )
 
 
 def recompute_outputs(

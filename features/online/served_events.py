@@ -2,68 +2,103 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from pathlib import Path
 from typing import TypeAlias
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from tondo.features.algebra.view import event_ids, to_micros_array
-from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
+from tondo.features.algebra.view import event_ids, id_codes, to_micros_array
+from tondo.features.batch.kernel import AS_OF_COLUMN
+from tondo.features.batch.queries import Ints, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
+from tondo.features.offline.join_work import assign_id_buckets
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.served import Position
+from tondo.features.values.windows import resolve_hop, window_start
 
 ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Returns the given columns of all events, in one or more chunks that fit in memory."""
 NEVER = 1 << 62
+_BUCKET_COLUMN = "__bucket"
 
 
-def load_entity_events(
-    views: Sequence[ViewPlan], keys: Sequence[pa.Table], read_chunks: ChunkReader
-) -> pa.Table:
-    """Returns the given entities' events with their log offsets, and all events with the same ids.
+class EntityEvents:
+    """Collects the events that some requests depend on, and groups them by entity.
 
-    All ``views`` share one source, and ``keys`` lists each view's entities. Duplicates are included
-    because only the first event with an id counts, even if it belongs to another entity.
+    All ``views`` share a source and key columns. ``keys`` has each request's keys and time. Events
+    that do not fit in memory are spilled to ``folder``, unless it is None.
     """
-    source = views[0].view.source
-    filters = [_entity_filter(view, table) for view, table in zip(views, keys, strict=True)]
 
-    def is_requested(events: pa.Table) -> pa.Array:
-        return pa.array(np.logical_or.reduce([entity_filter(events) for entity_filter in filters]))
+    def __init__(self, views: Sequence[ViewPlan], keys: pa.Table, folder: Path | None) -> None:
+        self.views = views
+        self._keys = [keys.column(name).combine_chunks() for name in views[0].key_columns]
+        self._start_time = _earliest_window_start(views, keys)
+        self._buffer = SpillBuffer(folder, lambda rows: rows[_BUCKET_COLUMN].to_numpy())
 
-    columns = [*dict.fromkeys(name for view in views for name in view.source_columns)]
-    columns += [PARTITION_COLUMN, OFFSET_COLUMN]
+    def add(self, events: pa.Table) -> None:
+        """Keeps the relevant events of a chunk from ``regroup_by_id``."""
+        view = self.views[0].view
+        event_keys = [events.column(name).combine_chunks() for name in view.entity.keys]
+        codes = entity_codes(self._keys, event_keys)[1]
+        times = to_int64_array(events.column(view.source.event_time).combine_chunks())
+        rows = np.flatnonzero((codes >= 0) & (times >= self._start_time))
+        buckets = codes[rows] % SPILL_BUCKETS
+        if view.source.event_id is not None:
+            rows, buckets = _with_duplicates(
+                id_codes(event_ids(events, view.source)), rows, buckets
+            )
+        self._buffer.add(events.take(rows).append_column(_BUCKET_COLUMN, pa.array(buckets)))
+
+    def drain(self) -> Iterator[tuple[Ints, pa.Table]]:
+        """Yields groups of request indexes with their events. Each request is in one group."""
+        request_buckets = entity_codes(self._keys, self._keys)[0] % SPILL_BUCKETS
+        for buckets, events in self._buffer.drain():
+            is_in_group = (request_buckets >= buckets.start) & (request_buckets < buckets.stop)
+            if is_in_group.any():
+                yield np.flatnonzero(is_in_group), events.drop_columns([_BUCKET_COLUMN])
+
+
+def regroup_by_id(
+    chunks: Iterable[pa.Table], source: Source, folder: Path | None
+) -> Iterable[pa.Table]:
+    """Rearranges chunks so that all events with the same id are in one chunk."""
     if source.event_id is None:
-        return pa.concat_tables(chunk.filter(is_requested(chunk)) for chunk in read_chunks(columns))
-    key_and_id_columns = [
-        *source.id_columns,
-        *(key for view in views for key in view.view.entity.keys),
-    ]
-    ids = pa.chunked_array(
-        event_ids(chunk.filter(is_requested(chunk)), source)
-        for chunk in read_chunks([*dict.fromkeys(key_and_id_columns)])
+        return chunks
+    buffer = SpillBuffer(folder, lambda events: assign_id_buckets(events, source, SPILL_BUCKETS))
+    for chunk in chunks:
+        buffer.add(chunk)
+    return (events for _, events in buffer.drain())
+
+
+def _with_duplicates(ids: Ints, rows: Ints, buckets: Ints) -> tuple[Ints, Ints]:
+    """Adds to each row's bucket all rows with the same id code. Returns rows and their buckets.
+
+    Only the first event with an id counts, even if it belongs to another entity or is too old.
+    """
+    row_numbers = np.arange(len(ids))
+    ids = np.where(ids < 0, -1 - row_numbers, ids)  # events without an id are all distinct
+    targets = pa.table({"id": ids[rows], "bucket": buckets})
+    targets = targets.group_by(["id", "bucket"], use_threads=False).aggregate([])
+    all_rows = pa.table({"id": ids, "row": row_numbers})
+    matches = all_rows.join(targets, "id", join_type="inner", use_threads=False).sort_by("row")
+    return matches["row"].to_numpy(), matches["bucket"].to_numpy()
+
+
+def _earliest_window_start(views: Sequence[ViewPlan], keys: pa.Table) -> int:
+    """Returns the earliest event time (UTC µs) that can affect any of the requests."""
+    first_request = int(to_micros_array(keys.column(AS_OF_COLUMN)).min())
+    starts = (
+        -NEVER
+        if window is None
+        else window_start(first_request, window, resolve_hop(window, view.view.hop))
+        for view in views
+        for window in {aggregation.window for aggregation in view.aggregations.values()}
     )
-    ids = ids.unique().drop_null()
-    return pa.concat_tables(
-        chunk.filter(pc.or_(is_requested(chunk), pc.is_in(event_ids(chunk, source), ids)))
-        for chunk in read_chunks(columns)
-    )
-
-
-def _entity_filter(view: ViewPlan, keys: pa.Table) -> Callable[[pa.Table], Mask]:
-    """Builds a predicate that selects the events of the entities in ``keys``."""
-    distinct_keys = keys.select(view.key_columns).group_by(view.key_columns).aggregate([])
-    key_arrays = [distinct_keys.column(name).combine_chunks() for name in view.key_columns]
-
-    def matches_entities(events: pa.Table) -> Mask:
-        columns = [events.column(name).combine_chunks() for name in view.view.entity.keys]
-        return entity_codes(key_arrays, columns)[1] >= 0
-
-    return matches_entities
+    return min(starts, default=-NEVER)
 
 
 class FreshnessGap:

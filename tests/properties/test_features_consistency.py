@@ -4,14 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
+import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
-from tondo.features.online import Served
-from tondo.features.online.consistency import ConsistencyReport, check_in_chunks
+from tondo.features.offline import spill
+from tondo.features.offline.join import join_table
+from tondo.features.online import Served, served_events
+from tondo.features.online.consistency import (
+    REQUEST_TIME_COLUMN,
+    ConsistencyReport,
+    check_in_chunks,
+    compare_column,
+)
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served_events import ChunkReader
 from tondo.features.testing import ManualClock
@@ -40,7 +50,12 @@ def report(history: History, asked: Asked, most: int = 1 << 30) -> ConsistencyRe
         )
 
     sources = {view.view.source.name: pieces(view.view.source.table) for view in plan.views}
-    return check_in_chunks(plan, sources, logged(plan, *map(list, zip(*asked, strict=True))))
+    rows = logged(plan, *map(list, zip(*asked, strict=True)))
+    with TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(spill, "MAX_BUFFERED_ROWS", most)
+        for module in (spill, served_events):
+            patch.setattr(module, "SPILL_BUCKETS", 3)
+        return check_in_chunks(plan, sources, rows, scratch=Path(folder))
 
 
 def played(history: History, steps: Sequence[Any]) -> Asked:
@@ -92,6 +107,9 @@ def test_what_is_right_at_its_position_passes(
     parts = report(history, asked, most)
     assert parts.gaps.tolist() == found.gaps.tolist()
     assert replace(parts, gaps=found.gaps) == found
+    rows = logged(history.plan, *map(list, zip(*asked, strict=True)))
+    joined = join_table(history.plan, history.lake, rows.spine, time_column=REQUEST_TIME_COLUMN)
+    assert parts.at_time == tuple(compare_column(n, rows, joined[n]) for n in rows.values)
 
 
 def served_at(history: History, rows: list[Event], q: int) -> Asked:

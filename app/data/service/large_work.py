@@ -2,30 +2,37 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
+
+import pyarrow as pa
 
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
+from tondo.features.offline.exchange import open_exchange
 from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,
     JoinReport,
     count_join_rows,
     create_local_join,
+    join_table,
+    run_join,
     snapshots_as_of,
     thread_runner,
 )
-from tondo.features.offline.staged_join import StageRunner
+from tondo.features.offline.staged_join import Result, StageRunner, Work
+from tondo.features.offline.training_set import staging_folder
 from tondo.features.reading.files import list_data_files
 from tondo.features.system.progress import ProgressCallback
 
 LARGE_ROWS = 1_000_000
 """The minimum row count for running a job on the cluster."""
+_SMALL_TASK_ROWS = 250_000
 _ESTIMATED_ROW_BYTES = 100
 """The assumed row size, for estimating a row count from a file size."""
 
@@ -65,6 +72,51 @@ def create_join(
         return join_on_cluster(plan, spine, out, **options)
 
     return join
+
+
+def join_in_small_tasks(
+    platform: Platform,
+    plan: ServicePlan,
+    spine: pa.Table,
+    time_column: str,
+    *,
+    may_use_cluster: bool = True,
+) -> pa.Table:
+    """Joins features onto a spine that fits in memory, without loading whole sources.
+
+    A large join runs on the cluster if there is one, and otherwise one small task at a time.
+    """
+    cluster, lake = platform.cluster() if may_use_cluster else None, platform.lake()
+    if not spine.num_rows:  # needs no events
+        return join_table(plan, lake, spine, time_column=time_column)
+    # Backups skip a staging folder, and an erasure removes any that a killed process left behind.
+    with staging_folder(platform.home.training_sets) as folder:
+        out = folder / "joined.arrow"
+        if cluster is not None and count_join_rows(plan, lake, spine) >= LARGE_ROWS:
+            _cluster_join(cluster, platform, None)(plan, spine, out, time_column=time_column)
+        else:
+            run_join(
+                plan,
+                lake,
+                spine,
+                out,
+                _run_and_release_memory,
+                workers=1,
+                time_column=time_column,
+                task_rows=_SMALL_TASK_ROWS,
+            )
+        return open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
+
+
+def _run_and_release_memory(
+    stage: str, task: Callable[[Work], Result], work: Sequence[Work]
+) -> list[Result]:
+    """A ``StageRunner`` that runs one task at a time in this process."""
+    results = []
+    for item in work:
+        results.append(task(item))
+        pa.default_memory_pool().release_unused()  # NumPy cannot reuse what Arrow retains
+    return results
 
 
 def _cluster_join(

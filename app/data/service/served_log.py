@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -10,12 +11,13 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.data.service.log_sample import sample_log
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import NotFound
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
+from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.online import NOWHERE, Position
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.values.dtypes import to_arrow
@@ -33,9 +35,7 @@ NON_SHADOW_FILTER = Condition("arm", "!=", SHADOW)
 """Selects the predictions that were returned to a client, excluding shadow traffic."""
 _RECOMPUTABLE_SUBSTITUTES = pa.array(["none", "stale"])
 """The fallback kinds that can be verified. A stale value is still correct for its position."""
-MAX_ROWS = 200_000
-"""Logs with more rows than this are sampled evenly over time."""
-_SAMPLE_SLICES = 50
+_PARSE_BATCH_ROWS = 20_000
 
 
 def served_versions(lake: Lake, service: str) -> list[FamilyVersion]:
@@ -97,7 +97,7 @@ def read_logged_rows(
 ) -> LoggedRows | None:
     """Reads the prediction log rows for a service and model versions, or None if none match.
 
-    Large logs are sampled evenly over time.
+    Each large log table is sampled at random.
     """
     logs = (_read_log(lake, table, plan, versions) for table in _log_tables(lake))
     parts = [log for log in logs if log is not None]
@@ -109,22 +109,8 @@ def read_logged_rows(
         {n: pa.concat_arrays([part.values[n] for part in parts]) for n in first_part.values},
         {r: [p for part in parts for p in part.positions[r]] for r in first_part.positions},
         {n: np.concatenate([part.checked[n] for part in parts]) for n in first_part.checked},
+        sum(part.omitted_rows for part in parts),
     )
-
-
-def sample_windows(
-    spans: Sequence[ColumnSpan], window: tuple[int, int]
-) -> Iterator[tuple[int, int]]:
-    """Yields time ranges to read: all of ``window``, or evenly spaced samples if it is large."""
-    start, end = window
-    row_count = sum(span.rows for span in spans if span.least < end and span.most >= start)
-    if row_count <= MAX_ROWS:
-        yield window
-        return
-    step = (end - start) / _SAMPLE_SLICES
-    for index in range(_SAMPLE_SLICES):
-        slice_start = start + int(index * step)
-        yield slice_start, slice_start + max(int(step * MAX_ROWS / row_count), 1)
 
 
 def filter_by_versions(rows: pa.Table, versions: Collection[FamilyVersion]) -> pa.Table:
@@ -167,21 +153,19 @@ def _read_log(
 ) -> LoggedRows | None:
     names = lake.describe(table).schema.names
     outputs = [output.column for output in plan.outputs]
-    if not set(outputs) <= set(names):
+    if not versions or not set(outputs) <= set(names):
         return None
-    spans = lake.spans(table, "at")
-    if not spans:
-        return None
-    window = min(span.least for span in spans), max(span.most for span in spans) + 1
-    service_filter = Condition("service", "==", plan.name)
-    parts = [
-        lake.scan(
-            table, where=[service_filter, Condition("at", ">=", start), Condition("at", "<", end)]
-        )
-        for start, end in sample_windows(spans, window)
+    filters = [
+        Condition("service", "==", plan.name),
+        Condition("version", "in", sorted({number for _, number in versions})),
     ]
-    rows = filter_by_versions(pa.concat_tables(parts), versions)
-    return to_logged_rows(rows, plan) if rows.num_rows else None
+    sample = sample_log(
+        lake, [table], names, filters, lambda rows: filter_by_versions(rows, versions)
+    )
+    if not sample.total:
+        return None
+    omitted_rows = sample.total - sample.rows.num_rows
+    return replace(to_logged_rows(sample.rows, plan), omitted_rows=omitted_rows)
 
 
 def to_logged_rows(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
@@ -199,6 +183,14 @@ def to_logged_rows(rows: pa.Table, plan: ServicePlan) -> LoggedRows:
 
 def spine_from_log(rows: pa.Table, plan: ServicePlan) -> pa.Table:
     """Builds a spine from the entity keys, request fields and timestamps of logged rows."""
+    # Parsed JSON takes many times the memory of its columns.
+    starts = range(0, rows.num_rows or 1, _PARSE_BATCH_ROWS)
+    return pa.concat_tables(
+        _parse_spine(rows.slice(start, _PARSE_BATCH_ROWS), plan) for start in starts
+    )
+
+
+def _parse_spine(rows: pa.Table, plan: ServicePlan) -> pa.Table:
     entities = [orjson.loads(text) for text in rows.column("entities").to_pylist()]
     requests = [orjson.loads(text) for text in rows.column("request").to_pylist()]
     columns = {

@@ -19,7 +19,7 @@ import pyarrow as pa
 
 from tondo.app.data.service.served_log import load_version_package, spine_from_log
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.service.served_rows import read_predictions
+from tondo.app.monitoring.service.served_rows import sample_predictions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import time_dependent_features
@@ -85,10 +85,10 @@ def describe_input_drift(platform: Platform, package: Package) -> str:
 def _recent_requests(lake: MaintainedLake, clock: Clock, family: str) -> pa.Table | None:
     """Returns a sample of the last week's requests, newest first."""
     now = clock.now()
-    tables = read_predictions(lake, family, _LOG_COLUMNS, (now - _REQUEST_WINDOW, now + 1))
-    if not any(table.num_rows for table in tables):
+    sample = sample_predictions(lake, family, _LOG_COLUMNS, (now - _REQUEST_WINDOW, now + 1))
+    if sample is None or not sample.total:
         return None
-    rows = pa.concat_tables(tables).sort_by([("at", "descending")])
+    rows = sample.rows.sort_by([("at", "descending")])
     return rows.take(np.linspace(0, rows.num_rows - 1, min(rows.num_rows, _MAX_ROWS)).astype(int))
 
 

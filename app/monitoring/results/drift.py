@@ -39,8 +39,12 @@ class ColumnDrift(TypedDict):
 
 
 class DriftOmissions(TypedDict):
-    """Notes on any requests and columns that were excluded from a drift check."""
+    """Notes on any requests and columns that were excluded from a drift check.
 
+    ``sampledFrom`` is the number of rows in the window, if only a random sample was compared.
+    """
+
+    sampledFrom: NotRequired[int]
     leftOut: NotRequired[list[str]]
 
 

@@ -12,11 +12,13 @@ class VersionQuality(_Start):
 
     A metric is null if it cannot be computed from the available labels. ``expected`` contains
     label-free estimates that assume calibrated scores. ``remark`` explains why a version has no
-    metrics.
+    metrics. If only a random sample of the predictions was evaluated, ``sampled`` is its size, and
+    ``labelled`` counts the labels within it.
     """
 
     version: int
     predictions: int
+    sampled: NotRequired[int]
     labelled: int
     metrics: dict[str, float | None]
     expected: dict[str, float | None]

@@ -31,11 +31,13 @@ class ConsistencyCheck(TypedDict):
 
     ``mismatches`` counts differences when recomputing from only the events that had reached the
     online store, and should be 0. ``differences_at_q`` counts differences when recomputing from all
-    events up to the request time, so it includes ingestion lag.
+    events up to the request time, so it includes ingestion lag. If ``rows`` is a random sample,
+    ``sampled_from`` is the number of predictions that it was drawn from.
     """
 
     service: str
     rows: int
+    sampled_from: NotRequired[int]
     log_rows: int
     values: int
     mismatches: int

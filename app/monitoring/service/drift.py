@@ -37,16 +37,16 @@ from tondo.app.monitoring.service.indirect_strings import (
     indirect_string_columns,
 )
 from tondo.app.monitoring.service.input_ledger import InputHistograms
+from tondo.app.monitoring.service.labeled_rows import read_labeled_rows
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.service.served_rows import input_histograms, read_served_rows
+from tondo.app.monitoring.service.training_rows import sample_training_rows
 from tondo.app.monitoring.service.watched_version import resolve_monitored_version
-from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.errors import DamagedData
-from tondo.features.offline.join import join_table
-from tondo.features.offline.lake import Condition
+from tondo.features.offline.row_sample import RowSample
 from tondo.features.system.progress import ProgressCallback
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import (
@@ -80,7 +80,8 @@ class DriftResult:
 
     ``freshness`` has an entry per source if the monitor checks freshness. ``missing`` explains why
     the data may be incomplete. ``is_by_key`` is true if the monitor segments by an entity key.
-    ``left_out`` describes the requests and columns that were excluded.
+    ``left_out`` describes the requests and columns that were excluded. ``sampled_from`` is the
+    number of rows in the window if ``rows`` counts only a sample, and otherwise 0.
     """
 
     monitor: str
@@ -93,6 +94,7 @@ class DriftResult:
     missing: str = ""
     is_by_key: bool = False
     left_out: tuple[str, ...] = ()
+    sampled_from: int = 0
 
     @property
     def evidence(self) -> DriftEvidence:
@@ -114,6 +116,8 @@ class DriftResult:
 
     def _summary(self) -> str:
         prefix = f"{self.family}:{self.version}, {self.rows:,} rows"
+        if self.sampled_from:
+            prefix += f" sampled at random from {self.sampled_from:,}"
         if self.missing:
             prefix += f" ({self.missing})"
         if not self.rows:
@@ -155,6 +159,8 @@ class DriftResult:
         """Returns the result as JSON-serializable data, most drifted columns first."""
         start, end = self.window
         omissions: DriftOmissions = {"leftOut": list(self.left_out)} if self.left_out else {}
+        if self.sampled_from:
+            omissions["sampledFrom"] = self.sampled_from
         return {
             "monitor": self.monitor,
             "family": self.family,
@@ -199,7 +205,8 @@ def check_drift(
     read_rows = cache(partial(_read_window, platform, package, version.version, spec, window))
     uses_histograms = spec.rows == "served" and not spec.segment
     counts: InputHistograms | None = None
-    coverage_warning, report = "", None
+    coverage_warning, report, sampled_from = "", None, 0
+    omissions = remarks if spec.rows == "served" else []
     if uses_histograms:
         counts, coverage_warning = input_histograms(platform, version.digest, window)
     if counts is not None:
@@ -208,14 +215,17 @@ def check_drift(
     if counts is not None and report is not None:
         rows, actual_window = counts.rows, (counts.start, counts.end)
     else:
-        (table, time_column), training_rows = read_rows(), None
+        (sample, time_column), training_rows = read_rows(), None
+        table, sampled_from = sample.rows, sample.total if sample.is_partial else 0
         rows, actual_window = table.num_rows, window
         if uses_histograms:
-            remarks.append("inputs were read from the prediction log, which omits /v2 requests")
+            omissions.append("inputs were read from the prediction log, which omits /v2 requests")
         on_progress("compare", 1, 2)
         if spec.segment:
             folder, set_id = platform.home.training_sets, version.lineage.training_set
-            training_rows = reference_rows(folder, set_id, _column_name(spec.segment))
+            baseline = reference_rows(folder, set_id, _column_name(spec.segment))
+            training_rows = baseline.rows
+            omissions += _describe_sample("segments", baseline, "training")
         calendar_features = _skipped_calendar_columns(
             package, spec, int(np.ptp(to_micros_array(table[time_column]))) if rows else 0
         )
@@ -225,15 +235,18 @@ def check_drift(
         sources = (view.view.source for view in package.plan.views)
         freshness = tuple(check_freshness(platform.lake(), sources, window[1], spec.freshness))
     on_progress("done", 2, 2)
-    omissions = remarks if spec.rows == "served" else []
     if string_columns and rows:
         try:
             training_set = platform.home.training_sets / version.lineage.training_set
+            sample, baseline = read_rows()[0], sample_training_rows(training_set, string_columns)
             report = report.merge(
                 compare_string_columns(
-                    string_columns, training_set, read_rows()[0], _drift_policy(spec)
+                    string_columns, baseline.rows, sample.rows, _drift_policy(spec)
                 )
             )
+            omissions += _describe_sample(_join_names(string_columns), baseline, "training")
+            if not sampled_from:  # the other columns may have been counted in full
+                omissions += _describe_sample(_join_names(string_columns), sample, "logged")
         except NotFound as error:
             omissions.append(f"{_join_names(string_columns)} could not be compared: {error.what}")
     if calendar_features and rows:
@@ -252,6 +265,7 @@ def check_drift(
         coverage_warning,
         is_segmented_by_key,
         tuple(omissions),
+        sampled_from,
     )
 
 
@@ -462,20 +476,17 @@ def run_start_times(stored_resources: Iterable[StoredResource], rule: str) -> li
 
 def _read_window(
     platform: Platform, package: Package, version: int, spec: MonitorSpec, window: DriftWindow
-) -> tuple[pa.Table, str]:
-    """Returns a window's served or labeled feature rows, and the timestamp column's name."""
+) -> tuple[RowSample, str]:
+    """Returns a sample of a window's served or labeled rows, and the timestamp column's name."""
     if spec.rows == "served":
         return read_served_rows(platform.lake(), package, version, window), "at"
-    from tondo.training.spine import build_spine, spine_columns, spine_table
+    return read_labeled_rows(platform, spec.family, package.plan, window)
 
-    model, lake = load_project_model(platform, model_file(platform, spec.family)), platform.lake()
-    plan, time_column, (start, end) = package.plan, model.spine.time, window
-    rows = spine_table(model, lake)
-    time_filters = [Condition(time_column, ">=", start), Condition(time_column, "<", end)]
-    spine = rows.scan(rows.latest(), spine_columns(model, [plan]), time_filters)
-    return join_table(
-        plan, lake, build_spine(model, spine, [plan]), time_column=time_column
-    ), time_column
+
+def _describe_sample(subject: str, sample: RowSample, kind: str) -> list[str]:
+    """Returns a remark if ``sample`` omits any rows."""
+    size = f"{sample.rows.num_rows:,} of {sample.total:,} {kind} rows"
+    return [f"{subject} used a random sample of {size}"] if sample.is_partial else []
 
 
 def _score_rows(package: Package, rows: pa.Table) -> dict[str, Any]:

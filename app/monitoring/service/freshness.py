@@ -42,6 +42,9 @@ def check_freshness(
         if source.name not in latest_arrivals:
             column, events = source.available_at, open_event_table(source, lake)
             time_filters = (Condition(column, ">=", as_of - max_age), Condition(column, "<", as_of))
-            times = events.scan(events.latest(), [column], time_filters).column(column)
-            latest_arrivals[source.name] = pc.max(times.cast(pa.int64())).as_py()
+            batches = events.pieces(events.latest(), [column], time_filters)
+            latest_arrivals[source.name] = max(
+                (pc.max(rows[column].cast(pa.int64())).as_py() for rows in batches if len(rows)),
+                default=None,
+            )
     return [Freshness(name, time) for name, time in latest_arrivals.items()]

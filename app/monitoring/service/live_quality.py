@@ -7,28 +7,33 @@ ranking metrics, rows are grouped by request.
 
 from __future__ import annotations
 
-import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
+from tondo.app.data.service.large_work import join_in_small_tasks
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.data.service.served_log import load_version_package, request_ids, spine_from_log
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.results.quality import LiveQuality, VersionQuality
+from tondo.app.monitoring.service.quality_sample import (
+    Stratum,
+    StratumCount,
+    count_strata,
+    sample_strata,
+    split_by_stratum,
+)
 from tondo.app.runs.service.model_files import load_project_model, model_file
 from tondo.app.times import format_time
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.join import create_local_join
+from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.labels import Label, label_plan
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
@@ -41,7 +46,8 @@ from tondo.training.package.answer import PREDICTION, SCALAR_KINDS, Answer
 from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
-_ROW_COLUMN, _LABEL_COLUMN = "__row", "__outcome"
+_LABEL_COLUMN = "__outcome"
+_LOG_COLUMNS = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
 _UNMEASURABLE_REMARK = (
     "the version's output type does not match the model file's labels, or its package is missing"
 )
@@ -69,21 +75,21 @@ def live_quality(
     """Computes metrics on labeled predictions for each version of a model family.
 
     ``max_label_delay`` is the maximum label delay in µs. Raises NotFound if no predictions were
-    logged.
+    logged. Large logs are sampled.
     """
     model = load_project_model(platform, model_file(platform, family))
     plan, lake = resolve(platform.library(), model.service), platform.lake()
-    on_progress("read the prediction log", 0, 3)
-    logs = read_prediction_logs(lake, model, plan, period)
-    on_progress("join outcomes", 1, 3)
-    labels = [_join_labels(lake, model, plan, log, max_label_delay) for log in logs]
-    on_progress("measure", 2, 3)
-    labeled_logs = zip(logs, labels, strict=True)
-    rows = [
-        row
-        for labeled_log in labeled_logs
-        for row in _measure_versions(platform, model, *labeled_log, period)
-    ]
+    tables, rows = prediction_tables(lake, table_name(model.family)), list[VersionQuality]()
+    for index, table in enumerate(tables):
+        on_progress("read the prediction log", 3 * index, 3 * len(tables))
+        log, counts = _sample_log_table(lake, table, model, plan, period)
+        if counts:
+            on_progress("join outcomes", 3 * index + 1, 3 * len(tables))
+            labels = _join_labels(platform, model, plan, log, max_label_delay, may_use_cluster=True)
+            on_progress("measure", 3 * index + 2, 3 * len(tables))
+            rows += _measure_versions(platform, model, log, labels, counts, period)
+    if not rows:
+        raise _no_predictions_error(model.family)
     rows.sort(key=lambda row: (row["version"], row["from"]))
     return {"family": family, "metric": model.metric, "within": max_label_delay, "versions": rows}
 
@@ -92,30 +98,57 @@ def read_prediction_logs(
     lake: Lake, model: CanvasModel, plan: ServicePlan, period: EvaluationPeriod
 ) -> list[pa.Table]:
     """Returns the predictions by log table. Versions with the same schema share a table."""
-    bounds = ((">=", period.start), ("<", period.end))
-    filters = [Condition("at", op, time) for op, time in bounds if time is not None]
-    filters.append(Condition("service", "==", plan.name))
-    columns = ["request_id", "row", "version", "at", "entities", "request", PREDICTION]
-    tables = prediction_tables(lake, table_name(model.family))
-    scans = (lake.scan(name, columns=columns, where=filters) for name in tables)
+    tables, filters = prediction_tables(lake, table_name(model.family)), _log_filters(plan, period)
+    scans = (lake.scan(name, columns=_LOG_COLUMNS, where=filters) for name in tables)
     logs = [log for log in scans if log.num_rows]
     if not logs:
-        raise NotFound(
-            f"no predictions were logged for {model.family} in this period",
-            "Send a request first, or choose another period.",
-        )
+        raise _no_predictions_error(model.family)
     return logs
 
 
+def _sample_log_table(
+    lake: Lake, table: str, model: CanvasModel, plan: ServicePlan, period: EvaluationPeriod
+) -> tuple[pa.Table, dict[Stratum, StratumCount]]:
+    """Returns a sample of a log table's predictions, and exact counts of all of them."""
+    log, filters = LakeEvents(lake, table), _log_filters(plan, period)
+    # Ranking metrics need all rows of a request.
+    unit = ["request_id"] if model.answer_kind == "ranking" else ["request_id", "row", "at"]
+    snapshot = log.latest()
+    with lake.reading(table, snapshot):
+        counts = count_strata(log.pieces(snapshot, ["version", "at"], filters), period.every)
+        batches = log.pieces(snapshot, _LOG_COLUMNS, filters)
+        return sample_strata(batches, counts, period.every, unit), counts
+
+
+def _log_filters(plan: ServicePlan, period: EvaluationPeriod) -> list[Condition]:
+    bounds = ((">=", period.start), ("<", period.end))
+    filters = [Condition("at", op, time) for op, time in bounds if time is not None]
+    return [*filters, Condition("service", "==", plan.name)]
+
+
+def _no_predictions_error(family: str) -> NotFound:
+    return NotFound(
+        f"no predictions were logged for {family} in this period",
+        "Send a request first, or choose another period.",
+    )
+
+
 def _join_labels(
-    lake: Lake, model: CanvasModel, plan: ServicePlan, log: pa.Table, max_label_delay: int
+    platform: Platform,
+    model: CanvasModel,
+    plan: ServicePlan,
+    log: pa.Table,
+    max_label_delay: int,
+    *,
+    may_use_cluster: bool = False,
 ) -> pa.ChunkedArray:
     """Returns each log row's label, encoded as for training, or null if it is unknown."""
-    spine, rows = model.spine, spine_from_log(log, plan)
+    spine = model.spine
     if spine.served:
         rows = pa.table({spine.served: request_ids(log), REQUEST_TIME_COLUMN: log.column("at")})
-    rows = rows.append_column(_ROW_COLUMN, pa.array(np.arange(log.num_rows)))
-    source = with_table_schema(_label_source(spine), lake)
+    else:
+        rows = spine_from_log(log, plan)
+    source = with_table_schema(_label_source(spine), platform.lake())
     fields = (*plan.key_columns, *plan.request_columns)
     # Float fields, such as a distance, cannot be join keys.
     keys = tuple(name for name in fields if source.columns.get(name, "float") != "float")
@@ -126,21 +159,14 @@ def _join_labels(
             "Set served= in the model's spine to the request ID column.",
         )
     names = {name: f"{_LABEL_COLUMN}{name}" for name in spine.labels()}
-    with tempfile.TemporaryDirectory() as folder:
-        for name, value in spine.labels().items():
-            path = Path(folder) / f"{len(rows.column_names)}.parquet"
-            label = Label(
-                source,
-                value,
-                max_label_delay,
-                join_keys,
-                bool(spine.served),
-                names[name],
-                spine.where,
-            )
-            create_local_join(lake)(label_plan(label), rows, path, time_column=REQUEST_TIME_COLUMN)
-            rows = pq.read_table(path)
-    rows = rows.sort_by(_ROW_COLUMN).combine_chunks()
+    for name, value in spine.labels().items():
+        label = Label(
+            source, value, max_label_delay, join_keys, bool(spine.served), names[name], spine.where
+        )
+        rows = join_in_small_tasks(
+            platform, label_plan(label), rows, REQUEST_TIME_COLUMN, may_use_cluster=may_use_cluster
+        )
+    rows = rows.combine_chunks()
     return label_column(model, {name: rows.column(column) for name, column in names.items()})
 
 
@@ -165,7 +191,7 @@ def known_outcomes(
     platform: Platform, model: CanvasModel, plan: ServicePlan, log: pa.Table, max_label_delay: int
 ) -> Iterator[tuple[Answer, Any, Outcomes]]:
     """Yields each version's output type, row indices and outcomes for the labeled log rows."""
-    labels = _join_labels(platform.lake(), model, plan, log, max_label_delay)
+    labels = _join_labels(platform, model, plan, log, max_label_delay)
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
     versions = log.column("version").to_numpy()
     for version in np.unique(versions).tolist():
@@ -204,35 +230,37 @@ def _measure_versions(
     model: CanvasModel,
     log: pa.Table,
     labels: pa.ChunkedArray,
+    counts: Mapping[Stratum, StratumCount],
     period: EvaluationPeriod,
 ) -> Iterator[VersionQuality]:
     """Yields the quality metrics for each version and time step."""
-    times = log.column("at").cast(pa.int64()).to_numpy()
-    buckets = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
-    versions = log.column("version").to_numpy()
+    indices_by_stratum = dict(split_by_stratum(log, period.every))
     has_label = np.asarray(pc.invert(pc.is_null(labels, nan_is_null=True)))
-    output_types = {v: _output_type(platform, model, v) for v in np.unique(versions).tolist()}
-    for version, bucket in sorted(set(zip(versions.tolist(), buckets.tolist(), strict=True))):
-        mask, output_type = (versions == version) & (buckets == bucket), output_types[version]
-        labeled_indices = pa.array(np.flatnonzero(mask & has_label))
+    output_types = {v: _output_type(platform, model, v) for v in {s.version for s in counts}}
+    for stratum, count in counts.items():
+        version, output_type = stratum.version, output_types[stratum.version]
+        indices = indices_by_stratum.get(stratum, np.empty(0, dtype=np.int64))
+        labeled_indices = pa.array(indices[has_label[indices]])
         metrics, expected_values = dict[str, float | None](), dict[str, float | None]()
         if output_type is not None and len(labeled_indices):
             metrics = compute_metrics(
                 _to_outcomes(log.take(labeled_indices), labels.take(labeled_indices), output_type),
                 output_type,
             )
-        if output_type is not None and output_type.kind == "probability":
-            scores = log.column(PREDICTION).filter(pa.array(mask)).to_numpy()
+        if output_type is not None and output_type.kind == "probability" and len(indices):
+            scores = log.column(PREDICTION).take(indices).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
                 expected_values = expected_metrics(scores)
         row: VersionQuality = {
             "version": version,
-            "from": format_time(int(bucket * period.every if period.every else times[mask].min())),
-            "predictions": int(mask.sum()),
+            "from": format_time(stratum.start if period.every else count.first_time),
+            "predictions": count.predictions,
             "labelled": len(labeled_indices),
             "metrics": metrics,
             "expected": expected_values,
         }
+        if len(indices) < count.predictions:
+            row["sampled"] = len(indices)
         if output_type is None:
             row["remark"] = _UNMEASURABLE_REMARK
         yield row

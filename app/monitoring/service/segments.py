@@ -9,7 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput, NotFound
-from tondo.features.offline.training_set import load_training_set
+from tondo.app.monitoring.service.training_rows import sample_training_rows
+from tondo.features.offline.row_sample import RowSample
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import Histogram
 from tondo.serving.monitoring.input_counts import reference_histogram
@@ -24,25 +25,25 @@ StringBins = tuple[tuple[str, ...], BinEdges]
 """A string column's categories and the bin edges for their integer codes."""
 
 
-def reference_rows(training_sets_dir: Path, set_id: str, segment: str) -> pa.Table:
-    """Loads a model's training rows, because packages store no per-segment histograms.
+def reference_rows(training_sets_dir: Path, set_id: str, segment: str) -> RowSample:
+    """Samples a model's training rows, because packages store no per-segment histograms.
 
     Raises NotFound if the training set was deleted, and BadInput if the segment column is unknown.
     """
     try:
-        rows = load_training_set(training_sets_dir / set_id).table("train")
+        sample = sample_training_rows(training_sets_dir / set_id)
     except NotFound as error:
         raise NotFound(
             f"training set {set_id or '(not recorded)'} is missing, so segments have no baseline",
             "Train the model again, or remove the segment from the monitor.",
         ) from error
-    if segment not in rows.column_names:
-        names = [name for name in rows.column_names if "__" not in name]
+    if segment not in sample.rows.column_names:
+        names = [name for name in sample.rows.column_names if "__" not in name]
         raise BadInput(
             f"segment column {segment!r} not found in the training data",
             did_you_mean(segment, names, "columns"),
         )
-    return rows
+    return sample
 
 
 def segment_histograms(

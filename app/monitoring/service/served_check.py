@@ -28,9 +28,10 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
 from tondo.features.offline.events import open_event_table
-from tondo.features.offline.join import columns_by_source, resolve_snapshots
+from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
 from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.offline.training_set import staging_folder
 from tondo.features.online import consistency
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.rejoined import rejoin_events
@@ -61,11 +62,14 @@ def check_consistency(
         )
     advance("recomputing", 2, 3)
     report = consistency.merge_reports(
-        [_compare_with_offline(platform.clock, lake, *group) for group in row_groups]
+        [_compare_with_offline(platform, lake, *group) for group in row_groups]
     )
     save_check(platform.home, platform.clock, service, report.values, report.mismatches)
     advance("done", 3, 3)
-    return _to_result(service, report, served_log.count_log_rows(lake, plan))
+    result = _to_result(service, report, served_log.count_log_rows(lake, plan))
+    if omitted_rows := sum(rows.omitted_rows for _, rows in row_groups):
+        result["sampled_from"] = report.rows + omitted_rows
+    return result
 
 
 def _rows_by_plan(
@@ -85,15 +89,17 @@ def _rows_by_plan(
 
 
 def _compare_with_offline(
-    clock: Clock, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
+    platform: Platform, lake: MaintainedLake, plan: ServicePlan, log_rows: LoggedRows
 ) -> consistency.ConsistencyReport:
     snapshots = resolve_snapshots(plan, lake)
     sources = {
         name: partial(open_event_table(source, lake).pieces, snapshots[source.table])
         for name, (source, _) in columns_by_source(plan).items()
     }
-    log_rows = consistency.comparable_rows(plan, lake, log_rows, clock.now())
-    return consistency.check_in_chunks(plan, sources, log_rows, partial(rejoin_events, lake))
+    log_rows = consistency.comparable_rows(plan, lake, log_rows, platform.clock.now())
+    rejoin = partial(rejoin_events, lake)
+    with pin_snapshots(lake, snapshots), staging_folder(platform.home.training_sets) as scratch:
+        return consistency.check_in_chunks(plan, sources, log_rows, rejoin, scratch)
 
 
 def _to_result(

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import pyarrow as pa
-
+from tondo.app.data.service.log_sample import sample_log
 from tondo.app.data.service.prediction_table import prediction_tables
-from tondo.app.data.service.served_log import NON_SHADOW_FILTER, sample_windows, spine_from_log
+from tondo.app.data.service.served_log import NON_SHADOW_FILTER, spine_from_log
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
@@ -15,6 +14,7 @@ from tondo.app.monitoring.service.input_ledger import InputHistograms, InputLedg
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.maintenance import MaintainedLake
+from tondo.features.offline.row_sample import RowSample
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package import Package
@@ -22,55 +22,46 @@ from tondo.training.package import Package
 
 def read_served_rows(
     lake: MaintainedLake, package: Package, version: int, window: tuple[int, int]
-) -> pa.Table:
-    """Returns the features, entity keys and request fields logged in a window (UTC µs).
+) -> RowSample:
+    """Samples the features, entity keys and request fields logged in a window (UTC µs).
 
     Raises NotFound if the version has never logged a prediction.
     """
     plan, family = package.plan, package.manifest.family
     columns = ["at", "entities", "request", *(output.column for output in plan.outputs)]
     filters = [Condition("service", "==", plan.name), Condition("version", "==", version)]
-    tables = read_predictions(lake, family, columns, window, filters)
-    if not tables:
+    sample = sample_predictions(lake, family, columns, window, filters)
+    if sample is None:
         raise NotFound(
             f"{family}:{version} has no logged predictions",
             "Send requests to the model, or compare labeled rows instead (rows: labelled).",
         )
-    # Skip empty tables, which may belong to versions with an incompatible schema.
-    rows = pa.concat_tables([table for table in tables if table.num_rows] or tables[:1])
+    rows = sample.rows
     spine = spine_from_log(rows, plan).drop_columns([REQUEST_TIME_COLUMN])
     for name in spine.column_names:
         rows = rows.append_column(name, spine.column(name))
-    return rows
+    return RowSample(rows, sample.total)
 
 
-def read_predictions(
+def sample_predictions(
     lake: MaintainedLake,
     family: str,
     columns: Sequence[str],
     window: tuple[int, int],
     where: Sequence[Condition] = (),
-) -> list[pa.Table]:
-    """Reads a model family's logged predictions in a time window (UTC µs).
+) -> RowSample | None:
+    """Samples a model family's logged predictions in a time window (UTC µs).
 
-    Only log tables that contain ``columns`` are read. Large logs are sampled in slices spread over
-    the window.
+    Only log tables that contain ``columns`` are read. Returns None if there are no such tables.
     """
-    return [
-        lake.scan(
-            name,
-            columns=columns,
-            where=[
-                NON_SHADOW_FILTER,
-                *where,
-                Condition("at", ">=", start),
-                Condition("at", "<", end),
-            ],
-        )
+    tables = [
+        name
         for name in prediction_tables(lake, table_name(family))
         if set(columns) <= set(lake.describe(name).schema.names)
-        for start, end in sample_windows(lake.spans(name, "at"), window)
     ]
+    time_filters = Condition("at", ">=", window[0]), Condition("at", "<", window[1])
+    filters = [NON_SHADOW_FILTER, *where, *time_filters]
+    return sample_log(lake, tables, columns, filters) if tables else None
 
 
 def collect_input_histograms(platform: Platform) -> None:

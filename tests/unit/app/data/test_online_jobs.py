@@ -43,6 +43,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput
+from tondo.features.offline import row_sample, spill
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
@@ -234,6 +235,21 @@ def test_what_was_served_is_checked(online: Platform) -> None:
     assert found["differences_at_q"] == 0
     assert found["gap"] == {"p50": 0.0, "p99": 0.0, "max": 0.0}
     assert [column["column"] for column in found["columns"]][:2] == ["spent__n", "spent__mean"]
+
+
+def test_a_sampled_consistency_check_says_so(
+    online: Platform, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Spilling changes nothing and leaves no files; sampling is reported."""
+    served_and_logged(online, spoil=24.0)
+    complete = check_consistency(online, LIBRARY, "svc", nothing)
+    assert "sampled_from" not in complete
+    monkeypatch.setattr(spill, "MAX_BUFFERED_ROWS", 1)
+    assert check_consistency(online, LIBRARY, "svc", nothing) == complete
+    assert not list(online.home.training_sets.iterdir())
+    monkeypatch.setattr(row_sample, "MAX_SAMPLE_ROWS", 2)
+    sampled = check_consistency(online, LIBRARY, "svc", nothing)
+    assert (sampled["rows"], sampled["sampled_from"]) == (2, 3)
 
 
 def test_a_mismatched_value_is_reported(online: Platform) -> None:

@@ -13,7 +13,6 @@ import pytest
 
 from tests.support.logged import logged
 from tests.unit.conftest import create_table
-from tondo.app.data.service import served_log
 from tondo.app.data.service.served_log import read_logged_rows, served_versions, spine_from_log
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.served_training import (
@@ -37,6 +36,7 @@ from tondo.features import (
 )
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.offline import row_sample
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import NOWHERE, Position, Served
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
@@ -254,10 +254,10 @@ def test_a_large_log_is_sampled(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is spread over the whole time."""
     lake = MemoryLake()
     log(lake, "fam", *((ROW, served(VALUES, at=1_000 * number)) for number in range(200)))
-    monkeypatch.setattr(served_log, "MAX_ROWS", 40)
+    monkeypatch.setattr(row_sample, "MAX_SAMPLE_ROWS", 40)
     found = gathered(lake)
     assert found is not None
     times = found.spine.column(REQUEST_TIME_COLUMN).cast(pa.int64()).to_pylist()
-    assert 20 <= len(times) <= 80
+    assert (len(times), found.omitted_rows) == (40, 160)
     assert min(times) < 20_000
     assert max(times) > 150_000

@@ -17,6 +17,7 @@ from tondo.app.catalog.resources import Status, StoredResource, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
 from tondo.app.control.client import control
 from tondo.app.control.service import build_apply_arguments
+from tondo.app.data.service import large_work
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import describe_input_drift
@@ -40,6 +41,7 @@ from tondo.app.monitoring.service.drift import (
 )
 from tondo.app.monitoring.service.freshness import Freshness
 from tondo.app.monitoring.service.input_ledger import InputHistograms
+from tondo.app.monitoring.service.labeled_rows import read_labeled_rows
 from tondo.app.monitoring.service.monitor_checks import (
     drift_alert_text,
     record_drift_result,
@@ -51,8 +53,10 @@ from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import compatible_versions
 from tondo.app.runs.service.training import run_in_process
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
+from tondo.features.offline import events, join, row_sample, spill
 from tondo.features.offline.join import join_table
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
@@ -86,6 +90,12 @@ from tondo.training.canvas import Spine
 from tests.support.training.learnable_flights import flights_model
 SPINE = Spine("lake.flights", time="departed_at", label="late", served="answer")
 MODEL = flights_model(family="flights.served", spine=SPINE, rows=2_000, rounds=10, report_every=10)
+""",
+    "models/undated/model.py": """
+from tondo.training import RandomSplit, Spine
+from tests.support.training.learnable_flights import flights_model
+SPINE, SPLIT = Spine("lake.undated", label="late"), RandomSplit(by="answer")
+MODEL = flights_model(family="flights.undated", spine=SPINE, split=SPLIT)
 """,
     "monitor.yaml": """
 apiVersion: tondo/v1
@@ -193,6 +203,45 @@ def test_a_storm_is_found_and_named(platform: Platform, stormy: DriftResult) -> 
     decision = evaluate_rules(platform, stormy)["again"]
     assert isinstance(decision, Retrain)
     assert "columns drifted" in decision.why
+
+
+def test_joining_in_small_tasks_gives_the_same_report(
+    platform: Platform, stormy: DriftResult, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the spine is ever sampled, not the events."""
+    monkeypatch.setattr(join, "IN_MEMORY_ROWS", 0)
+    monkeypatch.setattr(large_work, "_SMALL_TASK_ROWS", 500)
+    assert check_drift(platform, "watch", stormy.window, no_progress).data() == stormy.data()
+    assert "sampledFrom" not in stormy.data()
+    assert not list(platform.home.training_sets.glob(".*"))
+
+
+def test_a_sampled_check_says_so_and_is_repeatable(
+    platform: Platform, stormy: DriftResult, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It still finds the storm, and also reports a sampled baseline."""
+    monkeypatch.setattr(row_sample, "MAX_SAMPLE_ROWS", 400)
+    result = check_drift(platform, "by_carrier", stormy.window, no_progress)
+    assert (result.rows, result.data()["sampledFrom"]) == (400, 600)
+    assert "400 rows sampled at random from 600:" in result.text
+    assert "segments used a random sample of 400 of 1,200 training rows" in result.text
+    assert "carrier_delay__mean_3h" in result.evidence.drifted
+    assert check_drift(platform, "by_carrier", stormy.window, no_progress).data() == result.data()
+
+
+def test_a_spine_without_times_keeps_the_latest_load_of_each_key(
+    platform: Platform, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This also holds if the loads are read in different batches."""
+    monkeypatch.setattr(events, "_MAX_BATCH_ROWS", 1)
+    monkeypatch.setattr(spill, "MAX_BUFFERED_ROWS", 10)
+    flights = platform.lake().scan("lake.flights")
+    for load, count in enumerate((50, 20)):
+        rows = flights.slice(0, count).append_column(ARRIVAL_COLUMN, times(np.full(count, load)))
+        create_table(platform.lake(), "lake.undated", rows)
+    plan = resolve(platform.library(), "late")
+    sample, _ = read_labeled_rows(platform, "flights.undated", plan, (0, 2))
+    assert sorted(sample.rows[ARRIVAL_COLUMN].cast(pa.int64()).to_pylist()) == [0] * 30 + [1] * 20
 
 
 def test_quiet_days_do_not_drift(platform: Platform) -> None:
@@ -437,7 +486,7 @@ def test_a_gap_in_one_segment_shows_in_what_was_served(platform: Platform) -> No
     with control(platform, "test") as commands:
         commands.ask("apply", build_apply_arguments([watched], []))
     learned = reference_rows(platform.home.training_sets, champion.lineage.training_set, "carrier")
-    answers = learned.to_pylist()
+    answers = learned.rows.to_pylist()
     for gap in (False, True):
         start = NOW + hours(int(gap))
         table = served_log(package, champion.version, answers, start, gap)
@@ -454,7 +503,7 @@ def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> No
         champion = gallery.get(FAMILY, "champion")
     package = load_package(platform.artifacts().path(champion.digest), champion.digest)
     answers = reference_rows(platform.home.training_sets, champion.lineage.training_set, "carrier")
-    stormy = answers.slice(1_000)
+    stormy = answers.rows.slice(1_000)
     matrix = package.prepare_table(stormy)
     watched = select_monitored_columns(
         package.manifest.columns, package.baseline(), package.manifest.answer
@@ -514,7 +563,7 @@ def test_a_new_version_is_asked_whether_it_knows_its_inputs(
     then = Platform(platform.settings, ManualClock(NOW + month * days(30)))
     answers = [
         {**row, "carrier": f"X{n % carriers}", "distance": row["distance"] * factor}
-        for n, row in enumerate(learned.to_pylist())
+        for n, row in enumerate(learned.rows.to_pylist())
     ]
     table = served_log(package, version, answers, then.clock.now(), gap=False)
     LakePredictions(platform.lake()).append(table_name(FAMILY), table, f"month-{month}")

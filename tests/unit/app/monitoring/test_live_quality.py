@@ -26,6 +26,7 @@ from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.app.monitoring.service import quality_sample
 from tondo.app.monitoring.service.live_quality import EvaluationPeriod, live_quality
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
@@ -112,6 +113,20 @@ def test_each_version_is_measured_on_its_own_predictions(
     for row in found:
         assert row["metrics"]["auc"] == pytest.approx(expected(platform, row["version"]))
     assert found[0]["metrics"]["auc"] < found[1]["metrics"]["auc"]
+
+
+def test_a_large_log_is_sampled_but_counted_exactly(
+    platform: Platform, shop: Path, tondo: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Both output formats show the size of the sample."""
+    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served='served="request"'))
+    assert "SAMPLED" not in tondo("monitor", "quality", FAMILY).out
+    monkeypatch.setattr(quality_sample, "MAX_PREDICTIONS", 200)
+    assert "SAMPLED" in tondo("monitor", "quality", FAMILY).out
+    _, row = tondo("monitor", "quality", FAMILY, "-o", "json").data["versions"]
+    assert row["predictions"] == 200
+    assert 75 < row["sampled"] == row["labelled"] < 125
+    assert row["metrics"]["auc"] == pytest.approx(expected(platform, 2), abs=0.03)
 
 
 def test_a_label_in_words_is_measured_like_the_same_in_numbers(

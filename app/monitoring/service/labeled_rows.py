@@ -1,0 +1,48 @@
+"""Samples the labeled rows in a monitor's window and joins their features."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+
+from tondo.app.data.service.large_work import join_in_small_tasks
+from tondo.app.installation.compose import Platform
+from tondo.app.runs.service.model_files import load_project_model, model_file
+from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.offline.buckets import assign_buckets
+from tondo.features.offline.lake import Condition
+from tondo.features.offline.row_sample import RowSample, sample_rows
+from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
+from tondo.features.offline.training_set import staging_folder
+
+
+def read_labeled_rows(
+    platform: Platform, family: str, plan: ServicePlan, window: tuple[int, int]
+) -> tuple[RowSample, str]:
+    """Returns a sample of the spine in a window (UTC µs) with features, and its time column."""
+    from tondo.training.spine import build_spine, spine_columns, spine_table
+
+    model = load_project_model(platform, model_file(platform, family))
+    table, time_column = spine_table(model, platform.lake()), model.spine.time
+    time_filters = [Condition(time_column, ">=", window[0]), Condition(time_column, "<", window[1])]
+    batches = table.pieces(table.latest(), spine_columns(model, [plan]), time_filters)
+    with staging_folder(platform.home.training_sets) as folder:
+        if time_column == ARRIVAL_COLUMN:  # only a key's latest load counts, so keep keys together
+            batches = _regroup_by_key(batches, model.split.columns, folder)
+        spine = sample_rows(build_spine(model, batch, [plan]) for batch in batches)
+    rows = join_in_small_tasks(platform, plan, spine.rows, time_column)
+    return RowSample(rows, spine.total), time_column
+
+
+def _regroup_by_key(
+    batches: Iterable[pa.Table], key_columns: Sequence[str], folder: Path
+) -> Iterator[pa.Table]:
+    buffer = SpillBuffer(
+        folder, lambda rows: assign_buckets(rows.select(key_columns), SPILL_BUCKETS)
+    )
+    for batch in batches:
+        buffer.add(batch)
+    return (rows for _, rows in buffer.drain())
