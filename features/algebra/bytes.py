@@ -16,11 +16,11 @@ _TIME_STRUCT = struct.Struct("<q")
 _TIME_PAIR_STRUCT = struct.Struct("<qq")
 _PLAIN_EVENT_STRUCT = struct.Struct("<qq2xd")
 """The most common event layout: two timestamps, no sequence number and a float value."""
-_INLINE_BIAS = 64
+INLINE_BIAS = 64
 """Integers from −64 to 127 take one byte."""
-_SIZE_TAG_BASE = 192
+SIZE_TAG_BASE = 192
 """A large integer's first byte is this base plus its length, or 255 if a length follows."""
-_LONG_SIZE_TAG = 255
+LONG_SIZE_TAG = 255
 
 
 class BinaryWriter:
@@ -36,14 +36,14 @@ class BinaryWriter:
 
         Small values take one byte. Larger values are written as length-prefixed two's complement.
         """
-        if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
-            self._buffer.append(number + _INLINE_BIAS)
+        if -INLINE_BIAS <= number < SIZE_TAG_BASE - INLINE_BIAS:
+            self._buffer.append(number + INLINE_BIAS)
             return
         size = ((number if number >= 0 else ~number).bit_length() >> 3) + 1
-        if _SIZE_TAG_BASE + size < _LONG_SIZE_TAG:
-            self._buffer.append(_SIZE_TAG_BASE + size)
+        if SIZE_TAG_BASE + size < LONG_SIZE_TAG:
+            self._buffer.append(SIZE_TAG_BASE + size)
         else:
-            self._buffer.append(_LONG_SIZE_TAG)
+            self._buffer.append(LONG_SIZE_TAG)
             self.integer(size)
         self._buffer += number.to_bytes(size, "little", signed=True)
 
@@ -51,8 +51,8 @@ class BinaryWriter:
         """Writes several integers."""
         buffer = self._buffer
         for number in numbers:
-            if -_INLINE_BIAS <= number < _SIZE_TAG_BASE - _INLINE_BIAS:
-                buffer.append(number + _INLINE_BIAS)
+            if -INLINE_BIAS <= number < SIZE_TAG_BASE - INLINE_BIAS:
+                buffer.append(number + INLINE_BIAS)
             else:
                 self.integer(number)
 
@@ -121,9 +121,9 @@ class BinaryReader:
         except IndexError:
             raise damaged_partial_error() from None
         self._offset = offset = offset + 1
-        if tag < _SIZE_TAG_BASE:
-            return tag - _INLINE_BIAS
-        size = tag - _SIZE_TAG_BASE if tag < _LONG_SIZE_TAG else self.integer()
+        if tag < SIZE_TAG_BASE:
+            return tag - INLINE_BIAS
+        size = tag - SIZE_TAG_BASE if tag < LONG_SIZE_TAG else self.integer()
         offset = self._offset
         end = offset + size
         if size < 1 or end > len(self._data):
@@ -135,13 +135,13 @@ class BinaryReader:
         """Reads ``count`` integers."""
         data, offset, numbers = self._data, self._offset, []
         for _ in range(count):
-            tag = data[offset] if offset < len(data) else _SIZE_TAG_BASE
+            tag = data[offset] if offset < len(data) else SIZE_TAG_BASE
             offset += 1
-            if tag < _SIZE_TAG_BASE:
-                numbers.append(tag - _INLINE_BIAS)
+            if tag < SIZE_TAG_BASE:
+                numbers.append(tag - INLINE_BIAS)
                 continue
-            end = offset + tag - _SIZE_TAG_BASE
-            if offset < end <= len(data) and tag < _LONG_SIZE_TAG:
+            end = offset + tag - SIZE_TAG_BASE
+            if offset < end <= len(data) and tag < LONG_SIZE_TAG:
                 numbers.append(int.from_bytes(data[offset:end], "little", signed=True))
                 offset = end
             else:  # very large, or damaged

@@ -196,15 +196,15 @@ class SignedDigits:
 
 def resolve_carries(columns: Sequence[Ints]) -> SignedDigits:
     """Normalizes signed digit sums (each below 2**62) to sign-magnitude form."""
-    digits, carry = _propagate_carries(columns)
+    digits, carry = propagate_carries(columns)
     is_negative = carry < 0
     if is_negative.any():
         signs = np.where(is_negative, -1, 1)
-        digits, _ = _propagate_carries([*(digits * signs), carry * signs])
+        digits, _ = propagate_carries([*(digits * signs), carry * signs])
     return SignedDigits(digits, is_negative)
 
 
-def _propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
+def propagate_carries(columns: Sequence[Ints]) -> tuple[Ints, Ints]:
     """Propagates carries. Returns non-negative digits and the final carry (0 or −1)."""
     digits = []
     carry = np.zeros_like(columns[0])

@@ -267,7 +267,7 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
         list(algebra.rows(events.filter(pa.array(is_future)))) if is_future.any() else []
     )
     key_columns = [columns[key] for key in algebra.view.entity.keys]
-    rows, entities, keys = _group_by_entity(key_columns, times, ~is_future)
+    rows, entities, keys = group_by_entity(key_columns, times, ~is_future)
     if not len(rows):
         return TileUpdates([], [], [[] for _ in algebra.slots], future_events)
     block = _EventBlock(algebra.source, columns, times, rows, entities)
@@ -295,15 +295,15 @@ class _EventBlock:
     ) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
+        mask = inputs.chosen[self.rows]
+        if min_query_time is not None and slot.window is not None and slot.hop is not None:
+            mask &= self.times[self.rows] >= window_start(min_query_time, slot.window, slot.hop)
         aggregate_runs = VECTORIZED_AGGREGATORS.get(type(slot.inner))
         is_vectorizable = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if aggregate_runs is None or not is_vectorizable:
-            return self._aggregate_row_by_row(slot, inputs)
-        mask = inputs.chosen[self.rows]
+            return self._aggregate_row_by_row(slot, inputs, mask)
         if inputs.values is not None and inputs.values.null_count:
             mask &= inputs.values.is_valid().to_numpy(zero_copy_only=False)[self.rows]
-        if min_query_time is not None and slot.window is not None and slot.hop is not None:
-            mask &= self.times[self.rows] >= window_start(min_query_time, slot.window, slot.hop)
         rows, entities = self.rows[mask], self.entities[mask]
         if not len(rows):
             return []
@@ -319,12 +319,12 @@ class _EventBlock:
         return list(zip(entities[starts].tolist(), hops[starts].tolist(), tiles, strict=True))
 
     def _aggregate_row_by_row(
-        self, slot: CompiledAggregation, inputs: AggregationInput
+        self, slot: CompiledAggregation, inputs: AggregationInput, mask: Mask
     ) -> list[TileUpdate]:
         values = to_input_values(inputs, slot.dtype)
         sort_keys = list(event_sort_keys(self.columns, self.source))
         tiles: dict[int, dict[int, Partial]] = {}
-        for row, entity in zip(self.rows.tolist(), self.entities.tolist(), strict=True):
+        for row, entity in zip(self.rows[mask].tolist(), self.entities[mask].tolist(), strict=True):
             if values[row] is not None:
                 add_to_tiles(slot, tiles.setdefault(entity, {}), values[row], sort_keys[row])
         return [
@@ -334,7 +334,7 @@ class _EventBlock:
         ]
 
 
-def _group_by_entity(
+def group_by_entity(
     columns: list[pa.Array], times: Ints, is_selected: Mask
 ) -> tuple[Ints, Ints, list[bytes]]:
     """Sorts selected rows that have a key. Returns the rows, entity indices and keys."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -19,8 +18,8 @@ from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake, filter_rows
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.staged_join import StageRunner
+from tondo.features.online.full_load import cells_before_cut, chunks_before_cut
 from tondo.features.online.store import Cell, OnlineStore, Version
-from tondo.features.online.tail_cells import compute_cells_with_spill, rechunk_tables, tail_cells
 from tondo.features.system.progress import ProgressCallback
 
 StartHeadsCallback = Callable[[Version], None]
@@ -122,38 +121,6 @@ def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: i
             is_streamed = pc.is_in(event_ids(file_events, source), value_set=streamed_ids)
             file_events = file_events.filter(pc.invert(is_streamed))
     return int(file_events.num_rows)
-
-
-def chunks_before_cut(
-    view: FeatureView, lake: Lake, snapshot: int, cut: int, where: Sequence[Condition] = ()
-) -> Iterator[pa.Table]:
-    """Yields chunks of a snapshot's events that were available before a cut (UTC µs).
-
-    Late, malformed and duplicate events are not filtered out.
-    """
-    input_columns = view.columns_read()
-    columns = tuple(dict.fromkeys((*input_columns, *view.source.deciding_columns(input_columns))))
-    cut_condition = Condition(view.source.available_at, "<", cut)
-    return open_event_table(view.source, lake).pieces(snapshot, columns, [cut_condition, *where])
-
-
-def cells_before_cut(
-    view: FeatureView,
-    lake: Lake,
-    snapshot: int,
-    cut: int,
-    folder: str,
-    runner: StageRunner,
-    progress: ProgressCallback | None = None,
-) -> Iterator[Cell]:
-    """Yields a cell for each entity with events before the cut (UTC µs), sorted by key."""
-    blocks = rechunk_tables(chunks_before_cut(view, lake, snapshot, cut))
-    first_block, second_block = next(blocks), next(blocks, None)
-    if second_block is None:
-        return tail_cells(view, valid_events(first_block, view.source), cut, progress)
-    return compute_cells_with_spill(
-        view, itertools.chain([first_block, second_block], blocks), cut, folder, runner
-    )
 
 
 def entity_events(

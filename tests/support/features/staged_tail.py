@@ -1,11 +1,16 @@
-"""Events of many keys."""
+"""Events of many keys, and a reference for their cells."""
 
 from __future__ import annotations
 
 import random
 from typing import Any
 
+import pyarrow as pa
+
 from tests.support.features.materialize import event
+from tondo.features import FeatureView
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.view import ViewAlgebra
 
 KEYS = [None, *(f"key {number}" for number in range(300))]
 
@@ -21,3 +26,13 @@ def events(count: int) -> list[dict[str, Any]]:
         one = event(draw.choice(KEYS), draw.random(), at, known, id=name)
         made.append(one | ({"at": None} if number % 50 == 7 else {}))
     return made
+
+
+def reference_cells(view: FeatureView, table: pa.Table, cut: int) -> list[tuple[bytes, bytes]]:
+    """Adds valid events to states one at a time, and returns the packed states sorted by key."""
+    algebra, states = ViewAlgebra(view), dict[bytes, EntityState]()
+    for row in algebra.rows(table):
+        states.setdefault(row.key, EntityState(algebra.slots)).add(row)
+    for state in states.values():
+        state.settle(cut)
+    return sorted((key, state.pack()) for key, state in states.items())

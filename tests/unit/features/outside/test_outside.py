@@ -58,7 +58,8 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.statistics import view_statistics
 from tondo.features.offline.training_set import build_training_set, rebuild_training_set
-from tondo.features.online.materialize import chunks_before_cut, entity_events
+from tondo.features.online.full_load import chunks_before_cut
+from tondo.features.online.materialize import entity_events
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import ExternalLocation
 from tondo.features.outside.table import open_external

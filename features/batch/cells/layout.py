@@ -1,0 +1,140 @@
+"""Assembles encoded partials into tail cells, in the layout that ``algebra.state`` defines."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.algebra.compiled import AggregationGroup, AggregationInput, Slots
+from tondo.features.algebra.state import FORMAT, NEVER, pack_hops
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.cells.encoding import (
+    Encoded,
+    byte_lengths,
+    choose,
+    concatenate,
+    concatenate_runs,
+    encode_fixed,
+    encode_integers,
+    prefix_sums,
+)
+from tondo.features.batch.cells.partials import encode_partials
+from tondo.features.batch.cells.suffixes import Suffixes
+from tondo.features.batch.order import Ints, Mask, run_starts
+from tondo.features.values.windows import floor_to_hop, window_start
+
+
+@dataclass(frozen=True, slots=True)
+class SortedEvents:
+    """Events sorted by entity and event time (µs).
+
+    Entities are numbered from 0 to ``entity_count − 1``. An entity may have no events.
+    """
+
+    columns: Mapping[str, pa.Array]
+    times: Ints
+    entities: Ints
+    entity_count: int
+
+    def since(self, start: int) -> SortedEvents:
+        """Returns the events at or after ``start`` (µs)."""
+        rows = np.flatnonzero(self.times >= start)
+        if len(rows) == len(self.times):
+            return self
+        columns = {name: column.take(rows) for name, column in self.columns.items()}
+        return SortedEvents(columns, self.times[rows], self.entities[rows], self.entity_count)
+
+
+def earliest_reachable_time(slots: Slots, cut: int) -> int:
+    """Returns the earliest event time (µs) that any aggregation reads at or after ``cut``."""
+    return min((_group_start(group, cut) for group in slots.groups), default=NEVER)
+
+
+def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[bytes]:
+    """Returns each entity's cell as of ``cut`` (µs). No event may still be in the future."""
+    groups = algebra.slots.groups
+    starts = [_group_start(group, cut) for group in groups]
+    events_by_start = {start: events.since(start) for start in set(starts)}
+    blocks = [
+        _pack_group(algebra, group, events_by_start[start])
+        for group, start in zip(groups, starts, strict=True)
+    ]
+    blocks.append(encode_integers(np.zeros(events.entity_count, np.int64)))  # no future events
+    header = [struct.pack("<BH", FORMAT, len(blocks))]
+    offsets = np.full(events.entity_count, algebra.slots.header.size)
+    for block in blocks:
+        header.append(encode_fixed(offsets, "<u4"))
+        offsets += byte_lengths(block)
+    return list(concatenate(*header, *blocks).to_numpy(zero_copy_only=False))
+
+
+def _group_start(group: AggregationGroup, cut: int) -> int:
+    if group.window is None or group.hop is None:
+        return NEVER
+    return max(NEVER, window_start(cut, group.window, group.hop))
+
+
+def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents) -> Encoded:
+    slots = [algebra.slots[index] for index in group.members]
+    member_inputs = [slot.take(events.columns, len(events.times)) for slot in slots]
+    rows = np.flatnonzero(np.any([_creates_tile(inputs) for inputs in member_inputs], axis=0))
+    if not len(rows):
+        empty_block = b"" if group.hop is None else pack_hops([], [])
+        return pa.repeat(pa.scalar(empty_block, pa.large_binary()), events.entity_count)
+    hops = np.zeros_like(rows) if group.hop is None else floor_to_hop(events.times[rows], group.hop)
+    hop_starts = run_starts(events.entities[rows], hops)
+    entities = events.entities[rows[hop_starts]]
+    suffixes = Suffixes(rows[hop_starts], np.searchsorted(events.entities, entities, side="right"))
+    partials = concatenate(
+        *(
+            encode_partials(slot, algebra.source, events.columns, inputs, suffixes)
+            for slot, inputs in zip(slots, member_inputs, strict=True)
+        )
+    )
+    hop_counts = np.bincount(entities, minlength=events.entity_count)
+    if group.hop is not None:
+        return _pack_hops(hops[hop_starts], partials, entities, hop_counts)
+    newest_times = (
+        _encode_newest_times(inputs, events.times, suffixes) for inputs in member_inputs
+    )
+    return concatenate_runs(concatenate(*newest_times, partials), hop_counts)
+
+
+def _pack_hops(hops: Ints, partials: Encoded, entities: Ints, hop_counts: Ints) -> Encoded:
+    """The column-wise ``pack_hops``. Consecutive identical partials are stored only once."""
+    equals_next = np.asarray(pc.equal(partials[:-1], partials[1:])) & (np.diff(entities) == 0)
+    if equals_next.any():
+        partials = choose(np.append(equals_next, False), b"", partials)
+    positions = prefix_sums(byte_lengths(partials))
+    offsets = positions[:-1] - positions[prefix_sums(hop_counts)[entities]]
+    sections = (encode_fixed(hops, "<i8"), encode_fixed(offsets, "<u4"), partials)
+    return concatenate(
+        encode_fixed(hop_counts, "<u4"),
+        *(concatenate_runs(section, hop_counts) for section in sections),
+    )
+
+
+def _encode_newest_times(inputs: AggregationInput, times: Ints, suffixes: Suffixes) -> Encoded:
+    """The column-wise ``newest_event_time``, which ignores grouped nulls."""
+    mask = _has_value(inputs)
+    suffixes = suffixes.filter(mask)
+    last_rows = np.where(suffixes.sizes, suffixes.ends, 0)
+    return encode_fixed(np.append(NEVER, times[mask])[last_rows], "<i8")
+
+
+def _creates_tile(inputs: AggregationInput) -> Mask:
+    """Marks the events that an aggregation stores. A null value still creates its group."""
+    return _has_value(inputs) if inputs.groups is None else inputs.chosen
+
+
+def _has_value(inputs: AggregationInput) -> Mask:
+    """Marks the chosen events whose value is not null. A failure counts as a value."""
+    if inputs.values is None or not inputs.values.null_count:
+        return inputs.chosen
+    mask: Mask = inputs.chosen & np.asarray(inputs.values.is_valid())
+    return mask if inputs.failed is None else mask | inputs.failed

@@ -1,0 +1,276 @@
+"""Computes and encodes an aggregation's partial for every suffix of a block of events.
+
+Each encoder mirrors the ``write`` method of one algebra. Other algebras and retractions are
+aggregated row by row, by the algebra itself.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.algebra.bytes import BinaryWriter
+from tondo.features.algebra.collections import Distinct, ValueHistogram
+from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_input_values
+from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax, Variance
+from tondo.features.algebra.lists import to_sortable_array
+from tondo.features.algebra.view import event_sort_keys, to_micros_array
+from tondo.features.batch.cells.encoding import (
+    Encoded,
+    choose,
+    concatenate,
+    encode_big_integers,
+    encode_fixed,
+    encode_integers,
+    encode_values,
+)
+from tondo.features.batch.cells.suffixes import Suffixes, encode_entries
+from tondo.features.batch.digits import scale_floats, scale_integers, square_exactly
+from tondo.features.batch.order import Ints, Mask, argsort_by_pair, sort_tied_runs
+from tondo.features.definitions.sources import Source
+from tondo.features.language.aggregations import (
+    MAX_DISTINCT_VALUES,
+    MAX_GROUPS,
+    MAX_HISTOGRAM_ENTRIES,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """The ``rows`` of a block that an aggregation reads."""
+
+    slot: CompiledAggregation
+    source: Source
+    columns: Mapping[str, pa.Array]
+    inputs: AggregationInput
+    rows: Ints
+
+    def select(self, rows: Ints | Mask) -> _Selection:
+        return replace(self, rows=self.rows[rows])
+
+    def column(self, name: str) -> pa.Array:
+        return _to_plain_array(self.columns[name].take(self.rows))
+
+    def times(self, name: str) -> Ints:
+        return to_micros_array(self.columns[name])[self.rows]
+
+    def values(self) -> pa.Array:
+        assert self.inputs.values is not None, "all aggregations except count require values"
+        return _to_plain_array(self.inputs.values.take(self.rows))
+
+
+_Encoder = Callable[[_Selection, Suffixes], Encoded]
+
+
+def encode_partials(
+    slot: CompiledAggregation,
+    source: Source,
+    columns: Mapping[str, pa.Array],
+    inputs: AggregationInput,
+    suffixes: Suffixes,
+) -> Encoded:
+    """Returns the encoded partial of each suffix. The suffixes must be in ascending order."""
+    events = _Selection(slot, source, columns, inputs, np.arange(len(inputs.chosen)))
+    if not _is_vectorizable(events):
+        return _encode_row_by_row(events, suffixes)
+    is_failed = np.zeros_like(inputs.chosen) if inputs.failed is None else inputs.failed
+    mask = inputs.chosen & ~is_failed
+    encode = _encode_non_null if inputs.groups is None else _encode_groups
+    encoded = encode(events.select(mask), suffixes.filter(mask))
+    if slot.can_fail:
+        return concatenate(encode_integers(suffixes.sum(is_failed)), encoded)
+    return encoded
+
+
+def _is_vectorizable(events: _Selection) -> bool:
+    inputs, algebra = events.inputs, type(events.slot.inner)
+    has_retractions = inputs.signs is not None and bool((inputs.signs < 0).any())
+    return algebra in _ENCODERS and not has_retractions
+
+
+def _encode_row_by_row(events: _Selection, suffixes: Suffixes) -> Encoded:
+    """Works backward, so that each suffix adds only its first hop to the one after it."""
+    algebra = events.slot.algebra
+    values = to_input_values(events.inputs, events.slot.dtype)
+    sort_keys = list(event_sort_keys(events.columns, events.source))
+    encoded, merged, hop_end, entity_end = [], algebra.empty(), 0, 0
+    for start, end in zip(
+        suffixes.starts[::-1].tolist(), suffixes.ends[::-1].tolist(), strict=True
+    ):
+        if end != entity_end:
+            merged, hop_end, entity_end = algebra.empty(), end, end
+        tile = algebra.empty()
+        for row in range(start, hop_end):
+            if values[row] is not None:
+                tile = algebra.add(tile, values[row], sort_keys[row])
+        merged, hop_end = algebra.merge(tile, merged), start
+        out = BinaryWriter()
+        algebra.write(merged, out)
+        encoded.append(out.done())
+    return pa.array(encoded[::-1], pa.large_binary())
+
+
+def _encode_non_null(events: _Selection, suffixes: Suffixes) -> Encoded:
+    values = events.inputs.values
+    if values is not None and values.null_count:
+        mask = np.asarray(values.is_valid())[events.rows]
+        events, suffixes = events.select(mask), suffixes.filter(mask)
+    return _ENCODERS[type(events.slot.inner)](events, suffixes)
+
+
+def _encode_count(events: _Selection, suffixes: Suffixes) -> Encoded:
+    return encode_integers(suffixes.sizes)
+
+
+def _encode_int_sum(events: _Selection, suffixes: Suffixes) -> Encoded:
+    integers = scale_integers(np.asarray(events.values()).astype(np.int64))
+    sums = encode_big_integers([suffixes.sum(digit) for digit in integers.digits()])
+    return concatenate(encode_integers(suffixes.sizes), sums)
+
+
+def _encode_moments(events: _Selection, suffixes: Suffixes, *, with_squares: bool) -> Encoded:
+    numbers = np.asarray(events.values())
+    is_finite = np.isfinite(numbers)
+    if events.slot.dtype == "float":
+        integers = scale_floats(np.where(is_finite, numbers, 0.0))
+    else:
+        integers = scale_integers(numbers.astype(np.int64))
+    fields = [encode_integers(suffixes.sizes)]
+    for terms in (integers, square_exactly(integers)) if with_squares else (integers,):
+        digit_sums = [suffixes.sum(digit) for digit in terms.digits()]
+        fields.append(encode_big_integers(digit_sums, terms.exponent))
+    has_non_finite = suffixes.sum(~is_finite) > 0
+    fields.append(encode_integers(has_non_finite.astype(np.int64)))
+    if has_non_finite.any():
+        masks = (np.isnan(numbers), np.isposinf(numbers), np.isneginf(numbers))
+        counts = concatenate(*(encode_integers(suffixes.sum(mask)) for mask in masks))
+        fields.append(choose(has_non_finite, counts, b""))
+    return concatenate(*fields)
+
+
+def _encode_min_max(events: _Selection, suffixes: Suffixes) -> Encoded:
+    values, size = events.values(), len(events.rows)
+    ranks = _rank(values)
+    if events.slot.spec.kind == "max":
+        ranks = np.where(ranks == 0, 0, size + 1 - ranks)  # NaN wins either way
+    best_first = np.argsort(ranks)
+    ranks[best_first] = np.arange(size)
+    # Later entities get larger offsets, so that a backward running minimum restarts at each one.
+    offsets = suffixes.segment_ids(size) * size
+    winners = best_first[np.minimum.accumulate((ranks + offsets)[::-1])[::-1] - offsets]
+    extremes = values.take(winners).take(pa.array(suffixes.starts, mask=suffixes.sizes == 0))
+    if events.slot.dtype == "float":
+        # As in the algebra: merging makes every NaN the same, but a single value keeps its bits.
+        extremes = pc.if_else(pc.and_(pc.is_nan(extremes), suffixes.sizes > 1), math.nan, extremes)
+    return encode_values(extremes)
+
+
+def _encode_first_last(events: _Selection, suffixes: Suffixes) -> Encoded:
+    spec, source = events.slot.spec, events.source
+    events = _break_time_ties(events, suffixes)
+
+    def encode(owners: Ints, indexes: Ints) -> Encoded:
+        if spec.kind == "last":
+            entries = events.select(suffixes.ends[owners] - 1 - indexes)
+        else:
+            entries = events.select(suffixes.starts[owners] + indexes)
+        return concatenate(
+            encode_fixed(entries.times(source.event_time), "<i8"),
+            encode_fixed(entries.times(source.available_at), "<i8"),
+            b"n" if source.sequence is None else encode_values(entries.column(source.sequence)),
+            encode_values(entries.values()),
+        )
+
+    sizes = np.minimum(suffixes.sizes, spec.k or 1)
+    return concatenate(encode_integers(sizes), encode_entries(sizes, encode))
+
+
+def _break_time_ties(events: _Selection, suffixes: Suffixes) -> _Selection:
+    """Sorts an entity's events that have the same event time by ``event_sort_key``."""
+    spec, source = events.slot.spec, events.source
+    times = events.times(source.event_time)
+    is_boundary = np.zeros(len(times) + 1, dtype=bool)
+    is_boundary[suffixes.starts] = is_boundary[suffixes.ends] = True
+
+    def sort_keys(rows: Ints) -> list[Ints]:
+        tied = events.select(rows)
+        # NaNs tie even if their bits differ. This picks the same one as ``FirstLast.merge``.
+        arrival = rows if spec.kind == "first" and (spec.k or 1) > 1 else -rows
+        sequences = [] if source.sequence is None else [_rank(tied.column(source.sequence))]
+        return [arrival, _rank(tied.values()), *sequences, tied.times(source.available_at)]
+
+    order = np.arange(len(times))
+    sort_tied_runs(order, (times[1:] == times[:-1]) & ~is_boundary[1:-1], sort_keys)
+    return events.select(order)
+
+
+def _encode_groups(events: _Selection, suffixes: Suffixes) -> Encoded:
+    assert events.slot.spec.group is not None
+    groups = events.column(events.slot.spec.group)
+    return _encode_map(events, suffixes, groups, _encode_non_null, MAX_GROUPS)
+
+
+def _encode_value_counts(events: _Selection, suffixes: Suffixes, *, limit: int) -> Encoded:
+    values = events.values()
+    keys = pc.if_else(values.is_null(nan_is_null=True), pa.scalar(None, values.type), values)
+    return _encode_map(events, suffixes, keys, _encode_count, limit)
+
+
+def _encode_map(
+    events: _Selection, suffixes: Suffixes, keys: pa.Array, encode_inner: _Encoder, limit: int
+) -> Encoded:
+    """Encodes a ``BoundedMap``. A *run* consists of one entity's events with the same map key."""
+    size = len(keys)
+    order, run_ids = argsort_by_pair(suffixes.segment_ids(size), _rank(keys))
+    events_by_run, run_positions = events.select(order), run_ids * size + order
+    run_ends = np.cumsum(np.bincount(run_ids))
+    last_rows = order[run_ends - 1]
+    encoded_keys = encode_values(keys.take(last_rows))
+    # A suffix has an entry for each run whose last event it contains.
+    runs_by_last_row = np.argsort(last_rows)
+    entries = suffixes.filter(np.bincount(last_rows, minlength=size) > 0)
+
+    def encode(owners: Ints, indexes: Ints) -> Encoded:
+        runs = runs_by_last_row[entries.starts[owners] + indexes]
+        runs = np.sort(owners * size + runs) - owners * size  # by key within each suffix
+        starts = np.searchsorted(run_positions, runs * size + suffixes.starts[owners])
+        partials = encode_inner(events_by_run, Suffixes(starts, run_ends[runs]))
+        return concatenate(encoded_keys.take(runs), partials)
+
+    sizes = np.where(entries.sizes > limit, -1, entries.sizes)
+    return concatenate(encode_integers(sizes), encode_entries(np.maximum(sizes, 0), encode))
+
+
+def _rank(values: pa.Array) -> Ints:
+    """Ranks the distinct values in ascending order from 1. Null and NaN get 0."""
+    if pa.types.is_floating(values.type):
+        ranks = np.unique(np.asarray(values), return_inverse=True)[1] + 1
+    else:
+        codes = values.dictionary_encode(null_encoding="encode")
+        ranks = np.asarray(pc.rank(codes.dictionary).take(codes.indices)).astype(np.int64)
+    return np.where(np.asarray(values.is_null(nan_is_null=True)), 0, ranks)
+
+
+def _to_plain_array(values: pa.Array) -> pa.Array:
+    """Converts timestamps to µs, −0.0 to 0.0 and lists to bytes, like ``to_plain_list``."""
+    if pa.types.is_timestamp(values.type):
+        return values.cast(pa.int64())
+    return pc.add(values, 0.0) if pa.types.is_floating(values.type) else to_sortable_array(values)
+
+
+_ENCODERS: Mapping[type, _Encoder] = {
+    Count: _encode_count,
+    IntSum: _encode_int_sum,
+    FloatSum: partial(_encode_moments, with_squares=False),
+    Variance: partial(_encode_moments, with_squares=True),
+    MinMax: _encode_min_max,
+    FirstLast: _encode_first_last,
+    Distinct: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),
+    ValueHistogram: partial(_encode_value_counts, limit=MAX_HISTOGRAM_ENTRIES),
+}
