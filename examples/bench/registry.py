@@ -15,6 +15,7 @@ BASELINES = {
     "experiments": "repeated t-tests; a fixed drift threshold of PSI > 0.1",
     "gallery": "a bare SQLite table; MLflow",
     "gateway": "a Ray Serve echo app; the LiteLLM proxy",
+    "growth": "the first load; the same work with less history",
     "ingest": "reading and rewriting the same file with pyarrow",
     "joined": "DuckDB with two ASOF joins; the same stream without a join",
     "models": "the most requested model, served in isolation",

@@ -18,7 +18,8 @@ from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.added_rows import NotAppendOnly, snapshot_rows
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.new_events import NewEvents, input_columns
+from tondo.features.online.full_load import event_columns
+from tondo.features.online.new_events import NewEvents
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
 from tondo.features.online.tail_cells import compute_cells_with_spill, tail_cells
 from tondo.features.online.tail_layers import base_changed_error
@@ -43,7 +44,7 @@ def tail_recipe(view: FeatureView) -> str:
     except metadata.PackageNotFoundError:
         release = ""
     source = view.source
-    columns = {name: source.view_columns[name] for name in sorted(input_columns(view))}
+    columns = {name: source.view_columns[name] for name in sorted(event_columns(view))}
     recipe = [release, TZDATA_VERSION, source.table, columns]
     return hashlib.sha256(orjson.dumps(recipe)).hexdigest()[:16]
 
@@ -88,7 +89,7 @@ class IncrementalLoad:
     def _check_view(self) -> None:
         if self._view.source.at is not None:
             raise FullLoadRequired("changes to external tables are not tracked")
-        if not self._view.source.joined.keys().isdisjoint(input_columns(self._view)):
+        if not self._view.source.joined.keys().isdisjoint(event_columns(self._view)):
             raise FullLoadRequired("it reads joined features, which can change for past events")
         if self._version.cut < self._base.cut:
             raise FullLoadRequired("the cutoff time is earlier than the current version's")

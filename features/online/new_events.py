@@ -15,14 +15,9 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.added_rows import AddedRows, NotAppendOnly
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake, filter_rows
+from tondo.features.online.full_load import event_columns
 from tondo.features.online.store import Version
 from tondo.features.online.tail_cells import rechunk_tables
-
-
-def input_columns(view: FeatureView) -> tuple[str, ...]:
-    """Returns every source column that can affect a view's cells."""
-    columns = view.columns_read()
-    return tuple(dict.fromkeys((*columns, *view.source.deciding_columns(columns))))
 
 
 class NewEvents:
@@ -39,7 +34,7 @@ class NewEvents:
         source = view.source
         self._view, self._source, self._base = view, source, base
         self._table = LakeEvents(lake, source.table)
-        self._columns = input_columns(view)
+        self._columns = event_columns(view)
         self._before_base = [Condition(source.available_at, "<", base.cut)]
         between_cuts = [
             Condition(source.available_at, ">=", base.cut),

@@ -26,7 +26,8 @@ from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.cache import CachedEntity
-from tondo.features.online.materialize import cells_before_cut, view_id
+from tondo.features.online.full_load import cells_before_cut
+from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
