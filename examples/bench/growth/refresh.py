@@ -1,0 +1,41 @@
+"""Compares daily refreshes that each touch 1% of the customers with the view's first load."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from statistics import mean
+
+from tondo.examples.bench import report
+from tondo.examples.bench.growth.orders import CUT, FULL_VIEW, SOURCE, append_day, append_year
+from tondo.features.durations import DAY
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.lake import source_table_spec
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import materialize
+
+_DAYS = 5
+
+
+def measure(folder: Path, entities: int) -> tuple[report.Json, dict[str, float]]:
+    """Loads twelve features into the embedded store, then refreshes them on five days."""
+    lake, store = IcebergLake(folder / "lake"), LmdbStore(folder / "online")
+    lake.create(source_table_spec(SOURCE))
+    append_year(lake, entities, 0)
+
+    def load(cut: int) -> report.ResourceUsage:
+        return report.measure(
+            lambda: materialize(FULL_VIEW, lake, store, cut, now=cut, scratch=folder),
+            interval_s=0.1,
+        )[1]
+
+    first_load, refreshes = load(CUT), []
+    for day in range(_DAYS):
+        append_day(lake, entities, day)
+        refreshes.append(load(CUT + (day + 1) * DAY))
+    refresh_cpu_s = mean(usage.cpu_s for usage in refreshes)
+    values = {
+        "refresh_first_load_cpu_s": round(first_load.cpu_s, 3),
+        "refresh_mean_cpu_s": round(refresh_cpu_s, 3),
+        "refresh_peak_memory_bytes": max(u.peak_memory_bytes for u in (first_load, *refreshes)),
+    }
+    return values, {"refresh_vs_first_load": refresh_cpu_s / first_load.cpu_s}
