@@ -6,7 +6,7 @@ Every value has exactly one encoding, so equal partials have equal bytes.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from tondo.features.errors import DamagedData
@@ -102,6 +102,10 @@ class BinaryWriter:
     def done(self) -> bytes:
         """Returns the bytes written so far."""
         return bytes(self._buffer)
+
+
+encode_time: Callable[[int], bytes] = _TIME_STRUCT.pack
+"""Returns the bytes that ``BinaryWriter.time`` writes."""
 
 
 class BinaryReader:
@@ -231,6 +235,13 @@ class BinaryReader:
         if kind == b"l":
             return [self.value() for _ in range(self.integer())]
         raise damaged_partial_error()
+
+    def skip_if_next(self, data: bytes) -> bool:
+        """Skips ``data`` if the input continues with it, and returns whether it did."""
+        if not self._data.startswith(data, self._offset):
+            return False
+        self._offset += len(data)
+        return True
 
     def _read_string(self) -> str:
         try:

@@ -78,7 +78,7 @@ class BoundedMap(Algebra):
         if partial == OVERFLOW:
             out.integer(-1)
             return
-        entries = self.sorted_entries(partial)
+        entries = self.sorted_entries(partial) if len(partial) > 1 else partial
         out.integer(len(entries))
         for entry, entry_partial in entries.items():
             out.value(entry)

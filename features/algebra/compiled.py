@@ -13,6 +13,7 @@ import pyarrow as pa
 from tondo.features.algebra import kinds
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.collections import Distinct, Grouped, Quantiles, ValueHistogram
+from tondo.features.algebra.encoders import Encoder, get_encoder
 from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.hyperloglog import HyperLogLog
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
@@ -289,6 +290,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     groups: tuple[AggregationGroup, ...]
     places: tuple[tuple[int, int], ...]
     """The (group index, index within the group) of each aggregation."""
+    encoders: tuple[Encoder, ...]
     header: struct.Struct
     """The header of a packed cell: its format, the number of blocks, and their offsets."""
 
@@ -303,6 +305,7 @@ class Slots(tuple[CompiledAggregation, ...]):
         }
         instance.header = struct.Struct(f"<BH{len(instance.groups) + 1}I")
         instance.places = tuple(locations[index] for index in range(len(instance)))
+        instance.encoders = tuple(get_encoder(slot.algebra) for slot in instance)
         return instance
 
 

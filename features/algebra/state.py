@@ -18,11 +18,13 @@ import sys
 from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from itertools import accumulate, zip_longest
 from typing import Any
 
-from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, encode_time
 from tondo.features.algebra.compiled import FAILED, AggregationGroup, CompiledAggregation, Slots
+from tondo.features.algebra.encoders import Encoder, encode_integer, get_encoder
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.view import EventRow
 from tondo.features.errors import DamagedData
@@ -36,6 +38,7 @@ _HOP_BYTES, _OFFSET_BYTES = 8, 4
 _OFFSET_STRUCT = struct.Struct("<I")
 _HOPS_HEADER = struct.Struct("<Iq")
 """The hop count and the first hop's start time."""
+_NO_FUTURE_EVENTS = encode_integer(0)
 FutureEvents = list[tuple[EventOrder, tuple[Any, ...]]]
 Tiles = Sequence[dict[int, Partial]]
 """Partials, indexed by aggregation and then by hop start (µs)."""
@@ -47,7 +50,7 @@ class EntityState:
     ``newest`` is the latest available_at of any added event, in µs.
     """
 
-    __slots__ = ("_closed_hops_cache", "_slots", "newest", "tiles", "waiting")
+    __slots__ = ("_closed_hops_cache", "_latest_cache", "_slots", "newest", "tiles", "waiting")
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
@@ -55,6 +58,7 @@ class EntityState:
         self.tiles: list[dict[int, Partial]] = [{} for _ in slots]
         self.waiting: FutureEvents = []
         self._closed_hops_cache: dict[int, ClosedHops] = {}
+        self._latest_cache: list[bytes] | None = None
 
     def add(self, row: EventRow) -> None:
         """Adds an event, or buffers it if its event time is later than its available_at."""
@@ -68,7 +72,9 @@ class EntityState:
     def merge(self, slot_index: int, hop: int, tile: Partial) -> None:
         """Merges ``tile`` into a slot's state for the hop that starts at ``hop`` (µs)."""
         tiles, slot = self.tiles[slot_index], self._slots[slot_index]
-        self._invalidate(slot_index, hop)
+        self._latest_cache = None
+        if self._closed_hops_cache:
+            self._invalidate(slot_index, hop)
         existing_tile = tiles.get(hop)
         if existing_tile is None:
             tiles[hop] = tile
@@ -91,23 +97,20 @@ class EntityState:
             self.waiting = [event for event in self.waiting if event[0][0] >= min_query_time]
             for order, values in due_events:
                 self._aggregate_event(order, values)
-        window_starts: dict[tuple[int, int], int] = {}  # many aggregations have the same window
-        for slot_index, tiles in enumerate(self.tiles):
-            slot = self._slots[slot_index]
-            if tiles and slot.window is not None and slot.hop is not None:
-                window_and_hop = slot.window, slot.hop
-                start = window_starts.get(window_and_hop)
-                if start is None:
-                    start = window_starts[window_and_hop] = window_start(
-                        min_query_time, *window_and_hop
-                    )
-                expired_hops = [hop for hop in tiles if hop < start]
-                for hop in expired_hops:
-                    del tiles[hop]
-                if expired_hops:  # may include the latest hop, if an event arrived very late
-                    self._closed_hops_cache.pop(self._slots.places[slot_index][0], None)
+        for group_index, group in enumerate(self._slots.groups):
+            if group.window is None or group.hop is None:
+                continue
+            start = window_start(min_query_time, group.window, group.hop)
+            for index in group.members:
+                tiles = self.tiles[index]
+                if tiles and min(tiles) < start:
+                    for hop in [hop for hop in tiles if hop < start]:
+                        del tiles[hop]
+                    self._closed_hops_cache.pop(group_index, None)
+                    self._latest_cache = None  # a very late event's hop expires at once
 
     def _aggregate_event(self, order: EventOrder, values: tuple[Any, ...]) -> None:
+        self._latest_cache = None
         for slot_index, value in enumerate(values):
             if value is not None:
                 slot = self._slots[slot_index]
@@ -130,9 +133,19 @@ class EntityState:
 
     def pack_head(self) -> bytes:
         """Packs the state as a head cell, whose format is cheap to rewrite."""
-        return self._pack_cell(
-            HEAD_FORMAT, [self._pack_head_group(n) for n in range(len(self._slots.groups))]
-        )
+        partials, blocks = self._encode_latest(), []
+        for group_index, group in enumerate(self._slots.groups):
+            if group.hop is None:
+                tiles = [self.tiles[index].get(0) for index in group.members]
+                has_tiles = any(tiles)
+                parts = [encode_time(t[1] if t else NEVER) for t in tiles] if has_tiles else []
+            else:
+                closed_hops = self._closed_hops_cache[group_index]
+                has_tiles, parts = closed_hops.latest is not None, [closed_hops.packed]
+            if has_tiles:
+                parts += map(partials.__getitem__, group.members)
+            blocks.append(b"".join(parts))
+        return self._pack_cell(HEAD_FORMAT, blocks)
 
     def _pack_cell(self, cell_format: int, blocks: list[bytes]) -> bytes:
         blocks.append(_pack_future_events(self.waiting))
@@ -140,16 +153,26 @@ class EntityState:
         block_offsets = accumulate(map(len, blocks[:-1]), initial=header.size)
         return header.pack(cell_format, len(blocks), *block_offsets) + b"".join(blocks)
 
-    def _pack_head_group(self, group_index: int) -> bytes:
-        group = self._slots.groups[group_index]
-        if group.hop is None:
-            return _pack_unwindowed(group, self.tiles)
-        closed_hops, out = self._closed_hops(group_index), BinaryWriter()
-        if closed_hops.latest is not None:
-            for index, algebra in zip(group.members, group.algebras, strict=True):
-                tile = self.tiles[index].get(closed_hops.latest)
-                algebra.write(algebra.empty() if tile is None else tile, out)
-        return closed_hops.packed + out.done()
+    def _encode_latest(self) -> list[bytes]:
+        """Returns each slot's encoded partial in its group's latest hop, and caches closed hops.
+
+        A flush needs these bytes twice: for the cell and for the checkpoint.
+        """
+        if self._latest_cache is None:
+            slots, encoders = self._slots, self._slots.encoders
+            partials = [b""] * len(slots)
+            for group_index, group in enumerate(slots.groups):
+                hop = 0 if group.hop is None else self._closed_hops(group_index).latest
+                if hop is None:
+                    continue
+                for index in group.members:
+                    tile = self.tiles[index].get(hop)
+                    if tile is None:
+                        partials[index] = encoders[index](slots[index].algebra.empty())
+                    else:
+                        partials[index] = encoders[index](tile[0] if group.hop is None else tile)
+            self._latest_cache = partials
+        return self._latest_cache
 
     def _closed_hops(self, group_index: int) -> ClosedHops:
         closed_hops = self._closed_hops_cache.get(group_index)
@@ -161,31 +184,38 @@ class EntityState:
 
     def dump(self) -> bytes:
         """Serializes the full state for a checkpoint."""
-        out = BinaryWriter()
-        out.time(self.newest)
-        for index, (slot, tiles) in enumerate(zip(self._slots, self.tiles, strict=True)):
-            out.integer(len(tiles))
-            latest_hop: int | None = 0
-            if slot.hop is not None:
-                group_index, member_index = self._slots.places[index]
-                closed_hops = self._closed_hops(group_index)
-                latest_hop = closed_hops.latest
-                out.written(closed_hops.dumped[member_index])
-            if latest_hop is not None and latest_hop in tiles:
-                out.integer(latest_hop)
-                _write_tile(slot, tiles[latest_hop], out)
-        _write_future_events(self.waiting, out)
-        return out.done()
+        parts = [encode_time(self.newest)]
+        for tiles, partial, (group_index, member_index) in zip(
+            self.tiles, self._encode_latest(), self._slots.places, strict=True
+        ):
+            parts.append(encode_integer(len(tiles)))
+            closed_hops = self._closed_hops_cache.get(group_index)
+            if closed_hops is not None:
+                parts.append(closed_hops.dumped[member_index])
+                if closed_hops.latest in tiles:
+                    parts += encode_integer(closed_hops.latest), partial
+            elif tiles:  # unwindowed
+                parts += encode_integer(0), encode_time(tiles[0][1]), partial
+        parts.append(_pack_future_events(self.waiting))
+        return b"".join(parts)
 
     @classmethod
     def load(cls, slots: Slots, data: bytes) -> EntityState:
         """Deserializes the output of ``dump``. Raises DamagedData if it is corrupt."""
         state, reader = cls(slots), BinaryReader(data)
         state.newest = reader.time()
-        for slot, tiles in zip(slots, state.tiles, strict=True):
+        # Related aggregations, such as a sum and a mean, often have the same bytes.
+        last_decoded: dict[tuple[Encoder, int | None], tuple[bytes, dict[int, Partial]]] = {}
+        for slot, encoder, tiles in zip(slots, slots.encoders, state.tiles, strict=True):
+            previous = last_decoded.get((encoder, slot.hop))
+            if previous is not None and reader.skip_if_next(previous[0]):
+                tiles.update(previous[1])
+                continue
+            start = reader.offset
             for _ in range(reader.integer()):
                 hop = reader.integer()
                 tiles[hop] = _read_tile(slot, reader)
+            last_decoded[encoder, slot.hop] = data[start : reader.offset], tiles
         state.waiting = _read_future_events(reader)
         return state
 
@@ -358,18 +388,11 @@ def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]
 
 
 def _pack_future_events(future_events: FutureEvents) -> bytes:
+    if not future_events:
+        return _NO_FUTURE_EVENTS
     out = BinaryWriter()
     _write_future_events(future_events, out)
     return out.done()
-
-
-def _write_tile(slot: CompiledAggregation, tile: Partial, out: BinaryWriter) -> None:
-    if slot.hop is None:
-        partial, newest_time = tile
-        out.time(newest_time)
-        slot.algebra.write(partial, out)
-    else:
-        slot.algebra.write(tile, out)
 
 
 def _read_tile(slot: CompiledAggregation, reader: BinaryReader) -> Partial:
@@ -405,9 +428,6 @@ def _read_value(reader: BinaryReader) -> Any:
     return tuple(inner_value) if isinstance(inner_value, list) else inner_value
 
 
-_NO_FUTURE_EVENTS = _pack_future_events([])
-
-
 @dataclass(frozen=True, slots=True)
 class ClosedHops:
     """A cached encoding of all of a group's hops except the latest.
@@ -429,13 +449,26 @@ class ClosedHops:
 def pack_closed_hops(group: AggregationGroup, tiles: Tiles) -> ClosedHops:
     """Encodes all of a group's hops except the latest."""
     hops = non_empty_hops(group, tiles)
-    earlier_hops = hops[:-1]
-    packed_hops = pack_hops(hops, pack_suffix_aggregates(group, tiles, earlier_hops))
-    dumped_tiles = [
-        _dump_tiles(algebra, tiles[index], earlier_hops)
-        for index, algebra in zip(group.members, group.algebras, strict=True)
-    ]
-    return ClosedHops(hops[-1] if hops else None, packed_hops, tuple(dumped_tiles))
+    if len(hops) <= 1:
+        return _no_closed_hops(len(group.members), *hops)
+    earlier_hops, suffix_columns, dumped_tiles = hops[:-1], [], []
+    previous_encoder, previous_tiles = None, None
+    for index, algebra in zip(group.members, group.algebras, strict=True):
+        encode = get_encoder(algebra)
+        # A mean that follows the sum of the same column has the same bytes.
+        if encode is not previous_encoder or tiles[index] != previous_tiles:
+            suffixes, dumped = _encode_hops(algebra, encode, tiles[index], earlier_hops)
+            previous_encoder, previous_tiles = encode, tiles[index]
+        suffix_columns.append(suffixes)
+        dumped_tiles.append(dumped)
+    packed_hops = pack_hops(hops, [*map(b"".join, zip(*suffix_columns, strict=True))])
+    return ClosedHops(hops[-1], packed_hops, tuple(dumped_tiles))
+
+
+@lru_cache(1_024)
+def _no_closed_hops(member_count: int, latest_hop: int | None = None) -> ClosedHops:
+    hops = [] if latest_hop is None else [latest_hop]
+    return ClosedHops(latest_hop, pack_hops(hops, []), (b"",) * member_count)
 
 
 def non_empty_hops(group: AggregationGroup, tiles: Tiles) -> list[int]:
@@ -486,10 +519,18 @@ def _pack_suffixes(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[i
     return suffixes[::-1]
 
 
-def _dump_tiles(algebra: Algebra, tiles: dict[int, Partial], hops: Sequence[int]) -> bytes:
-    out = BinaryWriter()
-    for hop in hops:
-        if hop in tiles:
-            out.integer(hop)
-            algebra.write(tiles[hop], out)
-    return out.done()
+def _encode_hops(
+    algebra: Algebra, encode: Encoder, tiles: dict[int, Partial], hops: Sequence[int]
+) -> tuple[list[bytes], bytes]:
+    """Returns the suffix aggregates of these hops for a cell, and their tiles for a checkpoint."""
+    suffix, packed_suffix, suffixes, dumped_tiles = None, b"", [], []
+    for hop in reversed(hops):
+        tile = tiles.get(hop)
+        if tile is not None:
+            packed_tile = encode(tile)
+            dumped_tiles.append(encode_integer(hop) + packed_tile)
+            merged = tile if suffix is None else algebra.merge(tile, suffix)
+            if merged is not suffix:
+                suffix, packed_suffix = merged, packed_tile if merged is tile else encode(merged)
+        suffixes.append(packed_suffix or encode(algebra.empty()))
+    return suffixes[::-1], b"".join(reversed(dumped_tiles))
