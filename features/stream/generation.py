@@ -15,8 +15,9 @@ from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell, Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
-from tondo.features.stream.ids import DigestSet
+from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.states import CheckpointChanges, StateCache
+from tondo.features.stream.tail_ids import TailIds
 
 MAX_SERVED_VERSIONS = 2
 """The number of published versions that are served: the current and the previous one."""
@@ -105,7 +106,7 @@ class Generation:
         progress: GenerationProgress,
         algebra: ViewAlgebra,
         checkpoint: Checkpoint,
-        excluded_ids: DigestSet | None = None,
+        excluded_ids: TailIds | None = None,
         joiner: HeadJoiner | None = None,
     ) -> None:
         self._progress = progress
@@ -138,18 +139,20 @@ class Generation:
             >= self.version.cut
         )
         ids = block.accepted_ids
-        if self.excluded and ids is not None:
+        if self.excluded is not None and ids is not None:
             mask &= ~self.excluded.contains(ids)
         events = accepted_events if mask.all() else accepted_events.filter(pa.array(mask))
         return events if self._joiner is None else self._joiner(events)
 
-    def add(self, partials: TileUpdates, events: pa.Table) -> None:
+    def add(
+        self, partials: TileUpdates, events: pa.Table, first_states: FirstStates | None = None
+    ) -> None:
         """Merges the events' partial aggregates into the entity states.
 
+        Generations that add the same ``partials`` can share their ``first_states``.
         After an exception, the states may be inconsistent and the generation must be discarded.
         """
-        partials.apply_to(self._states.load(partials.affected_keys))
-        self._states.touched |= partials.affected_keys
+        self._states.apply(partials, first_states or FirstStates(self.algebra.slots, partials))
         self._update_latest_time(events)
 
     def dry_run_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:

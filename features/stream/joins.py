@@ -34,6 +34,7 @@ from tondo.features.stream.generation import JoinPosition, JoinPositions, checkp
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.source_follower import SourceFollower
 from tondo.features.stream.states import MAX_CACHED_ENTITIES, StateCache
+from tondo.features.stream.tail_ids import TailIdCache
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
@@ -47,10 +48,15 @@ class JoinManager:
     """Manages the joined views for a partition's heads. ``tolerance`` is in µs."""
 
     def __init__(
-        self, checkpoint: Checkpoint, lake: Lake, open_log: LogOpener, tolerance: int
+        self,
+        checkpoint: Checkpoint,
+        lake: Lake,
+        tail_ids: TailIdCache,
+        open_log: LogOpener,
+        tolerance: int,
     ) -> None:
         self._checkpoint, self._lake, self._tolerance = checkpoint, lake, tolerance
-        self._open_log = open_log
+        self._tail_ids, self._open_log = tail_ids, open_log
         self._logs: dict[str, EventLog] = {}
 
     def begin(self, algebra: ViewAlgebra, head: Version) -> JoinPositions:
@@ -100,6 +106,7 @@ class JoinManager:
                 log=self._log(source),
                 lake=self._lake,
                 checkpoint=self._checkpoint,
+                tail_ids=self._tail_ids,
                 space=f"{space}{_IDS_SUFFIX}",
                 tolerance=self._tolerance,
             )

@@ -28,6 +28,7 @@ from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
+from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.generation import (
     Generation,
     GenerationProgress,
@@ -35,13 +36,14 @@ from tondo.features.stream.generation import (
     versions_without_head,
 )
 from tondo.features.stream.ids import IDS_SPACE as IDS
-from tondo.features.stream.ids import SeenIds, TailIdCache, id_digests
+from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.joins import JoinManager, LogOpener, space_belongs_to_head
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
 from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.source_follower import Missed
+from tondo.features.stream.tail_ids import TailIdCache
 
 STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
 """Infrastructure errors, which are not caused by a bad event and can be retried."""
@@ -82,9 +84,9 @@ class StreamProcessor:
         self._store = store
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
-        self._tail_ids = TailIdCache(lake, source, checkpoint.folder)
+        self._tail_ids = TailIdCache(lake, checkpoint.folder)
         self._join_manager = JoinManager(
-            checkpoint, lake, open_log or _raise_log_not_open, future_tolerance
+            checkpoint, lake, self._tail_ids, open_log or _raise_log_not_open, future_tolerance
         )
         self._attempt_file = AttemptFile(checkpoint.folder / "attempt")
         self._head_builder = HeadBuilder(
@@ -267,7 +269,8 @@ class StreamProcessor:
 
     def _create_generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
-        algebra, excluded_ids = self._algebras[version.view], self._tail_ids(version)
+        algebra = self._algebras[version.view]
+        excluded_ids = self._tail_ids.open(self._source, version)
         joiner = self._join_manager.create_joiner(algebra, version, progress.joined)
         return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner)
 
@@ -307,6 +310,7 @@ class StreamProcessor:
         accepted_events = block.accepted_events
         for view, algebra in self._algebras.items():
             partials = None if algebra.is_joined else tile_updates(algebra, accepted_events)
+            first_states = None if partials is None else FirstStates(algebra.slots, partials)
             for generation in self._generations_for(view):
                 head_events = self._select_events(generation, block, accepted_events)
                 if head_events is None:
@@ -314,7 +318,7 @@ class StreamProcessor:
                 if partials is None or head_events is not accepted_events:
                     generation.add(tile_updates(algebra, head_events), head_events)
                 else:
-                    generation.add(partials, head_events)
+                    generation.add(partials, head_events, first_states)
         self._outcome_counts.add(block)
 
     def _select_events(
@@ -491,7 +495,7 @@ class StreamProcessor:
         for space in self._checkpoint.spaces():
             if space not in live_spaces:
                 self._checkpoint.drop(space)
-        self._tail_ids.keep(set(self._generations))
+        self._tail_ids.remove_unused()
 
 
 def _raise_log_not_open(source: Source) -> NoReturn:

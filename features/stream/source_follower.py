@@ -14,10 +14,11 @@ from tondo.features.online.store import Cell, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.generation import JoinPosition
-from tondo.features.stream.ids import SeenIds, TailIdCache, id_digests
+from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.landing import BLOCK
 from tondo.features.stream.log import EventLog, first_retained_offset
 from tondo.features.stream.replay import read_expired_blocks
+from tondo.features.stream.tail_ids import TailIdCache
 
 _log = logging.getLogger("tondo.stream")
 
@@ -42,12 +43,13 @@ class SourceFollower:
         log: EventLog,
         lake: Lake,
         checkpoint: Checkpoint,
+        tail_ids: TailIdCache,
         space: str,
         tolerance: int,
     ) -> None:
         self._algebra, self._tail, self._log, self._lake = algebra, tail, log, lake
         source = algebra.source
-        self._tail_ids = TailIdCache(lake, source, checkpoint.folder)(tail)
+        self._tail_ids = tail_ids.open(source, tail)
         self._classifiers = [
             EventClassifier(source, partition, tolerance=tolerance, quarantined={})
             for partition in range(source.partitions)
@@ -119,7 +121,7 @@ class SourceFollower:
             block = self._seen_ids[partition].mark_duplicates(block, ids)
         events = block.accepted_events
         mask = to_micros_array(events.column(source.available_at)) >= self._tail.cut
-        if self._tail_ids and block.accepted_ids is not None:
+        if self._tail_ids is not None and block.accepted_ids is not None:
             mask &= ~self._tail_ids.contains(block.accepted_ids)
         events = events.filter(pa.array(mask))
         try:

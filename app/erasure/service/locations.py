@@ -52,6 +52,7 @@ from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.joins import is_id_space
 from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
 from tondo.features.stream.snapshots import CheckpointSnapshots
+from tondo.features.stream.tail_ids import remove_id_indexes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
@@ -189,6 +190,9 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
         events = (each for each in survey.events if not views or each.source.stream in streams)
         return frozenset().union(*(each.ids for each in events))
 
+    for source, verdict in survey.scope.streams():
+        if verdict.erased:  # also if the entity's events are only in the lake
+            remove_id_indexes(folder, source.table)
     for events in survey.events:
         owners = _owning_projects(survey.scope.lineage.table(events.source.table))
         for partition in range(events.source.partitions):

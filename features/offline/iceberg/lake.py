@@ -406,6 +406,16 @@ class IcebergLake:
         data_files = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
         return [_to_lake_file(name, snapshot, file) for file in data_files]
 
+    def fingerprint(self, name: str, snapshot: int) -> str:
+        """Returns a string that identifies a snapshot's data files, without listing them.
+
+        Unlike the snapshot id, it changes when rows are erased. Raises NotFound.
+        """
+        iceberg_snapshot = self._table(name).snapshot_by_id(snapshot)
+        if iceberg_snapshot is None:
+            raise snapshot_not_found_error(name, snapshot)
+        return str(iceberg_snapshot.manifest_list)
+
     def ranges(
         self, name: str, column: str, *, snapshot: int | None = None
     ) -> list[tuple[LakeFile, int, int]]:
@@ -462,7 +472,7 @@ class IcebergLake:
         columns: Sequence[str] | None = None,
         where: Sequence[Condition] = (),
     ) -> pa.Table:
-        """Reads the rows that match all conditions from the given data files."""
+        """Reads the rows that match all conditions from the given data files, in order."""
         table = self._table(name)
         spec = to_table_spec(name, table)
         names = spec.checked(columns)

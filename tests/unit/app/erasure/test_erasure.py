@@ -34,13 +34,14 @@ from tests.support.app.erasure_world import (
     values_of,
     write_csv,
 )
-from tondo.app.backup.service.copying import list_backups
+from tondo.app.backup.service.copying import files_to_back_up, list_backups
 from tondo.app.backup.service.rewriting import erase_in_backups
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.erasure.service.locations import erase_from_checkpoint
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.features.algebra.view import event_ids
 from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.training_set import (
     create_local_join,
@@ -53,6 +54,7 @@ from tondo.features.stream.checkpoint_metadata import (
     load_quarantine,
     quarantine_changes,
 )
+from tondo.features.stream.ids import id_digests
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -69,6 +71,15 @@ def empty(tondo_home: Path) -> Platform:
 def erased(before: Before, monkeypatch: pytest.MonkeyPatch) -> Platform:
     """The installation after the erasure."""
     return before.enter("erased", monkeypatch)
+
+
+def test_id_indexes_are_erased_and_never_backed_up(platform: Platform, tondo: Tondo) -> None:
+    """They hold the digests of the entity's event ids."""
+    (digest,) = id_digests(event_ids(pa.Table.from_pylist(taps("a", 1, KEY)), TAPS))
+    assert any(digest in path.read_bytes() for path in platform.home.stream.glob("*/*/.ids/*/*"))
+    assert not any(".ids" in path for path in files_to_back_up(platform.home.root, "stream"))
+    assert tondo(*ERASE).code == 0
+    assert not list(platform.home.stream.glob("*/*/.ids/*"))
 
 
 def test_a_key_is_nowhere_afterwards(erased: Platform, before: Before, tmp_path: Path) -> None:

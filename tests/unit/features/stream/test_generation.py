@@ -20,7 +20,8 @@ from tondo.features.stream.generation import (
     is_retired,
     versions_without_head,
 )
-from tondo.features.stream.ids import TailIdCache, id_digests
+from tondo.features.stream.ids import id_digests
+from tondo.features.stream.tail_ids import TailIdCache
 from tondo.features.values.keys import key_bytes
 
 CUT = 1_000_000
@@ -59,7 +60,7 @@ def test_a_version_that_came_to_nothing_is_retired() -> None:
     assert retired(version(3), version(2), was_published=True)
 
 
-def test_a_tail_counts_what_was_available_before_its_cut() -> None:
+def test_a_tail_counts_what_was_available_before_its_cut(tmp_path: Path) -> None:
     """As of its own snapshot, and only what counts at all."""
     lake = MemoryLake()
     lake.create(source_table_spec(SOURCE))
@@ -73,14 +74,11 @@ def test_a_tail_counts_what_was_available_before_its_cut() -> None:
     snapshot = lake.append(SOURCE.table, events_table(SOURCE, rows))
     later = [{"id": "later", "at": CUT - 1, "known": CUT - 1}]
     lake.append(SOURCE.table, events_table(SOURCE, later))
-    (digest,) = id_digests(events_table(SOURCE, rows[:1]).column("id"))
-    tail_ids = TailIdCache(lake, SOURCE)
-    found = tail_ids(version(1, CUT, snapshot))
-    assert (len(found), found.contains([digest, b"another", None]).tolist()) == (
-        1,
-        [True, False, False],
-    )
-    assert tail_ids(version(1, CUT, 0)) is None
+    digests = id_digests(events_table(SOURCE, rows + later).column("id"))
+    cache = TailIdCache(lake, tmp_path)
+    tail_ids = cache.open(SOURCE, version(1, CUT, snapshot))
+    assert tail_ids.contains(digests).tolist() == [True, False, False, False, False, False]
+    assert cache.open(SOURCE, version(1, CUT, 0)) is None
 
 
 def test_a_head_forgets_what_no_window_reaches(tmp_path: Path) -> None:

@@ -1,0 +1,173 @@
+"""Finds the events that a version's tail already contains, so that its head can skip them."""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import uuid
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+from weakref import WeakValueDictionary
+
+import numpy as np
+import orjson
+import pyarrow as pa
+
+from tondo.features.algebra.view import Mask, event_ids, on_time_events, to_micros_array
+from tondo.features.definitions.sources import Source
+from tondo.features.offline.events import group_files
+from tondo.features.offline.lake import Lake
+from tondo.features.online.store import Version
+from tondo.features.stream.id_index import IdIndex
+from tondo.features.stream.id_segments import (
+    AVAILABLE_AT,
+    FILE_KEY,
+    DamagedIndex,
+    Integers,
+    split_digests,
+)
+from tondo.features.stream.ids import id_digests
+from tondo.features.system.files import storage
+
+INDEX_FOLDER = ".ids"
+"""The subfolder of a checkpoint that holds id indexes. Backups skip hidden folders."""
+_FORMAT_VERSION = 1
+_BATCH_ROWS = 500_000
+_FILE_KEY_COLUMN = "__file_key"
+_DESCRIPTION = "event id index"
+
+
+class TailIdCache:
+    """Keeps an id index in a checkpoint's folder for each source, shared by views and versions."""
+
+    def __init__(self, lake: Lake, checkpoint_folder: Path) -> None:
+        self._lake, self._folder = lake, checkpoint_folder / INDEX_FOLDER
+        self._indexes: dict[Path, IdIndex] = {}
+        self._open_tails = WeakValueDictionary[tuple[Path, int, int], TailIds]()
+
+    def open(self, source: Source, version: Version) -> TailIds | None:
+        """Returns a tail's event ids, or None if the source has no ids or the tail no snapshot.
+
+        Raises NotFound if the lake no longer has the snapshot that the tail was read from.
+        """
+        if not source.id_columns or version.snapshot == 0:
+            return None
+        folder = self._folder / _index_name(source)
+        key = folder, version.snapshot, version.cut
+        if (tail := self._open_tails.get(key)) is not None:
+            return tail
+        with storage(folder, _DESCRIPTION):
+            if folder not in self._indexes:
+                self._indexes[folder] = IdIndex(folder)
+            tail = TailIds(self._indexes[folder], self._lake, source, version)
+        self._open_tails[key] = tail
+        return tail
+
+    def remove_unused(self) -> None:
+        """Frees the disk space of tails that are no longer referenced."""
+        fingerprints = {tail.fingerprint for tail in self._open_tails.values()}
+        with storage(self._folder, _DESCRIPTION):
+            for index in self._indexes.values():
+                try:
+                    index.keep_only(fingerprints)
+                except DamagedIndex as error:
+                    index.reset(error)
+            for folder in set(self._folder.glob("*")).difference(self._indexes):
+                shutil.rmtree(folder, ignore_errors=True)
+
+
+class TailIds:
+    """The ids of the valid events in a version's snapshot that were available before its cut."""
+
+    def __init__(self, index: IdIndex, lake: Lake, source: Source, version: Version) -> None:
+        self._index, self._source, self._version = index, source, version
+        self._lake: Any = lake
+        self._has_files = hasattr(lake, "files")
+        # An in-memory lake has nothing that identifies its rows, so they are read every time.
+        self.fingerprint: str = (
+            lake.fingerprint(source.table, version.snapshot)
+            if hasattr(lake, "fingerprint")
+            else uuid.uuid4().hex
+        )
+        self.contains([])  # builds the index now, and not when the first event arrives
+
+    def contains(self, digests: Sequence[bytes | None]) -> Mask:
+        """Returns a boolean membership mask for the digests. None is never a member."""
+        with storage(self._index.folder, _DESCRIPTION):
+            try:
+                return self._look_up(digests)
+            except DamagedIndex as error:
+                self._index.reset(error)
+                return self._look_up(digests)
+
+    def _look_up(self, digests: Sequence[bytes | None]) -> Mask:
+        if self.fingerprint not in self._index.snapshots:
+            file_keys = self._index_new_files() if self._has_files else self._index_all_rows()
+            self._index.add_snapshot(self.fingerprint, file_keys)
+        is_member = np.zeros(len(digests), dtype=bool)
+        rows = np.flatnonzero([digest is not None for digest in digests])
+        values = split_digests(filter(None, digests))
+        for segment in self._index.segments:
+            matches, records = segment.find(values)
+            if len(matches):
+                in_tail = np.isin(records[:, FILE_KEY], self._index.snapshots[self.fingerprint])
+                in_tail &= records[:, AVAILABLE_AT] < self._version.cut
+                is_member[rows[matches[in_tail]]] = True
+        return is_member
+
+    def _index_new_files(self) -> list[int]:
+        """Adds the snapshot's data files that the index lacks, and returns the keys of all."""
+        source, indexed_keys = self._source, self._index.file_keys()
+        files = self._lake.files(source.table, snapshot=self._version.snapshot)
+        keys = {file.path: _file_key(file.path) for file in files}
+        new_files = [file for file in files if keys[file.path] not in indexed_keys]
+        for group in group_files(new_files, _BATCH_ROWS):
+            events = self._lake.read(source.table, group, columns=_columns(source))
+            row_keys = np.repeat([keys[file.path] for file in group], [file.rows for file in group])
+            self._index.add_files(_to_records(events, row_keys, source))
+        return [*keys.values()]
+
+    def _index_all_rows(self) -> list[int]:
+        """Adds the snapshot as if it were one data file, and returns that file's key in a list."""
+        source, key = self._source, _file_key(self.fingerprint)
+        events = self._lake.scan(
+            source.table, columns=_columns(source), snapshot=self._version.snapshot
+        )
+        self._index.add_files(_to_records(events, np.full(events.num_rows, key), source))
+        return [key]
+
+
+def remove_id_indexes(checkpoints_folder: Path, table: str) -> None:
+    """Deletes a table's indexes from the checkpoints of all streams, since any may join it."""
+    with storage(checkpoints_folder, _DESCRIPTION):
+        for folder in list(checkpoints_folder.glob(f"*/*/{INDEX_FOLDER}/{_hash(table)}-*")):
+            shutil.rmtree(folder)
+
+
+def _to_records(events: pa.Table, file_keys: Integers, source: Source) -> Integers:
+    events = on_time_events(events.append_column(_FILE_KEY_COLUMN, pa.array(file_keys)), source)
+    ids = event_ids(events, source)
+    events = events.filter(ids.is_valid())
+    digests = split_digests(filter(None, id_digests(ids)))
+    times = to_micros_array(events.column(source.available_at))
+    return np.column_stack([digests, times, events.column(_FILE_KEY_COLUMN).to_numpy()])
+
+
+def _columns(source: Source) -> list[str]:
+    return [*dict.fromkeys([*source.id_columns, source.event_time, source.available_at])]
+
+
+def _index_name(source: Source) -> str:
+    """Names an index after everything that determines its records, except the data files."""
+    id_types = [(name, source.columns[name]) for name in source.id_columns]
+    rules = (_FORMAT_VERSION, id_types, source.event_time, source.available_at, source.lateness)
+    return f"{_hash(source.table)}-{_hash(orjson.dumps(rules).decode())}"
+
+
+def _file_key(path: str) -> int:
+    return int(_hash(path), 16) - (1 << 63)
+
+
+def _hash(text: str) -> str:
+    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
