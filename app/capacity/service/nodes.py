@@ -74,12 +74,14 @@ def size_serving_nodes(
 
 
 def _count_stream_workers(workload: Workload, benchmarks: Measurements) -> int:
-    """Returns the number of stream workers needed, at one core each."""
+    """Returns the number of stream workers needed, at one core each.
+
+    With many entities, nearly every event loads and rewrites a different entity's state.
+    """
     if not workload.events_per_s:
         return 0
-    return math.ceil(
-        workload.events_per_s / (TARGET_LOAD * benchmarks["stream.events_per_cpu_s_json"])
-    )
+    events_per_cpu_s = benchmarks["growth.streams_events_per_cpu_s_returning"]
+    return math.ceil(workload.events_per_s / (TARGET_LOAD * events_per_cpu_s))
 
 
 def size_cache_nodes(

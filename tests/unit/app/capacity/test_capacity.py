@@ -55,6 +55,14 @@ def test_more_takes_more(kind: str, change: dict[str, Any]) -> None:
     assert number(planned(replace(LOAD, **change)), kind) > number(planned(), kind)
 
 
+def test_stream_workers_are_sized_from_the_rate_with_many_entities(tmp_path: Path) -> None:
+    """A report of the growth benchmark replaces the built-in rate."""
+    report, values = tmp_path / "growth.json", {"streams_events_per_cpu_s_returning": 100}
+    report.write_text(json.dumps({"name": "growth", "values": values}))
+    plan = plan_capacity(LOAD, load_measurements(report), load_prices(), load_settings(environ={}))
+    assert number(plan, "serving") > number(planned(), "serving")
+
+
 def test_more_replicas_find_less_in_their_caches() -> None:
     """Each sees fewer requests, so the cost of a prediction grows with the load."""
     hits = [
