@@ -8,11 +8,10 @@ events.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import reduce
 from itertools import accumulate
 
 from tondo.features.algebra.bytes import BinaryWriter
-from tondo.features.algebra.compiled import AggregationGroup, Slots
+from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.kinds import Partial
 from tondo.features.algebra.state import FORMAT, EntityState, OpenCell, pack_hops
 from tondo.features.values.windows import window_start
@@ -53,12 +52,12 @@ class CellMerger:
 
     def _merge_unwindowed(self, cells: Sequence[OpenCell], index: int) -> bytes:
         tiles = [tile for cell in cells if (tile := cell.unwindowed_partials(index))]
+        if not tiles:
+            return b""
         out = BinaryWriter()
-        if tiles:
-            for newest_times in zip(*(times for _, times in tiles), strict=True):
-                out.time(max(newest_times))
-            _write_merged(self._slots.groups[index], [partials for partials, _ in tiles], out)
-        return out.done()
+        for newest_times in zip(*(times for _, times in tiles), strict=True):
+            out.time(max(newest_times))
+        return out.done() + self._encode_merged(index, [partials for partials, _ in tiles])
 
     def _merge_hops(self, cells: Sequence[OpenCell], index: int, start: int) -> bytes:
         old, new, *others = cells
@@ -67,15 +66,16 @@ class CellMerger:
             return new.block(index)
         all_hops, suffixes = sorted(hops.union(new.hops(index))), []
         for hop in all_hops:
-            out = BinaryWriter()
             partials = [part for cell in cells if (part := cell.partials_since(index, hop))]
-            _write_merged(self._slots.groups[index], partials, out)
-            suffixes.append(out.done())
+            suffixes.append(self._encode_merged(index, partials))
         return pack_hops(all_hops, suffixes)
 
-
-def _write_merged(
-    group: AggregationGroup, partials_by_cell: Sequence[Sequence[Partial]], out: BinaryWriter
-) -> None:
-    for algebra, partials in zip(group.algebras, zip(*partials_by_cell, strict=True), strict=True):
-        algebra.write(reduce(algebra.merge, partials), out)
+    def _encode_merged(self, index: int, partials_by_cell: Sequence[Sequence[Partial]]) -> bytes:
+        group, encoders = self._slots.groups[index], self._slots.encoders
+        merged, *others = partials_by_cell
+        for partials in others:
+            operands = zip(group.algebras, merged, partials, strict=True)
+            merged = [algebra.merge(left, right) for algebra, left, right in operands]
+        return b"".join(
+            [encoders[slot](part) for slot, part in zip(group.members, merged, strict=True)]
+        )
