@@ -15,16 +15,24 @@ import pyarrow.parquet as pq
 
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.offline.splits import select_split
+from tondo.features.offline.splits import is_in_split
 from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
+from tondo.training.frame_files import Mask, read_selected_rows
 from tondo.training.package import MatrixColumn, Package, compile_table, matrix_columns
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Ints, Matrix
-from tondo.training.package.columns import MAX_CATEGORIES, MAX_EMBEDDING_KEYS, token_columns
+from tondo.training.package.columns import (
+    MAX_CATEGORIES,
+    MAX_EMBEDDING_KEYS,
+    PrepareTable,
+    input_names,
+    token_columns,
+)
 from tondo.training.package.manifest import serialize_column
 from tondo.training.package.own_code.values import build_model_frame, unexpanded_columns
 from tondo.training.pretrained import pretrained_file
+from tondo.training.spilling import collect_array
 from tondo.training.spine import LABEL
 from tondo.training.trainers.settings import resolve_network_settings
 
@@ -55,6 +63,7 @@ class Split:
     ``label`` has shape (rows,), or (rows, targets) for a multi-target model. Classes are encoded as
     indexes, with -1 for classes unseen in training. Retrieval items are encoded as hashes.
     ``group`` contains each row's ranking group ID, or is None if the spine has no group.
+    A large ``table`` or ``matrix`` is memory-mapped from a temporary file.
     """
 
     table: pa.Table
@@ -103,9 +112,12 @@ class Dataset:
     def for_package(self, package: Package) -> Dataset:
         """Returns the dataset with its matrices rebuilt for a package's input columns."""
         columns, current_columns = package.manifest.columns, map(serialize_column, self.columns)
-        if not package.has_own_code and [*map(serialize_column, columns)] == [*current_columns]:
+        prepare = package.prepare_table
+        if package.has_own_code:
+            return self.reading(columns, lambda split: prepare(split.table))
+        if [*map(serialize_column, columns)] == [*current_columns]:
             return self
-        return self.reading(columns, lambda split: package.prepare_table(split.table))
+        return self.reading(columns, lambda split: _build_matrix(prepare, columns, split.table))
 
 
 def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
@@ -113,9 +125,13 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
 
     Raises BadInput for a missing column or an empty split.
     """
-    table = read_frame(model, frame)
-    labeled_rows = table.filter(pc.is_valid(table.column(LABEL)))
-    split_tables = split_rows(model, labeled_rows)
+    has_label, masks = _assign_rows(model, frame)
+    # All columns: with its keys and request fields, a row can be joined with a champion's features.
+    split_tables = {name: read_selected_rows(frame.paths, mask) for name, mask in masks.items()}
+    is_outside = has_label & ~np.logical_or.reduce([*masks.values()])
+    # Rows outside all splits still count toward the length of list columns.
+    outside_rows = read_selected_rows(frame.paths, is_outside)
+    labeled_rows = pa.concat_tables([*split_tables.values(), outside_rows])
     columns = _select_columns(model, frame.plan, labeled_rows, split_tables["train"])
     answer = _output_type(model, split_tables["train"])
     prepare = compile_table(frame.plan, columns)
@@ -123,14 +139,39 @@ def make_dataset(model: CanvasModel, frame: TrainingFrame) -> Dataset:
         frame.plan,
         columns,
         **{
-            name: _build_split(model, answer, rows, prepare(rows))
+            name: _build_split(model, answer, rows, _build_matrix(prepare, columns, rows))
             for name, rows in split_tables.items()
         },
-        unlabelled=table.num_rows - labeled_rows.num_rows,
-        outside=labeled_rows.num_rows - sum(rows.num_rows for rows in split_tables.values()),
+        unlabelled=len(has_label) - labeled_rows.num_rows,
+        outside=outside_rows.num_rows,
         answer=answer,
         inputs=unexpanded_columns(frame.plan, columns, model.columns is not None),
     )
+
+
+def _assign_rows(model: CanvasModel, frame: TrainingFrame) -> tuple[Mask, dict[str, Mask]]:
+    """Returns masks over a frame's rows: one for the labeled rows, and one for each split."""
+    rows = read_split_columns(model, frame)
+    has_label = pc.is_valid(rows.column(LABEL)).to_numpy()
+    labeled_rows = rows if has_label.all() else rows.filter(has_label)
+    masks = {}
+    for name, mask in _split_masks(model, labeled_rows).items():
+        masks[name] = np.zeros_like(has_label)
+        masks[name][has_label] = mask
+    return has_label, masks
+
+
+def _build_matrix(prepare: PrepareTable, columns: Sequence[MatrixColumn], rows: pa.Table) -> Matrix:
+    width = len(input_names(columns))
+    # Encoding copies each value several times, as float64.
+    parts = (prepare(rows[part]) for part in row_slices(rows.num_rows, 4 * width))
+    return collect_array((rows.num_rows, width), np.float32, parts)
+
+
+def row_slices(row_count: int, width: int) -> Iterator[slice]:
+    """Divides rows of ``width`` values into slices of ``PART_VALUES``. Yields at least one."""
+    step = max(1, PART_VALUES // max(1, width))
+    return (slice(start, start + step) for start in range(0, max(1, row_count), step))
 
 
 def _select_columns(
@@ -157,12 +198,14 @@ def _select_columns(
 
 def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
     """Splits labeled rows, preserving their order. Raises BadInput if a split is empty."""
+    return {name: rows.filter(pa.array(mask)) for name, mask in _split_masks(model, rows).items()}
+
+
+def _split_masks(model: CanvasModel, rows: pa.Table) -> dict[str, Mask]:
     timestamps, split = _read_timestamps(model, rows), model.split
-    split_tables = {
-        k: select_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()
-    }
-    for name, table in split_tables.items():
-        if table.num_rows:
+    masks = {k: is_in_split(rows, model.spine.time, bound) for k, bound in split.bounds().items()}
+    for name, mask in masks.items():
+        if mask.any():
             continue
         if split.columns and not rows.num_rows:
             raise BadInput(
@@ -177,11 +220,14 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
         raise BadInput(
             f"{model.family}: the {name} period has no labeled rows", _range_hint(timestamps)
         )
-    return split_tables
+    return masks
 
 
-def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
-    """Reads a training frame. Raises BadInput if a required column is missing."""
+def read_split_columns(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
+    """Reads a frame's label and the columns that assign its rows to splits.
+
+    Raises BadInput if any column that training requires is missing.
+    """
     required_columns = [
         model.spine.time,
         LABEL,
@@ -192,8 +238,12 @@ def read_frame(model: CanvasModel, frame: TrainingFrame) -> pa.Table:
     ]
     for path in frame.paths:
         _check_file(path, required_columns)
-    # All columns: with its keys and request fields, a row can be joined with a champion's features.
-    return pa.concat_tables([pq.read_table(path) for path in frame.paths])
+    names = list(dict.fromkeys([model.spine.time, LABEL, *model.split.columns]))
+    tables = []
+    for path in frame.paths:
+        with pq.ParquetFile(path, pre_buffer=False) as file:
+            tables.append(file.read(names, use_threads=False))
+    return pa.concat_tables(tables)
 
 
 def _check_file(path: Path, required_columns: list[str]) -> None:
@@ -310,20 +360,30 @@ ReadParts = Callable[[Path, int, int], Iterator[TrainingRows]]
 
 def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
     """Writes a split, with the weight of each row, to a Parquet file for a trainer."""
-    columns = {
-        f"f{index}": pa.array(np.ascontiguousarray(column))
-        for index, column in enumerate(split.matrix.T)
-    }
-    if split.group is not None:
-        columns[GROUP_COLUMN] = pa.array(split.group)
-    if weight is not None:
-        columns[WEIGHT_COLUMN] = pa.array(weight)
-    is_multi_target = split.label.ndim > 1
-    columns[LABEL] = pa.array(split.label.tolist() if is_multi_target else split.label)
+    rows = TrainingRows(split.matrix, split.label, split.group, weight)
+    schema = _to_table(rows.take(slice(1))).schema
+    # If a custom step left these with different lengths, a part must fail instead of losing rows.
+    row_count = max(len(a) for a in (rows.matrix, rows.label, rows.group, weight) if a is not None)
     path.parent.mkdir(parents=True, exist_ok=True)
-    rows = max(1, PART_VALUES // len(columns))
-    pq.write_table(pa.table(columns), path, compression="lz4", row_group_size=rows)
+    with pq.ParquetWriter(path, schema, compression="lz4") as writer:
+        for part in row_slices(row_count, len(schema)):
+            writer.write_table(_to_table(rows.take(part)), row_group_size=PART_VALUES)
     return path
+
+
+def _to_table(rows: TrainingRows) -> pa.Table:
+    # Trainers read float32, and a fixed type gives all parts the same schema.
+    columns = {
+        f"f{index}": pa.array(np.ascontiguousarray(column, np.float32))
+        for index, column in enumerate(rows.matrix.T)
+    }
+    if rows.group is not None:
+        columns[GROUP_COLUMN] = pa.array(rows.group)
+    if rows.weight is not None:
+        columns[WEIGHT_COLUMN] = pa.array(rows.weight)
+    is_multi_target = rows.label.ndim > 1
+    columns[LABEL] = pa.array(rows.label.tolist() if is_multi_target else rows.label)
+    return pa.table(columns)
 
 
 def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[TrainingRows]:
@@ -332,11 +392,13 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Training
     A shard is every ``shards``-th row, except that ranking groups stay together.
     """
     offset = 0
-    with pq.ParquetFile(path) as file:
+    with pq.ParquetFile(path, pre_buffer=False) as file:
         for row_group in range(file.num_row_groups):
-            table = file.read_row_group(row_group)
-            yield _select_shard(table, (shard - offset) % shards, shard, shards)
+            table = file.read_row_group(row_group, use_threads=False)
+            part = _select_shard(table, (shard - offset) % shards, shard, shards)
             offset += table.num_rows
+            del table  # or it would stay in memory while the next one is read
+            yield part
 
 
 def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> TrainingRows:
@@ -352,7 +414,7 @@ def _select_shard(table: pa.Table, offset: int, shard: int, shards: int) -> Trai
     is_multi_target = pa.types.is_list(label.type)
     labels = np.array(label.to_pylist()) if is_multi_target else label.to_numpy()
     return TrainingRows(
-        np.ascontiguousarray(matrix[row_indexes], dtype=np.float32),
+        np.ascontiguousarray(matrix if shards == 1 else matrix[row_indexes], dtype=np.float32),
         np.asarray(labels[row_indexes], dtype=np.float64),
         None if group is None else group[row_indexes],
         table.column(WEIGHT_COLUMN).to_numpy()[row_indexes]

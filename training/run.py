@@ -29,7 +29,7 @@ from tondo.training.comparison import (
     frame_for_service,
 )
 from tondo.training.constant import check_against_constant
-from tondo.training.dataset import Dataset, TrainingFrame
+from tondo.training.dataset import Dataset, TrainingFrame, row_slices
 from tondo.training.declared_types import declared_type_remarks
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import build_page_data, measured, write_numbers, write_page
@@ -50,7 +50,7 @@ from tondo.training.missing_predictions import (
 )
 from tondo.training.output_remarks import quantile_crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
-from tondo.training.package.arrays import Floats
+from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_package
 from tondo.training.plots import plot_evaluation
@@ -383,13 +383,17 @@ def _custom_train_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
 def _missing_features_problem(dataset: Dataset) -> str:
     """Returns a message if all features are missing throughout any split; else ""."""
     empty_splits = [
-        name for name, split in dataset.splits().items() if np.isnan(split.matrix).all()
+        name for name, split in dataset.splits().items() if _is_all_missing(split.matrix)
     ]
     return (
         f"all features are missing in all rows for {', '.join(empty_splits)}"
         if empty_splits
         else ""
     )
+
+
+def _is_all_missing(matrix: Matrix) -> bool:
+    return all(np.isnan(matrix[part]).all() for part in row_slices(len(matrix), matrix[:1].size))
 
 
 def _build_draft(

@@ -16,6 +16,7 @@ from tondo.training.caching.keys import Project, frame_digest, model_for_step, s
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
+from tondo.training.spilling import release_freed_memory
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel
 
@@ -118,6 +119,7 @@ class Stepper:
         compute: Callable[[], Any],
     ) -> StepOutput:
         start_time = time.perf_counter()
+        release_freed_memory()
         key = self._cache_key(name, code, context, digests)
         output = cached_output = self._load_cached(name, key)
         self.context.report(Progress(f"{name} from the cache" if cached_output else name))

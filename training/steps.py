@@ -33,6 +33,7 @@ from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.retrieval import evaluation_runtime, item_column_indexes, retrieval_items
+from tondo.training.spilling import release_freed_memory
 from tondo.training.spine import invalid_label_error
 from tondo.training.trainers.named_outputs import select_output_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
@@ -119,6 +120,7 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
         items=item_column_indexes(model, dataset),
     )
     context.report(Progress("train", 0, model.rounds, rows=len(dataset.train.label)))
+    release_freed_memory()
     return context.trainer.fit(job, context.report)
 
 
@@ -186,6 +188,8 @@ def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:
 def _drop_unseen_classes(split: Split) -> Split:
     """Drops the rows whose class is absent from training, which trainers cannot score."""
     rows = np.flatnonzero(split.label >= 0)
+    if len(rows) == len(split.label):
+        return replace(split, group=None)
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 

@@ -8,6 +8,7 @@ import pyarrow as pa
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Split
 from tondo.training.package.arrays import Floats
+from tondo.training.spilling import collect_array
 
 
 def concat_splits(first: Split, second: Split) -> Split:
@@ -16,9 +17,11 @@ def concat_splits(first: Split, second: Split) -> Split:
     if first.group is not None and second.group is not None:
         offset = first.group.max() - second.group.min() + 1
         group = np.concatenate([first.group, second.group + offset])
+    matrices = first.matrix, second.matrix
+    shape = (len(first.matrix) + len(second.matrix), *first.matrix.shape[1:])
     return Split(
         pa.concat_tables([first.table, second.table]),
-        np.concatenate([first.matrix, second.matrix]),
+        collect_array(shape, np.result_type(*matrices), matrices),
         np.concatenate([first.label, second.label]),
         group,
     )

@@ -15,6 +15,7 @@ import orjson
 from tondo.features.definitions.serial import to_canonical_json
 from tondo.features.errors import DamagedData
 from tondo.training.caching.values import ValueWriter, read_value
+from tondo.training.errors import TrainingError
 from tondo.training.package.digest import list_files, tree_digest
 
 _RECORD_FILE = "record.json"
@@ -56,6 +57,8 @@ class StepCache:
             return StepOutput(
                 read_value(record["value"], entry / "files", packages), record["digest"]
             )
+        except TrainingError:  # the disk is full, but the entry is intact
+            raise
         except Exception as error:
             shutil.rmtree(entry, ignore_errors=True)
             raise DamagedData(f"a cached output was damaged: {error}") from None

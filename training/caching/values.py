@@ -22,6 +22,7 @@ from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.language.expressions import to_epoch_micros
 from tondo.training.package import Package, load_package
+from tondo.training.spilling import collect_array, collect_table, should_spill
 
 _MODULE_PREFIX = "tondo.training."
 _SCALAR_TYPES = (bool, int, str, type(None))
@@ -99,9 +100,9 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
         case {"path": path}:
             return Path(path)
         case {"array": name}:
-            return np.load(folder / name, allow_pickle=False)
+            return _load_array(folder / name)
         case {"table": name}:
-            return feather.read_table(folder / name, memory_map=False)
+            return _load_table(folder / name)
         case {"bytes": name}:
             return (folder / name).read_bytes()
         case {"package": name, "digest": digest}:
@@ -118,6 +119,22 @@ def read_value(data: Any, folder: Path, packages: Path) -> Any:
         case {"is": kind, "fields": parts}:
             return _build_dataclass(kind, {name: read(part) for name, part in parts.items()})
     raise DamagedData(f"a cached output has an unknown format: {str(data)[:80]}")
+
+
+def _load_table(path: Path) -> pa.Table:
+    options = pa.ipc.IpcReadOptions(use_threads=False)
+    with pa.OSFile(str(path)) as file, pa.ipc.open_file(file, options=options) as reader:
+        return collect_table(reader.schema, map(reader.get_batch, range(reader.num_record_batches)))
+
+
+def _load_array(path: Path) -> Any:
+    if not should_spill(path.stat().st_size):
+        return np.load(path, allow_pickle=False)
+    # A copy, because steps may modify the array, and the cache may evict the file.
+    array = np.load(path, mmap_mode="r", allow_pickle=False)
+    if np.isfortran(array):  # the layout affects how sums are rounded
+        return collect_array(array.T.shape, array.dtype, [array.T]).T
+    return collect_array(array.shape, array.dtype, [array])
 
 
 def _save_array(path: Path, value: np.ndarray[Any, Any]) -> None:

@@ -304,9 +304,9 @@ def _max_list_length(plan: ServicePlan, output: str, rows: pa.Table | None) -> i
             max_length = aggregation.k or len(aggregation.quantiles)
             if max_length and output == f"{view.role}__{feature}":
                 return max_length
-    return (
-        0 if rows is None else pc.max(pc.list_value_length(_get_column(rows, output))).as_py() or 0
-    )
+    if rows is None:
+        return 0
+    return pc.max(pc.list_value_length(_get_chunks(rows, output))).as_py() or 0
 
 
 def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
@@ -506,11 +506,15 @@ def narrowed(values: Floats) -> Matrix:
 
 
 def _get_column(table: pa.Table, name: str) -> pa.Array:
+    return _get_chunks(table, name).combine_chunks()
+
+
+def _get_chunks(table: pa.Table, name: str) -> pa.ChunkedArray:
     if name not in table.column_names:
         raise BadInput(
             f"the table has no column {name!r}", did_you_mean(name, table.column_names, "columns")
         )
-    return table.column(name).combine_chunks()
+    return table.column(name)
 
 
 def input_values(table: pa.Table, name: str, categories: tuple[str, ...] | None = None) -> Floats:

@@ -6,7 +6,6 @@ Spilled rows are memory-mapped from an anonymous file, which is freed even if th
 from __future__ import annotations
 
 import os
-import tempfile
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
@@ -15,9 +14,9 @@ from pathlib import Path
 import numpy as np
 
 from tondo.training.dataset import PART_VALUES, TrainingRows, concat_rows
-from tondo.training.errors import TrainingError
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import CATEGORY_DROPOUT
+from tondo.training.spilling import collect_array, release_freed_memory, spill_file
 from tondo.training.trainers.port import TrainingJob
 
 _MEMORY_DIVISOR = 8
@@ -38,11 +37,29 @@ def collect_rows(job: TrainingJob, parts: Iterable[TrainingRows]) -> TrainingRow
         size += part.matrix.nbytes
         if size > max_bytes:
             return _spill_to_disk(chain(buffered_parts, remaining_parts))
-    return concat_rows(buffered_parts)
+    return _move_into_one(buffered_parts) if len(buffered_parts) > 1 else buffered_parts[0]
+
+
+def _move_into_one(parts: list[TrainingRows]) -> TrainingRows:
+    """Concatenates parts and empties the list.
+
+    A large matrix is mapped from a file, which leaves the memory to the library's own copy. It is
+    still passed to the library in one piece, so ``is_on_disk`` is false for it.
+    """
+    rows = concat_rows(map(_without_matrix, parts))
+    shape = len(rows.label), rows.matrix.shape[1]
+    matrix = collect_array(shape, np.float32, (part.matrix for part in parts))
+    parts.clear()
+    release_freed_memory()
+    return replace(rows, matrix=matrix)
+
+
+def _without_matrix(rows: TrainingRows) -> TrainingRows:
+    return replace(rows, matrix=rows.matrix[:0].copy())
 
 
 def is_on_disk(matrix: Matrix) -> bool:
-    """Whether the matrix is memory-mapped from a file."""
+    """Whether the matrix exceeded the memory budget, and must be read from disk in chunks."""
     return isinstance(matrix, np.memmap)
 
 
@@ -82,20 +99,14 @@ def mask_categories(
 
 def _spill_to_disk(parts: Iterable[TrainingRows]) -> TrainingRows:
     metadata = []
-    try:
-        with tempfile.TemporaryFile() as file:
-            for part in parts:
-                file.write(np.ascontiguousarray(part.matrix).data)
-                metadata.append(replace(part, matrix=part.matrix[:0].copy()))
-            file.flush()
-            rows = concat_rows(metadata)
-            shape = len(rows.label), rows.matrix.shape[1]
-            return replace(rows, matrix=np.memmap(file, np.float32, "r+", shape=shape))
-    except OSError as error:
-        raise TrainingError(
-            f"the training rows do not fit on the disk at {tempfile.gettempdir()}: {error}",
-            "Free some space, or set TMPDIR to a folder on a larger disk.",
-        ) from error
+    with spill_file() as file:
+        for part in parts:
+            file.write(np.ascontiguousarray(part.matrix).data)
+            metadata.append(_without_matrix(part))
+        file.flush()
+        rows = concat_rows(metadata)
+        shape = len(rows.label), rows.matrix.shape[1]
+        return replace(rows, matrix=np.memmap(file, np.float32, "r+", shape=shape))
 
 
 def _memory_limit() -> int:

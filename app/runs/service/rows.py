@@ -31,7 +31,7 @@ from tondo.features.offline.join import Join, create_local_join, resolve_snapsho
 from tondo.features.offline.training_set import build_training_set
 from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
-from tondo.training.dataset import TrainingFrame, read_frame
+from tondo.training.dataset import TrainingFrame, read_split_columns
 from tondo.training.gallery import Gallery
 from tondo.training.learnable_rows import check_rows, drop_rows_outside_splits
 from tondo.training.package import Package
@@ -101,7 +101,7 @@ class RowSource:
         frame = build_served_frame(
             self.model, plan, lake, versions, self.folder, required_plans, sources
         )
-        check_rows(self.model, read_frame(self.model, frame))
+        check_rows(self.model, read_split_columns(self.model, frame))
         return {plan.name: frame}
 
     def _join_frames(

@@ -15,6 +15,9 @@ from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.structure.tensors import read_architecture
 
+BATCH_ROWS = 16_384
+"""The number of rows to score at a time, since activations are many times larger than inputs."""
+
 
 class TorchRuntime(Runtime):
     """Runs a PyTorch model, on a GPU if one is available.
@@ -29,6 +32,9 @@ class TorchRuntime(Runtime):
         self._module = load_module(path).to(self._device, torch.float64)
 
     def predict(self, matrix: Matrix) -> Floats:
+        if len(matrix) > BATCH_ROWS:
+            starts = range(0, len(matrix), BATCH_ROWS)
+            return np.concatenate([self.predict(matrix[i : i + BATCH_ROWS]) for i in starts])
         with torch.inference_mode():
             rows = torch.from_numpy(matrix.astype(np.float64)).to(self._device)
             scores = self._module(rows).to("cpu", torch.float32)
