@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from tondo.features.algebra.fact_rows import fact_id_columns
 from tondo.features.algebra.view import duplicate_mask, event_ids, on_time_events
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.added_rows import AddedRows, NotAppendOnly
+from tondo.features.offline.added_rows import AddedRows, NotAppendOnly, ReadTables
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake, filter_rows
 from tondo.features.online.full_load import event_columns
@@ -41,7 +41,7 @@ class NewEvents:
             Condition(source.available_at, "<", version.cut),
         ]
         backfills = AddedRows(lake, source.table, self._columns, self._before_base, pins)
-        self._readers = [
+        self._readers: list[ReadTables] = [
             partial(self._table.pieces, version.snapshot, self._columns, between_cuts),
             *backfills.between(base.snapshot, version.snapshot),
         ]
