@@ -14,6 +14,9 @@ import pytest
 
 import tondo.features.offline.spine as spine_module
 import tondo.features.offline.staged_join as staged_module
+from tests.support.features import materialize as online
+from tests.support.features.staged_tail import events as random_events
+from tests.support.features.staged_tail import reference_cells
 from tondo.features import (
     Entity,
     Expect,
@@ -32,12 +35,17 @@ from tondo.features import (
     resolve,
     stddev,
 )
+from tondo.features.algebra.view import valid_events
+from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
+from tondo.features.offline.lake import source_table_spec
 from tondo.features.on_ray import ingest_on_ray, join_on_ray
+from tondo.features.on_ray.runner import RayRunner
+from tondo.features.online import event_shuffle, full_load
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.usefixtures("ray_session")
@@ -226,3 +234,20 @@ def test_a_join_on_ray_that_fails_writes_nothing(lake: IcebergLake, tmp_path: Pa
     with pytest.raises(BadInput, match="'stop'"):
         join_on_ray(calls_plan(), lake.root, wrong, "asked_at", out=out)
     assert list(out.parent.iterdir()) == []
+
+
+@pytest.mark.thorough
+def test_a_full_load_reads_the_lake_in_tasks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(full_load, "IN_MEMORY_ROWS", 900)
+    monkeypatch.setattr(event_shuffle, "TASK_ROWS", 600)
+    source, lake, cut = online.SOURCE, IcebergLake(tmp_path / "lake"), 1_000_000
+    rows = events_table(source, random_events(2_000))
+    lake.create(source_table_spec(source))
+    snapshot = lake.append(source.table, [rows.slice(0, 1_000), rows.slice(1_000)])
+    cells = full_load.cells_before_cut(
+        online.VIEW, lake, snapshot, cut, str(tmp_path), RayRunner("load")
+    )
+    assert list(cells) == reference_cells(online.VIEW, valid_events(rows, source), cut)
+    assert list(tmp_path.glob("cells-*")), "tasks computed the cells"

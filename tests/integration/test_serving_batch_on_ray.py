@@ -60,6 +60,10 @@ def test_a_cluster_does_what_one_process_does(
     (tmp_path / "exchange" / UUID(int=0).hex).mkdir(parents=True)
     for ours, theirs in zip(here, made("there"), strict=True):
         assert pq.read_table(theirs).equals(pq.read_table(ours))
+    joined_for_a_check = large_work.join_in_small_tasks(
+        platform, flights_plan(), spine(), "event_time"
+    )
+    assert joined_for_a_check.to_pylist() == pq.read_table(here[0]).to_pylist()
     done = ingest_source(
         platform, flights_library(), "landings", [landings], again=True, advance=advance
     )
