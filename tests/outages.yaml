@@ -46,7 +46,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page}
             exp_annotations:
-              summary: More than 1% of the answers are constants, because models or features are not there
+              summary: More than 1% of predictions use the constant fallback because models or features are unavailable
               runbook: docs/troubleshooting.md#requests-fail
       - eval_time: 20m
         alertname: TondoStreamBehind

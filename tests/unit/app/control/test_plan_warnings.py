@@ -77,7 +77,11 @@ def test_every_caller_gets_every_warning(
 @pytest.mark.parametrize("path", ["", "schedule.yaml"])
 @pytest.mark.parametrize(
     ("settings", "problem"),
-    [("{max_dept: 3}", "max_dept"), ("{rounds: 1.5}", "whole"), ("{rounds: 9, max_depth: 3}", "")],
+    [
+        ("{max_dept: 3}", "max_dept"),
+        ("{rounds: 1.5}", "expected an integer"),
+        ("{rounds: 9, max_depth: 3}", ""),
+    ],
 )
 def test_a_schedules_settings_are_checked(
     shop: Path, path: str, settings: str, problem: str

@@ -169,7 +169,7 @@ def test_messages_use_the_terms_of_the_input(store: Any, tmp_path: Path) -> None
         "apiVersion: tondo/v1\nkind: Schedule\nmetadata: {name: h}\n"
         'spec: {view: v, cron: "0 * * * *", timezone: NO}\n'
     )
-    with pytest.raises(BadInput, match="'NO' is not a time zone"):
+    with pytest.raises(BadInput, match="unknown time zone 'NO'"):
         store.apply(tmp_path / "a.yaml")
 
 

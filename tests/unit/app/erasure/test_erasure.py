@@ -274,7 +274,7 @@ def test_a_composite_key_is_matched_in_all_its_parts(platform: Platform, tondo: 
     [
         ("card", 2, "--key"),
         ("card --key card", 2, "not a name=value pair"),
-        ("card --key kard=a", 2, "no key 'kard'"),
+        ("card --key kard=a", 2, "no key column 'kard'"),
         ("pair --key card=a", 2, "is missing shop"),
         ("pair --key card=a --key shop=b", 2, "not of type int"),
         ("cart --key card=a", 1, "Did you mean card"),

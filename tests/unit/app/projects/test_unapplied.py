@@ -111,7 +111,10 @@ EXPERIMENT = "{{model: {}, arms: [{{name: a}}, {{name: b}}], metrics: [{{name: m
         (chain("unless: {cart: [a]}"), "Did you mean card?"),
         (chain("reads: {score: quick}"), "no request field 'score'"),
         (resource("Rule", "{given: shop.fraud, when: version, labels: {a: b}}"), "labels a=b"),
-        (resource("Rule", "{given: '*', when: version, only_if: family == 'shop.frod'}"), "never"),
+        (
+            resource("Rule", "{given: '*', when: version, only_if: family == 'shop.frod'}"),
+            "is not a valid value",
+        ),
         (resource("Rule", "{given: '*', when: version, only_if: metrics.acu > 0}"), "mean auc?"),
         (resource("Schedule", "{family: shop.fraud, upstream: [shop.frod]}"), "'shop.frod'"),
         (resource("Quota", "{given: shpo, views: 1}"), "matches no project"),
