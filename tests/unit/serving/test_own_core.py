@@ -22,7 +22,7 @@ import asyncio, sys
 from tondo.serving.capacity.cpu_affinity import CorePinner
 async def sit():
     seat = CorePinner([int(sys.argv[1])], name=sys.argv[2])
-    seat.look()
+    seat.rebalance()
     print(seat.core, flush=True)
     sys.stdin.read()
 asyncio.run(sit())

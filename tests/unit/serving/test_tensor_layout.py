@@ -37,7 +37,7 @@ def test_names_win_over_positions(seed):
 @pytest.mark.parametrize(
     ("parameters", "message"),
     [
-        ({"columns": ["amount", "city", "height"]}, "the model reads amount, city, age"),
+        ({"columns": ["amount", "city", "height"]}, "the model expects amount, city, age"),
         ({"columns": ["amount", "city", "city"]}, "the model expects"),
         ({"columns": "amount,city,age"}, "must be a list of strings"),
         ({"categories": {"age": ["young"]}}, r"categorical columns \(city\)"),

@@ -135,10 +135,10 @@ def test_noise_does_not_pass_on_f1() -> None:
     ("metric", "now", "recorded", "words"),
     [
         ("auc", 0.2, 0.8, "0.2000 on these test rows, but was 0.8000 on its own"),
-        ("auc", 0.6, 0.9, "but 0.9000"),
+        ("auc", 0.6, 0.9, "but was 0.9000"),
         ("auc", 0.3, None, "worse than chance"),
-        ("rmse", 9.0, 2.0, "but 2.0000"),
-        ("accuracy", 0.3, 0.9, "but 0.9000"),
+        ("rmse", 9.0, 2.0, "but was 2.0000"),
+        ("accuracy", 0.3, 0.9, "but was 0.9000"),
         ("auc", 0.75, 0.9, ""),
         ("auc", 0.49, 0.55, ""),
         ("rmse", 1.0, 3.0, ""),

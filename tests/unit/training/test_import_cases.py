@@ -239,7 +239,7 @@ def test_another_quantile_is_refused(tmp_path: Path) -> None:
     options = {"objective": "reg:quantileerror", "quantile_alpha": [0.05, 0.5, 0.95]}
     model = xgboost.XGBRegressor(**TREES, **options).fit(OWN[["items"]], OWN["price"])
     case = case_of(model, tmp_path / "m.ubj", ["items"], "quantiles")
-    assert "quantiles 0.05, 0.5, 0.95, but the family expects 0.1" in refusal(case)
+    assert "quantiles 0.05, 0.5, 0.95, but the family has 0.1" in refusal(case)
 
 
 def test_category_names_that_xgboost_cut_off_are_not_guessed(tmp_path: Path) -> None:

@@ -373,5 +373,5 @@ def test_a_file_with_another_decimal_sign_stops_init(tmp_path: Path) -> None:
     """The column would otherwise become text, and be left out."""
     make_orders()[:300].to_csv(tmp_path / "orders_1.csv", index=False)
     make_orders()[300:].to_csv(tmp_path / "orders_2.csv", index=False, sep=";", decimal=",")
-    with pytest.raises(BadInput, match=r"amount has '\d+,\d+' in orders_2"):
+    with pytest.raises(BadInput, match=r"amount mixes decimal separators: '\d+,\d+' in orders_2"):
         run_init(tmp_path)

@@ -28,4 +28,4 @@ def test_event_times_in_the_future_are_named(tmp_path: Path, future: int, warnin
     )
     found = [line for line in said if "in the future" in line]
     assert len(found) == bool(warning)
-    assert all("visited_at of visits" in line and warning in line for line in found)
+    assert all("visited_at in visits" in line and warning in line for line in found)

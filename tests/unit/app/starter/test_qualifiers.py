@@ -57,4 +57,4 @@ def test_a_censored_label_gets_a_warning(tmp_path):
     rows = pd.DataFrame({"age": random.integers(30, 90, 600), "status": random.integers(0, 2, 600)})
     rows.assign(time=random.gamma(2, 200, 600)).to_csv(tmp_path / "trial.csv", index=False)
     lines = draft_project(tmp_path / "p", "p", [tmp_path / "trial.csv"], "time", format=Format())
-    assert any("whether time is censored" in line for line in lines)
+    assert any("that time is censored" in line for line in lines)
