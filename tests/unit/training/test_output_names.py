@@ -187,7 +187,7 @@ def test_targets_follow_the_output_signature(tmp_path: Path) -> None:
     expected = model.predict(rows)[:, ::-1]
     np.testing.assert_allclose(scores(fitted, TARGETS, rows, tmp_path), expected, atol=1e-4)
     assert "by position" not in fitted.remark
-    with pytest.raises(BadInput, match="the outputs a, b"):
+    with pytest.raises(BadInput, match="outputs are a, b"):
         import_model_file(
             case.file, dataset, replace(options, logged=MlflowSettings(outputs=("a", "b")))
         )
