@@ -54,6 +54,11 @@ class VersionEntry:
         """The tail's layers, newest first. An entity's cell is in the first layer that has one."""
         return () if self.tail is None else (self.tail, *self.lower_layers)
 
+    @property
+    def has_erasures(self) -> bool:
+        """Whether cells were erased after the tail was written."""
+        return self.summary is not None and self.summary.has_erasures
+
     def with_layers(self, layers: Iterable[TailFile]) -> VersionEntry:
         """Returns a copy whose tail consists of ``layers``."""
         layers = tuple(layers)
@@ -102,8 +107,21 @@ def with_current_version(
             "Materialize the view first.",
         )
     retained_entries = (e for e in entries if e.tail or e.version.number > version.number)
-    current_entry = dataclasses.replace(entry, published=True, summary=summary or entry.summary)
+    if summary is None or entry.has_erasures:
+        summary = entry.summary
+    current_entry = dataclasses.replace(entry, published=True, summary=summary)
     return (current_entry, *(e for e in retained_entries if e.version != version))
+
+
+def mark_erased(entry: VersionEntry) -> VersionEntry:
+    """Returns the entry marked as missing cells, so that no incremental load builds on it."""
+    summary = entry.summary or TailSummary(entities=0, source_rows=0, recipe="")
+    return dataclasses.replace(entry, summary=dataclasses.replace(summary, has_erasures=True))
+
+
+def mark_all_erased(entries: Entries) -> Entries:
+    """Applies ``mark_erased`` to all of a view's versions."""
+    return tuple(map(mark_erased, entries))
 
 
 def without_version(entries: Entries, version: Version) -> Entries:

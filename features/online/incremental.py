@@ -99,6 +99,8 @@ class IncrementalLoad:
         table, summary = self._view.source.table, self._store.tail_summary(self._base)
         if summary is None:
             raise FullLoadRequired("the current version was written by an earlier release")
+        if summary.has_erasures:
+            raise FullLoadRequired("an erasure removed entities from the current version")
         if summary.recipe != tail_recipe(self._view):
             raise FullLoadRequired("Tondo, the time zone database or the source's columns changed")
         row_count = snapshot_rows(self._lake, table, self._base.snapshot)

@@ -99,7 +99,10 @@ class MemoryStore(OnlineStore):
                 self._cells_by_part[n]
                 for n in catalog.referenced_files(self._entries.get(view, ()))
             ]
-            return sum(part.pop(key, None) is not None for part in parts for key in set(keys))
+            count = sum(part.pop(key, None) is not None for part in parts for key in set(keys))
+            if count:
+                self._update_entries(view, catalog.mark_all_erased)
+            return count
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple: erasure leaves no residual data."""

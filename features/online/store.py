@@ -47,11 +47,14 @@ class TailSummary:
         entities: The number of entities with a cell.
         source_rows: The row count of the version's lake snapshot. Only an erasure changes it.
         recipe: A digest of everything besides the view's fingerprint that affects the cells.
+        has_erasures: Whether cells were erased. Their events may still be in the lake, because an
+            erasure also removes the cells of other entities that mention its subject.
     """
 
     entities: int
     source_rows: int
     recipe: str
+    has_erasures: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +172,8 @@ class OnlineStore(OnlineReads, Protocol):
         Cells and keys are purged from every version, published or not, and from the leftovers of
         interrupted writes. ``remains`` describes any exceptions. Other cells, positions and
         versions are unaffected.
+
+        If cells are deleted, every version's ``tail_summary`` reports ``has_erasures``.
 
         The call is idempotent and ignores unknown views. It must not run concurrently with writes
         to the view's heads. Raises Unavailable if the data cannot be removed; retry to finish the

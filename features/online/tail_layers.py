@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tondo.features.errors import Conflict
-from tondo.features.online.catalog import Entries, TailFile, get_entry, with_tail
+from tondo.features.online.catalog import Entries, TailFile, get_entry, mark_erased, with_tail
 from tondo.features.online.store import Cell, Version
 
 MAX_LAYERS = 3
@@ -61,7 +61,10 @@ class TailUpdate:
         if self.base is not None and _inherited_layers(entries, self.base) != planned_layers:
             raise base_changed_error(self.base)
         layers = self.shared if layer is None else (layer, *self.shared)
-        return with_tail(entries, self.version, *layers)
+        entries = with_tail(entries, self.version, *layers)
+        if self.base is not None and get_entry(entries, self.base).has_erasures:
+            return tuple(mark_erased(e) if e.version == self.version else e for e in entries)
+        return entries
 
 
 def base_changed_error(base: Version) -> Conflict:

@@ -21,7 +21,7 @@ def test_most_refreshes_are_incremental_and_all_are_exact():
         "incremental",
         "a new row supersedes an online event with the same id",
         "rows of table T were replaced or deleted",
-        "rows were erased from table T",
+        "an erasure removed entities from the current version",
         "the cutoff time is earlier than the current version's",
     }
 

@@ -181,6 +181,13 @@ class CassandraStore(OnlineStore):
 
         This includes dropped versions, and tails that are being written or were never finished.
         """
+        # The deletions are not atomic, so mark the versions first.
+        self._ledgers.change(
+            view,
+            lambda ledger: ledger.with_entries(
+                catalog.mark_all_erased(ledger.entries), self._clock.now()
+            ),
+        )
         keys_to_erase, ledger = set(keys), self._ledgers.now(view)
         live_parts = {part.name for part in ViewLedger(ledger.entries).parts()}
         removed_counts = {

@@ -255,8 +255,12 @@ class LmdbStore(OnlineStore):
             )
             return replace(entry.with_layers(map(erase_from_layer, entry.layers)), heads=heads)
 
+        def erase_from_entries(entries: Entries) -> Entries:
+            entries = tuple(map(erase_from_entry, entries))
+            return catalog.mark_all_erased(entries) if any(removed_counts) else entries
+
         with files.translate_errors(f"the version list of view {view}"):
-            self._update_entries(view, lambda entries: tuple(map(erase_from_entry, entries)))
+            self._update_entries(view, erase_from_entries)
             self._current_state()
         return sum(removed_counts)
 

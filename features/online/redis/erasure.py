@@ -16,6 +16,7 @@ from tondo.features.online.catalog import (
     Entries,
     VersionEntry,
     encode_entries,
+    mark_all_erased,
     referenced_files,
 )
 from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, DISCARD_SCRIPT, ERASE_SCRIPT
@@ -44,7 +45,8 @@ class CellEraser:
                 pipe.hmget(self._versions.piece_key(name), fields)
             counts = [sum(cell is not None for cell in row) for row in pipe.execute()]
         erased_counts = dict(zip(names, counts, strict=True))
-        return tuple(_reduce_tail_size(entry, erased_counts) for entry in entries), sum(counts)
+        new_entries = tuple(_reduce_tail_size(entry, erased_counts) for entry in entries)
+        return mark_all_erased(new_entries), sum(counts)
 
     def apply(
         self, view: str, known: StoredVersions, after: Entries, keys: Collection[bytes]

@@ -4,10 +4,11 @@ import random
 
 import pytest
 
-from tests.support.features.refresh_scripts import RefreshScript
+from tests.support.features.refresh_scripts import ENTITIES, RefreshScript
 from tondo.features.errors import Conflict
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.store import TailSummary, Version
+from tondo.features.values.keys import key_bytes
 
 VIEW = "spending@1"
 
@@ -66,3 +67,26 @@ class RefreshContract:
     @pytest.mark.parametrize("seed", range(4))
     def test_refreshed_values_equal_the_oracle(self, store, seed):
         assert RefreshScript(seed, MemoryLake(), store).run(25)["incremental"]
+
+    @pytest.mark.parametrize("rolls_back", [False, True])
+    def test_a_refresh_restores_cells_whose_events_were_not_erased(self, store, rolls_back):
+        """An erasure also deletes the cells that mention its subject, such as a shop's."""
+        script = RefreshScript(1, MemoryLake(), store)
+        script.run(0)
+        script.refresh()
+        assert store.erase(script.name, {key_bytes([entity]) for entity in ENTITIES[:8]})
+        if rolls_back:
+            script.roll_back()
+        for _ in range(2):
+            script.load()
+            script.refresh()
+            script.check()
+        assert script.outcomes["an erasure removed entities from the current version"] == 1
+
+    def test_an_erasure_before_publication_is_remembered(self, store):
+        store.write_tail(version(1), [(b"a", b"cell"), (b"b", b"cell")])
+        store.erase(VIEW, [b"a"])
+        store.update_tail(version(2), version(1), [(b"b", b"new")])
+        for number in (1, 2):
+            store.publish(version(number), TailSummary(2, 2, "recipe"))
+            assert store.tail_summary(version(number)).has_erasures
