@@ -62,10 +62,10 @@ class AddedRows:
         """Splits a range of snapshots at compactions, which rewrite files but change no rows."""
         snapshots = self._lake.history(self._table).snapshots
         ids = [snapshot.id for snapshot in snapshots]
+        first_index = ids.index(old) if old else 0  # snapshot 0 is the empty table
+        end_index = ids.index(new) + 1 if new else 0
         start = old
-        for before, after in pairwise(
-            snapshots[ids.index(old) if old else 0 : ids.index(new) + 1] if new else ()
-        ):
+        for before, after in pairwise(snapshots[first_index:end_index]):
             # Expired snapshots between the two could hide other changes.
             if after.kind == "compact" and (before.until, before.rows) == (after.at, after.rows):
                 if start != before.id:

@@ -33,7 +33,7 @@ from tondo.features.system.progress import ProgressCallback
 _MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS = 10_000, 2_000_000
 """The maximum numbers of events and partials that are added to states at a time."""
 _PACK_EVENTS, _PACK_PARTIALS = 50_000, 8_000_000
-"""The same limits for packing by column, where partials are much smaller."""
+"""The maximum numbers of events and partials in one vectorized packing batch."""
 _HOT_ENTITY_EVENTS = 200_000
 """An entity with more events than this is aggregated in blocks, to bound the memory."""
 IN_MEMORY_ROWS = 500_000

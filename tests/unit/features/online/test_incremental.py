@@ -1,4 +1,4 @@
-"""What an incremental materialization reads, and when it falls back to a full load."""
+"""Tests for incremental materialization: file pruning, layer merging and full-load fallbacks."""
 
 from dataclasses import replace
 
