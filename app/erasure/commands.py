@@ -124,7 +124,8 @@ def _format_plan(plan: ErasurePlan) -> str:
 def _format_materialize_warning(views: list[str]) -> str:
     return (
         f"In {', '.join(views)}, other entities' features may contain the key. "
-        "Those online features will be unavailable until you materialize again."
+        "Those entities lose their history online, so their values are wrong until you "
+        "materialize again."
     )
 
 

@@ -64,7 +64,10 @@ class SkippedKeySearch(TypedDict):
 
 
 class ErasureHeader(TypedDict):
-    """An erasure's ID, entity, user and start time."""
+    """An erasure's ID, entity, user and start time.
+
+    ``staleVersions`` lists the online versions in which a join may have stored the key.
+    """
 
     erasure: str
     entity: str
@@ -72,6 +75,7 @@ class ErasureHeader(TypedDict):
     by: str
     at: str
     projects: NotRequired[list[str]]
+    staleVersions: NotRequired[list[str]]
 
 
 @final

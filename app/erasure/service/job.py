@@ -136,8 +136,9 @@ def clean(
     previous_proof, pending_proof = _load_proofs(scope)
     audit_fields = PLATFORM_KIND, pending_proof["erasure"], "erase", scope.subject.entity.name
     with audit_attempt(scope.platform, *audit_fields, is_sensitive=True) as attempt:
+        findings = _erase_and_verify(scope, pending_proof, on_progress, restart_replicas)
         header: ErasureHeader = pending_proof
-        proof: ErasureProof = {**header, **_erase_and_verify(scope, on_progress, restart_replicas)}
+        proof: ErasureProof = {**header, **findings}
         nothing_to_do = not proof["rows"] and proof["complete"]
         if previous_proof is not None and previous_proof["state"] == "done" and nothing_to_do:
             return {**previous_proof, "nothingToDo": True}
@@ -148,16 +149,21 @@ def clean(
 
 
 def _erase_and_verify(
-    scope: ErasureScope, on_progress: ProgressCallback, restart_replicas: Callable[[], None] | None
+    scope: ErasureScope,
+    pending_proof: ErasureRecord,
+    on_progress: ProgressCallback,
+    restart_replicas: Callable[[], None] | None,
 ) -> ErasureFindings:
     """Cleans every location, verifies the result, and returns the findings for the proof."""
-    first_pass, initial_survey = _run_cleaning_pass(scope, on_progress)
+    record_versions = partial(_record_stale_versions, pending_proof)
+    first_pass, _ = _run_cleaning_pass(scope, on_progress, record_versions)
     if restart_replicas is not None:
         restart_replicas()
         first_pass += [
             result for result in _run_cleaning_pass(scope, on_progress)[0] if result.rows
         ]
     second_pass, survey = _run_cleaning_pass(scope, on_progress)
+    stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
     search_summary, leftovers = _search_home(scope, on_progress, uploaded_files)
@@ -171,7 +177,7 @@ def _erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
-        *locations.joined_value_warnings(initial_survey),
+        *dict.fromkeys(stale_versions.values()),
         *packages_with_key(scope),
         *(
             f"{_mask_key(path, scope.subject)} was uploaded for training and may contain "
@@ -200,6 +206,13 @@ def _erase_and_verify(
     }
 
 
+def _record_stale_versions(pending_proof: ErasureRecord, survey: Survey) -> None:
+    """Saves the versions that must be replaced, so that a retry cannot report success too early."""
+    if versions := locations.stale_joined_versions(survey, pending_proof.pop("staleVersions", ())):
+        pending_proof["staleVersions"] = sorted(versions)
+        write_proof(survey.platform.home.erasures, pending_proof)
+
+
 def _serialize_result(result: LocationResult) -> ErasedPlace:
     return {
         "kind": result.kind,
@@ -213,7 +226,9 @@ def _serialize_result(result: LocationResult) -> ErasedPlace:
 
 
 def _run_cleaning_pass(
-    scope: ErasureScope, on_progress: ProgressCallback
+    scope: ErasureScope,
+    on_progress: ProgressCallback,
+    before_cleaning: Callable[[Survey], None] = lambda survey: None,
 ) -> tuple[list[LocationResult], Survey]:
     """Runs one cleaning pass and returns its results and the survey it was based on.
 
@@ -237,6 +252,7 @@ def _run_cleaning_pass(
     ]
     on_progress("looking", 0, len(steps) + 1)
     survey, results = survey_scope(scope), list[LocationResult]()
+    before_cleaning(survey)
     for number, (title, step) in enumerate(steps, 1):
         on_progress(title, number, len(steps) + 1)
         results += step(survey)

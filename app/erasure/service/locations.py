@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shutil
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import cache
@@ -246,19 +246,30 @@ def views_to_materialize(results: Sequence[LocationResult]) -> list[str]:
     )
 
 
-def joined_value_warnings(survey: Survey) -> Iterator[str]:
-    """Yields a message for each online view where a join may have stored the key as a value."""
-    scope = survey.scope
+def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str, str]:
+    """Maps each online version in which a join may have stored the key to a warning.
+
+    The rows that reveal such a version are erased by the first attempt, so ``recorded`` lists the
+    versions that earlier attempts found.
+    """
+    scope, warnings = survey.scope, {}
     for view_id in online_views(survey.platform):
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
             columns = (
                 feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
             )
-            if columns and _has_changed(view.source, survey):
-                yield (
-                    f"online view {view.name} may contain the key in column {min(columns)}: "
-                    "materialize the view twice to replace both stored versions, then erase again"
-                )
+            if not columns:
+                continue
+            # A killed first materialization leaves cells but no published version.
+            numbers = [version.number for version in survey.platform.online().versions(view_id)]
+            for name in (f"{view_id}/{number}" for number in numbers or [1]):
+                if name in recorded or _has_changed(view.source, survey):
+                    warnings[name] = (
+                        f"online view {view.name} may contain the key in column {min(columns)}: "
+                        "materialize the view twice to replace both stored versions, then erase "
+                        "again"
+                    )
+    return warnings
 
 
 def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:

@@ -367,7 +367,7 @@ def compute_scope(
         hint = (
             did_you_mean(name, undecided_locations, "undecided locations")
             if undecided_locations
-            else "Omit this name."
+            else "No location needs a decision, so remove --include and --exclude."
         )
         raise BadInput(f"location {name!r} is not listed as undecided", hint)
     return ErasureScope(platform, subject, KeyLineage(inventory, subject.entity, choices, is_exact))
