@@ -144,7 +144,7 @@ def format_time_arg(timestamp: TimestampLike | None) -> str | None:
     from tondo.features.frames.values import python_value
 
     value = python_value(timestamp)
-    if not isinstance(value, datetime | int):
+    if isinstance(value, bool) or not isinstance(value, datetime | int):
         hint = "Pass a timezone-aware datetime or a string such as 2025-03-01T00:00:00Z."
         raise BadInput(f"{timestamp!r} is not a valid timestamp", hint)
     return written_time(
@@ -164,7 +164,7 @@ def format_duration_arg(duration: DurationLike | None) -> str | None:
     from tondo.features.frames.values import python_value
 
     value = python_value(duration)
-    if not (isinstance(value, timedelta | int) or is_duration(value)):
+    if isinstance(value, bool) or not (isinstance(value, timedelta | int) or is_duration(value)):
         raise BadInput(f"{duration!r} is not a duration", "Use a timedelta or a string such as 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
         raise BadInput(f"the duration {value} has no unit", duration_hint(value, as_text=True))

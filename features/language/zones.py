@@ -21,6 +21,7 @@ import tzdata  # type: ignore[import-untyped]
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DefinitionError, ValueStateError
+from tondo.features.values.naming import is_zone_abbreviation
 
 Times = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -85,7 +86,8 @@ def _suggest_zone(name: str) -> str:
         )
     suffix = "/" + name.lower().replace(" ", "_")
     matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(suffix))
-    matches = matches or difflib.get_close_matches(name, sorted(zone_names()), n=1)
+    if not matches and not is_zone_abbreviation(name):
+        matches = difflib.get_close_matches(name, sorted(zone_names()), n=1)
     return f"Did you mean {matches[0]!r}?" if matches else ""
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from tondo.features.errors import BadInput
 from tondo.features.values.frozen import FrozenMap
-from tondo.features.values.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean, is_zone_abbreviation
 
 TICKS_PER_SECOND = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 """Unix timestamp units, mapped to ticks per second."""
@@ -119,7 +119,8 @@ def _check_zone(name: str) -> None:
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         hint = did_you_mean(name, zoneinfo.available_timezones(), "zones") if name else ""
         # The names closest to UTC+2 are UTC and Etc/GMT+2, and both mean other offsets.
-        if not hint.startswith("Did") or any(map(str.isdigit, name)):
+        # Similar abbreviations, such as PST and MST, do too.
+        if not hint.startswith("Did") or is_zone_abbreviation(name) or any(map(str.isdigit, name)):
             hint = "Use a name such as UTC or Europe/Berlin, or a timestamp unit: s, ms, us, ns."
         raise BadInput(f"times={name!r} is not a time zone", hint) from None
 

@@ -63,5 +63,10 @@ def validate_column_name(context: str, name: Any) -> str:
         return name
     raise DefinitionError(
         f"{context}: {name!r} is not a valid column name",
-        "Use a name that does not start with '__'.",
+        "Pass the column's name as a string that does not start with '__'.",
     )
+
+
+def is_zone_abbreviation(name: str) -> bool:
+    """Whether a name looks like PST or CEST, for which similar names mean other time zones."""
+    return re.fullmatch(r"[A-Za-z]{2,4}[Tt]", name) is not None

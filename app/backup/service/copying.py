@@ -229,7 +229,10 @@ def find_backup(path: Path) -> Path:
     """
     backups = [*list_backups(path), *_complete_backups([path])]
     if not backups:
-        raise NotFound(f"no backup found in {path}", "Create one: tondo backup FOLDER")
+        raise NotFound(
+            f"no backup found in {path}",
+            "Check the path: use the folder that you passed to tondo backup.",
+        )
     return backups[-1]
 
 

@@ -164,7 +164,10 @@ def _locate_backup(url: str) -> tuple[Storage, str]:
         return open_storage(parent), name
     names = list_remote_backups(root)
     if not names:
-        raise NotFound(f"no backup found in {url}", f"Create one: tondo backup {url}")
+        raise NotFound(
+            f"no backup found in {url}",
+            "Check the URL: use the one that you passed to tondo backup.",
+        )
     return root, names[-1]
 
 

@@ -9,11 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.app.catalog.specs import coerce_duration as from_yaml
+from tondo.app.client.arguments import format_duration_arg, format_time_arg
 from tondo.app.client.session import parse_pairs
 from tondo.app.data.service.ingest import parse_typed_value
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.times import format_time, parse_as_of, parse_duration, parse_time, parse_time_range
 from tondo.features.durations import DAY, MINUTE
+from tondo.features.errors import TondoError
+from tondo.features.language.zones import check_zone
+from tondo.features.reading.format import Format
 
 FIRST, LAST = (
     datetime(*day, tzinfo=UTC).replace(tzinfo=None) for day in ((1, 1, 2), (9999, 12, 30))
@@ -117,3 +121,19 @@ def test_what_was_typed_wrong_is_wrong_usage() -> None:
     """Bad input that was typed on the command line becomes a usage error with the same words."""
     with pytest.raises(Usage, match="what"), usage():
         raise BadInput("what", "hint")
+
+
+@pytest.mark.parametrize("convert", [format_time_arg, format_duration_arg])
+@pytest.mark.parametrize("flag", [True, False])
+def test_a_boolean_is_not_a_time(convert, flag):
+    """Otherwise ``materialize(view, True)`` would publish the view as of 1970."""
+    with pytest.raises(BadInput, match=f"{flag} is not a"):
+        convert(flag)
+
+
+@pytest.mark.parametrize("check", [check_zone, lambda name: Format(times=name)])
+@pytest.mark.parametrize("name", ["PST", "IST", "BST", "CEST", "AEST"])
+def test_no_other_zone_is_suggested_for_an_abbreviation(check, name):
+    with pytest.raises(TondoError, match="time zone") as caught:
+        check(name)
+    assert "Did you mean" not in caught.value.hint
