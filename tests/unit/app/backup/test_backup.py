@@ -148,7 +148,7 @@ def test_backup_and_restore_errors_have_hints(
 ) -> None:
     """A folder in the home, nothing to restore, and a platform that is running."""
     assert "must be outside the Tondo home" in tondo("backup", ".tondo/backups").err
-    assert "tondo backup FOLDER" in tondo("restore", ".").err
+    assert "the folder that you passed to tondo backup" in tondo("restore", ".").err
     assert tondo("backup", (shop.parent / "backups").as_uri()).code == 0
     assert "cannot be opened" in tondo("restore", "ftp://backups/shop").err
     home = up().home
