@@ -13,6 +13,12 @@ from tondo.features.language.types import annotate_types, failure_causes
 from tondo.features.values.dtypes import DType
 
 _MAX_NAMES = 5
+
+
+class SizeLimit(str):
+    """The cause of an error that only occurs when a collection overflows."""
+
+
 _LIMIT_DESCRIPTIONS = {
     "distinct": "more than 10,000 distinct values (approx_distinct has no limit)",
     "histogram": "more than 1,000 distinct values in a histogram",
@@ -106,9 +112,9 @@ def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) 
     ):
         yield "a 64-bit integer overflow"
     if aggregation.kind in _LIMIT_DESCRIPTIONS:
-        yield _LIMIT_DESCRIPTIONS[aggregation.kind]
+        yield SizeLimit(_LIMIT_DESCRIPTIONS[aggregation.kind])
     if aggregation.group is not None:
-        yield f"more than 1,000 groups by {aggregation.group!r}"
+        yield SizeLimit(f"more than 1,000 groups by {aggregation.group!r}")
 
 
 def _derived_causes(

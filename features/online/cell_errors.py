@@ -4,52 +4,65 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from itertools import chain
 
+from tondo.features.algebra.encoders import encode_integer
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.bad_value_remarks import error_remarks, view_error_causes
+from tondo.features.offline.bad_value_remarks import (
+    ErrorCauses,
+    SizeLimit,
+    error_remarks,
+    view_error_causes,
+)
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
 from tondo.features.online.views import ViewReader
 
+_OVERFLOW_MARKER = encode_integer(-1)
+"""The size that an overflowed ``BoundedMap`` is stored with."""
 
+
+@dataclass(slots=True)
 class CellErrors:
-    """Counts feature computation errors in a view's cells as of ``cut`` (UTC µs).
+    """For each feature, the number of entities whose value cannot be computed."""
 
-    Only features that can fail are evaluated.
-    """
+    counts: Counter[str] = field(default_factory=Counter)
 
-    def __init__(self, view: FeatureView, cut: int) -> None:
-        keys = view.entity.keys
-        self._causes = view_error_causes(
-            ViewPlan.from_view(view.name, view, keys, tuple(view.features))
-        )
-        fallible_features = tuple(
-            name for name in view.features if self._causes[f"{view.name}:{name}"]
-        )
-        self._plan, self._cut = ViewPlan.from_view(view.name, view, keys, fallible_features), cut
-        self._error_counts, self._entity_count = Counter[str](), 0
-
-    def count(self, cells: Iterable[Cell]) -> Iterator[Cell]:
-        """Yields the cells unchanged, and counts their errors. Discards any earlier counts."""
-        self._error_counts, self._entity_count = Counter(), 0
-        if not self._plan.features:
+    def count(self, view: FeatureView, cut: int, cells: Iterable[Cell]) -> Iterator[Cell]:
+        """Yields the cells unchanged, and counts their errors as of ``cut`` (UTC µs)."""
+        causes = _error_causes(view)
+        fallible_features = tuple(name for name in view.features if causes[f"{view.name}:{name}"])
+        if not fallible_features:
             yield from cells
             return
-        reader, slots = ViewReader(self._plan), ViewAlgebra(self._plan.view).slots
-        for cell in cells:
-            entry = CachedEntity((OpenCell(slots, cell[1]),), NOWHERE, NEVER, NEVER, self._cut)
-            for name, value in zip(reader.names, reader.values(entry, self._cut), strict=True):
-                if value[1] == "error":
-                    self._error_counts[f"{self._plan.role}:{name}"] += 1
-            self._entity_count += 1
-            yield cell
+        plan = ViewPlan.from_view(view.name, view, view.entity.keys, fallible_features)
+        reader, slots = ViewReader(plan), ViewAlgebra(plan.view).slots
+        needs_overflow = all(isinstance(cause, SizeLimit) for cause in chain(*causes.values()))
+        for key, cell in cells:
+            # Evaluating a cell costs as much as computing it, and most cannot have an error.
+            if not needs_overflow or _OVERFLOW_MARKER in cell:
+                entry = CachedEntity((OpenCell(slots, cell),), NOWHERE, NEVER, NEVER, cut)
+                for name, value in zip(reader.names, reader.values(entry, cut), strict=True):
+                    if value[1] == "error":
+                        self.counts[f"{view.name}:{name}"] += 1
+            yield key, cell
 
-    def remarks(self, *, is_incremental: bool = False) -> list[str]:
-        """Returns messages that summarize the errors and their causes."""
-        noun = "entity" if self._entity_count == 1 else "entities"
-        total_label = f"{self._entity_count:,} {'updated ' if is_incremental else ''}{noun}"
-        return error_remarks(self._causes, self._error_counts, total_label)
+    def add(self, other: CellErrors) -> None:
+        """Adds the errors of other entities."""
+        self.counts.update(other.counts)
+
+    def remarks(self, view: FeatureView, entities: int, *, is_incremental: bool) -> list[str]:
+        """Summarizes the errors and their causes. ``entities`` is the number of cells counted."""
+        noun = "entity" if entities == 1 else "entities"
+        total_label = f"{entities:,} {'updated ' if is_incremental else ''}{noun}"
+        return error_remarks(_error_causes(view), self.counts, total_label)
+
+
+def _error_causes(view: FeatureView) -> ErrorCauses:
+    features = tuple(view.features)
+    return view_error_causes(ViewPlan.from_view(view.name, view, view.entity.keys, features))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 import pyarrow as pa
 
@@ -20,16 +21,32 @@ from tondo.features.offline.events import (
 )
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.store import Cell
+from tondo.features.online.cell_errors import CellErrors
+from tondo.features.online.cell_tasks import CellTasks, compute_cells_with_spill
+from tondo.features.online.store import Cell, OnlineStore, Version
 from tondo.features.online.tail_cells import (
     IN_MEMORY_ROWS,
-    compute_cells_in_tasks,
-    compute_cells_with_spill,
     rechunk_tables,
     tail_cells,
 )
+from tondo.features.online.tail_parts import SupportsTailParts
 from tondo.features.system.lake_files import is_local
 from tondo.features.system.progress import ProgressCallback
+
+
+def write_full_tail(
+    view: FeatureView,
+    cells: Iterable[Cell],
+    store: OnlineStore,
+    version: Version,
+    errors: CellErrors,
+) -> int:
+    """Stores the result of ``cells_before_cut``, counts its errors and returns the cell count."""
+    if not isinstance(cells, CellTasks):
+        return store.write_tail(version, errors.count(view, version.cut, cells))
+    if isinstance(store, SupportsTailParts) and store.accepts_parts(version.view):
+        return store.write_tail_parts(version, partial(cells.write_parts, errors=errors))
+    return store.write_tail(version, cells.collect(errors))
 
 
 def cells_before_cut(
@@ -40,14 +57,14 @@ def cells_before_cut(
     folder: str,
     runner: StageRunner,
     progress: ProgressCallback | None = None,
-) -> Iterator[Cell]:
-    """Yields a cell for each entity with events before the cut (UTC µs), sorted by key.
+) -> Iterable[Cell]:
+    """Returns a cell for each entity with events before the cut (UTC µs), sorted by key.
 
     The tasks of ``runner`` read a large lake table themselves. External and joined sources are read
-    by this process. ``folder`` must be accessible to all tasks, and outlive the iterator.
+    by this process. ``folder`` must be accessible to all tasks, and outlive the result.
     """
     if chunks := _plan_lake_chunks(view, lake, snapshot, cut, folder):
-        return compute_cells_in_tasks(view, chunks, cut, folder, runner)
+        return CellTasks(view, chunks, cut, folder, runner)
     blocks = rechunk_tables(chunks_before_cut(view, lake, snapshot, cut))
     first_block, second_block = next(blocks), next(blocks, None)
     if second_block is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from importlib import metadata
 
@@ -18,14 +18,13 @@ from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.added_rows import NotAppendOnly, snapshot_rows
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import StageRunner
+from tondo.features.online.cell_errors import CellErrors
+from tondo.features.online.cell_tasks import compute_cells_with_spill
 from tondo.features.online.full_load import event_columns
 from tondo.features.online.new_events import NewEvents
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
-from tondo.features.online.tail_cells import compute_cells_with_spill, tail_cells
+from tondo.features.online.tail_cells import tail_cells
 from tondo.features.online.tail_layers import base_changed_error
-
-CellInspector = Callable[[Iterator[Cell]], Iterator[Cell]]
-"""Receives the cells that are about to be stored, and yields them unchanged."""
 
 _ALWAYS_INCREMENTAL_ROWS = 100_000
 _MAX_NEW_FRACTION = 0.1
@@ -55,6 +54,7 @@ class IncrementalLoad:
     Attributes:
         entities: After ``write``, the number of entities in the new tail.
         updated_entities: After ``write``, the number of entities that had new events.
+        errors: After ``write``, the errors in the features of those entities.
     """
 
     def __init__(
@@ -63,8 +63,9 @@ class IncrementalLoad:
         self._view, self._lake, self._store = view, lake, store
         self._base, self._version = base, version
         self.entities = self.updated_entities = 0
+        self.errors = CellErrors()
 
-    def write(self, folder: str, run: StageRunner, inspect: CellInspector) -> None:
+    def write(self, folder: str, run: StageRunner) -> None:
         """Writes the unpublished tail. Raises FullLoadRequired, leaving the store unchanged."""
         self._check_view()
         table = self._view.source.table
@@ -80,7 +81,8 @@ class IncrementalLoad:
                     )
                 self.entities = summary.entities
                 cells = self._merge_with_base(self._aggregate(events, folder, run))
-                self._store.update_tail(self._version, self._base, inspect(cells))
+                cells = self.errors.count(self._view, self._version.cut, cells)
+                self._store.update_tail(self._version, self._base, cells)
         except NotAppendOnly as error:
             raise FullLoadRequired(str(error)) from error
         except (DamagedData, NotFound) as error:  # a full load needs no old cells or snapshots
@@ -117,7 +119,7 @@ class IncrementalLoad:
         if second_block is None:
             return tail_cells(view, valid_events(first_block, view.source), cut)
         blocks = itertools.chain([first_block, second_block], blocks)
-        return compute_cells_with_spill(view, blocks, cut, folder, run)
+        return compute_cells_with_spill(view, blocks, cut, folder, run).collect()
 
     def _merge_with_base(self, new_cells: Iterator[Cell]) -> Iterator[Cell]:
         base = self._base

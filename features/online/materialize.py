@@ -19,14 +19,15 @@ from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake, filter_rows
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.full_load import cells_before_cut, chunks_before_cut
+from tondo.features.online.cell_errors import CellErrors
+from tondo.features.online.full_load import cells_before_cut, chunks_before_cut, write_full_tail
 from tondo.features.online.incremental import (
-    CellInspector,
     FullLoadRequired,
     IncrementalLoad,
     tail_recipe,
 )
 from tondo.features.online.store import OnlineStore, TailSummary, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
 
 StartHeadsCallback = Callable[[Version], None]
@@ -43,6 +44,7 @@ class MaterializeOutcome:
 
     ``updated_keys`` counts the entities that an incremental load wrote, and is None for a full
     load. ``full_load_reason`` explains why an existing version could not be updated incrementally.
+    ``remarks`` warns about features that cannot be computed for some of the written entities.
     """
 
     version: Version
@@ -50,11 +52,7 @@ class MaterializeOutcome:
     left_out: int = 0
     updated_keys: int | None = None
     full_load_reason: str = ""
-
-
-def view_id(view: FeatureView) -> str:
-    """Returns a view's online store id, which changes whenever its definition changes."""
-    return f"{view.name}@{view.fingerprint}"
+    remarks: tuple[str, ...] = ()
 
 
 def materialize(
@@ -68,7 +66,6 @@ def materialize(
     progress: ProgressCallback | None = None,
     run: StageRunner | None = None,
     scratch: ExchangePath | None = None,
-    inspect: CellInspector = iter,
     full: bool = False,
 ) -> MaterializeOutcome:
     """Builds and publishes a view version from the events available before ``cut`` (UTC µs).
@@ -77,7 +74,7 @@ def materialize(
     be updated exactly.
 
     Events that do not fit in memory are spilled to ``scratch`` and processed by tasks that ``run``
-    executes (sequentially by default). The cells pass through ``inspect`` before they are stored.
+    executes (sequentially by default). If the store is a server, these tasks also write to it.
     ``start_heads`` is called after the tail is written and before it is published, and must block
     until the heads have caught up with the stream.
 
@@ -108,14 +105,17 @@ def materialize(
             load = IncrementalLoad(view, lake, store, versions[0], version)
             try:
                 with nested_scratch_dir(scratch) as folder:
-                    load.write(folder, run, inspect)
+                    load.write(folder, run)
                 keys, updated_keys = load.entities, load.updated_entities
+                remarks = load.errors.remarks(view, updated_keys, is_incremental=True)
             except FullLoadRequired as reason:
                 full_load_reason = str(reason)
         if updated_keys is None:
+            errors = CellErrors()
             with nested_scratch_dir(scratch) as folder:
                 cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
-                keys = store.write_tail(version, inspect(cells))
+                keys = write_full_tail(view, cells, store, version, errors)
+            remarks = errors.remarks(view, keys, is_incremental=False)
         if start_heads is not None and partition_count:
             start_heads(version)
         try:
@@ -128,7 +128,9 @@ def materialize(
             ) from None
     for old_version in store.versions(version.view)[RETAINED_VERSIONS:]:
         store.drop(old_version)
-    return MaterializeOutcome(version, keys, skipped_count, updated_keys, full_load_reason)
+    return MaterializeOutcome(
+        version, keys, skipped_count, updated_keys, full_load_reason, tuple(remarks)
+    )
 
 
 def _count_file_only_events(view: FeatureView, lake: Lake, snapshot: int, cut: int) -> int:

@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-import heapq
-import itertools
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from functools import partial
+from collections.abc import Iterable, Iterator
 
 import numpy as np
 import pyarrow as pa
@@ -19,14 +15,6 @@ from tondo.features.batch.cells.layout import SortedEvents, earliest_reachable_t
 from tondo.features.batch.cells.suffixes import split_by_size
 from tondo.features.batch.tile_updates import group_by_entity, tile_updates
 from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.exchange import ExchangePath, open_exchange, open_partition, write_parts
-from tondo.features.offline.staged_join import StageRunner
-from tondo.features.online.event_shuffle import (
-    BucketGroup,
-    ReadableChunk,
-    shuffle_by_entity,
-    without_event_ids,
-)
 from tondo.features.online.store import Cell
 from tondo.features.system.progress import ProgressCallback
 
@@ -38,8 +26,6 @@ _HOT_ENTITY_EVENTS = 200_000
 """An entity with more events than this is aggregated in blocks, to bound the memory."""
 IN_MEMORY_ROWS = 500_000
 """The number of events processed in memory; larger inputs are spilled in blocks of this size."""
-_MERGE_BATCH_SIZE = 1_000
-"""The number of cells read at a time from each task's output during the merge."""
 
 
 def tail_cells(
@@ -115,73 +101,3 @@ def rechunk_tables(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:
             buffer = []
     if buffer:
         yield pa.concat_tables(buffer)
-
-
-def compute_cells_with_spill(
-    view: FeatureView,
-    blocks: Iterable[pa.Table],
-    cut: int,
-    folder: ExchangePath,
-    runner: StageRunner,
-) -> Iterator[Cell]:
-    """Computes tail cells from events that do not fit in memory.
-
-    ``blocks`` may include late, malformed and duplicate events. They are written to ``folder``,
-    which must be accessible to all tasks.
-    """
-    chunks = []
-    for index, block in enumerate(blocks):
-        chunks.append(_SpilledChunk(f"{folder}/block-{index}.arrow", block.num_rows))
-        write_parts(chunks[-1].path, [block])
-    return compute_cells_in_tasks(view, chunks, cut, folder, runner)
-
-
-@dataclass(frozen=True, slots=True)
-class _SpilledChunk:
-    """A ``ReadableChunk`` in an exchange file."""
-
-    path: str
-    rows: int
-    cut: None = None
-
-    def read(self, columns: Sequence[str] | None = None) -> pa.Table:
-        events = open_partition(self.path, 0)
-        return events.select(columns or events.column_names)
-
-
-def compute_cells_in_tasks(
-    view: FeatureView,
-    chunks: Sequence[ReadableChunk],
-    cut: int,
-    folder: ExchangePath,
-    runner: StageRunner,
-) -> Iterator[Cell]:
-    """Computes tail cells in tasks, each for some entities, and merges their sorted results."""
-    groups = shuffle_by_entity(view, chunks, cut, folder, runner)
-    paths = runner("entities", partial(_write_cells, without_event_ids(view), cut, folder), groups)
-    return heapq.merge(*map(_read_cells, paths))
-
-
-def _write_cells(view: FeatureView, cut: int, folder: ExchangePath, events: BucketGroup) -> str:
-    path = f"{folder}/cells-{events.buckets.start}.arrow"
-    write_parts(path, _cells_to_tables(tail_cells(view, events.read(), cut)))
-    return path
-
-
-def _cells_to_tables(cells: Iterator[Cell]) -> Iterator[pa.Table]:
-    """Batches cells into Arrow tables, ending with an empty table so the output is never empty."""
-    while batch := [*itertools.islice(cells, _MERGE_BATCH_SIZE)]:
-        yield _cells_to_table(batch)
-    yield _cells_to_table([])
-
-
-def _cells_to_table(cells: Sequence[Cell]) -> pa.Table:
-    columns = {"key": [key for key, _ in cells], "cell": [cell for _, cell in cells]}
-    return pa.table({name: pa.array(column, pa.binary()) for name, column in columns.items()})
-
-
-def _read_cells(path: str) -> Iterator[Cell]:
-    reader = open_exchange(path)
-    for batch_index in range(reader.num_record_batches):
-        keys, cells = (np.asarray(column) for column in reader.get_batch(batch_index).columns)
-        yield from zip(keys, cells, strict=True)

@@ -23,9 +23,9 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references, time_dependent_features
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.online.cache import CachedEntity, MemoizedValues
-from tondo.features.online.materialize import view_id
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import EntityCells, Head, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import DType
 from tondo.features.values.keys import key_reader
 

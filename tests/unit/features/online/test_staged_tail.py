@@ -20,9 +20,10 @@ from tondo.features.offline.exchange import open_exchange
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.online import event_shuffle, full_load
+from tondo.features.online.cell_tasks import compute_cells_with_spill
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
-from tondo.features.online.tail_cells import compute_cells_with_spill, tail_cells
+from tondo.features.online.tail_cells import tail_cells
 
 CUT = 80_000
 EVENTS = events(4_000)
