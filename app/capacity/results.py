@@ -20,6 +20,9 @@ class CapacityLoad(TypedDict):
     retention_days: float
     availability: float
     node_availability: float
+    events_per_entity: float
+    changed_fraction: float
+    refresh_interval_s: float
 
 
 class CapacityReplicas(TypedDict):
@@ -56,6 +59,16 @@ class CapacityStorage(TypedDict):
     monthly: float | None
 
 
+class CapacityMaterialization(TypedDict):
+    """The CPU seconds of one view's full load and refresh, and the average load of all views."""
+
+    full_load_cpu_s: float
+    refresh_cpu_s: float
+    incremental: bool
+    cpus: float
+    writes_per_s: float
+
+
 class CapacityLimit(TypedDict):
     """A bottleneck. ``load`` is its utilization (1 is saturated) and ``then`` is the remedy."""
 
@@ -81,6 +94,7 @@ class CapacityPlan(TypedDict):
     reads: CapacityReads
     nodes: list[CapacityNodes]
     storage: CapacityStorage
+    materialization: CapacityMaterialization
     monthly: float | None
     currency: str
     limits: list[CapacityLimit]

@@ -36,6 +36,11 @@ class FullLoadRequired(Exception):
     """The current version cannot be updated incrementally. The message gives the reason."""
 
 
+def max_incremental_rows(table_rows: int) -> int:
+    """Returns the number of new rows above which a refresh becomes a full load."""
+    return max(int(table_rows * _MAX_NEW_FRACTION), _ALWAYS_INCREMENTAL_ROWS)
+
+
 def tail_recipe(view: FeatureView) -> str:
     """Returns a digest of everything besides the view's fingerprint that affects its cells."""
     try:
@@ -74,8 +79,7 @@ class IncrementalLoad:
                 pins.enter_context(self._lake.reading(table, self._base.snapshot))
                 summary = self._check_base()
                 events = NewEvents(self._view, self._lake, self._base, self._version, pins)
-                max_rows = int(summary.source_rows * _MAX_NEW_FRACTION)
-                if events.exceeds(max(max_rows, _ALWAYS_INCREMENTAL_ROWS)):
+                if events.exceeds(max_incremental_rows(summary.source_rows)):
                     raise FullLoadRequired(
                         f"table {table} grew by more than {_MAX_NEW_FRACTION:.0%}"
                     )

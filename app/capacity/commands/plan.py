@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tondo.app.errors import usage
+from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import Output, OutputOption, show_result
 
 if TYPE_CHECKING:
@@ -50,6 +50,15 @@ def capacity(
         typer.Option(min=1, help="Event size in bytes.  [default: size of a card payment]"),
     ] = None,
     retention: Annotated[str, typer.Option(help="Retention period for events and logs.")] = "30d",
+    events_per_entity: Annotated[
+        float, typer.Option(min=1, help="Average events per entity in a view's entire history.")
+    ] = 10,
+    refresh_every: Annotated[
+        str, typer.Option(help="Time between materializations of a view.")
+    ] = "1h",
+    changed: Annotated[
+        float, typer.Option(min=0, max=1, help="Fraction of entities that change in that time.")
+    ] = 0.01,
     availability: Annotated[
         float, typer.Option(min=0, max=0.999999, help="Availability target, as a fraction.")
     ] = 0.9999,
@@ -80,6 +89,9 @@ def capacity(
     with usage():
         measurements, price_table = load_measurements(measured), load_prices(prices)
         retention_days = parse_duration(retention) / 86_400e6
+        refresh_interval_s = parse_duration(refresh_every) / 1e6
+        if refresh_interval_s <= 0:
+            raise BadInput("--refresh-every must be positive", "Try --refresh-every 1h.")
     workload = Workload(
         predictions_per_s=predictions_per_s,
         features=features,
@@ -95,6 +107,9 @@ def capacity(
         retention_days=retention_days,
         availability=availability,
         node_availability=node_availability,
+        events_per_entity=events_per_entity,
+        changed_fraction=changed,
+        refresh_interval_s=refresh_interval_s,
     )
     plan = plan_capacity(workload, measurements, price_table, settings)
     show_result(
@@ -106,7 +121,7 @@ def capacity(
 
 def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> CapacityPlan:
     """Converts a plan to its JSON representation."""
-    reads = plan.replicas.reads
+    reads, loads = plan.replicas.reads, plan.materialization
     return {
         "load": {
             "predictions_per_s": workload.predictions_per_s,
@@ -123,6 +138,9 @@ def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> 
             "retention_days": workload.retention_days,
             "availability": workload.availability,
             "node_availability": workload.node_availability,
+            "events_per_entity": workload.events_per_entity,
+            "changed_fraction": workload.changed_fraction,
+            "refresh_interval_s": workload.refresh_interval_s,
         },
         "replicas": {"number": plan.replicas.number, "cpu_us": round(plan.replicas.cpu_us, 1)},
         "reads": {
@@ -143,6 +161,13 @@ def _plan_to_json(workload: Workload, plan: CapacityEstimate, currency: str) -> 
             for node_group, cost in zip(plan.nodes, plan.monthly, strict=True)
         ],
         "storage": {"bytes": round(plan.storage_bytes), "monthly": plan.storage_monthly},
+        "materialization": {
+            "full_load_cpu_s": round(loads.full_load_cpu_s, 1),
+            "refresh_cpu_s": round(loads.refresh_cpu_s, 1),
+            "incremental": loads.is_incremental,
+            "cpus": round(loads.cpus, 3),
+            "writes_per_s": round(loads.writes_per_s, 1),
+        },
         "monthly": plan.total,
         "currency": currency,
         "limits": [

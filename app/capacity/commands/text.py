@@ -38,6 +38,12 @@ def format_plan_lines(load: Workload, plan: CapacityEstimate, prices: Prices) ->
         f"{load.retention_days:g} "
         f"days: {_format_price(plan.storage_monthly, prices)} per month"
     )
+    loads = plan.materialization
+    yield (
+        f"MATERIALIZATION  CPU time per view: {loads.full_load_cpu_s:,.1f} s for a full load, "
+        f"{loads.refresh_cpu_s:,.1f} s per refresh. On average, all refreshes use "
+        f"{loads.cpus:,.2f} cores and {loads.writes_per_s:,.0f} writes/s"
+    )
     yield from _format_table("BREAKS FIRST", ["LOAD", "BECAUSE", "WHAT TO DO"], [
         [row.part, _format_utilization(row.load), row.why, row.then if row.load > 1 else "nothing"]
         for row in plan.limits

@@ -44,10 +44,12 @@ def size_serving_nodes(
     benchmarks: Measurements,
     prices: Prices,
     object_store_bytes: int,
+    materialization_cpus: float,
 ) -> NodeGroup:
     """Sizes serving nodes at one core per replica or worker, plus one for HAProxy and Ray."""
     node, worker_count = prices.nodes["serving"], _count_stream_workers(workload, benchmarks)
-    process_count = replicas.number + worker_count
+    loader_count = math.ceil(materialization_cpus / TARGET_LOAD)
+    process_count = replicas.number + worker_count + loader_count
     process_bytes = benchmarks["serving.replica_memory_bytes"]
     process_bytes += workload.models * workload.model_bytes / replicas.number
     idle_bytes = benchmarks["demo.idle_memory_bytes"] + object_store_bytes
@@ -63,6 +65,7 @@ def size_serving_nodes(
     node_count = math.ceil(process_count / max(1, math.floor(max_processes[reason])))
     spare_count = spare_node_count(node_count, workload.node_availability, workload.availability)
     text = f"{reason}: {replicas.number:,} replicas, {worker_count:,} stream workers"
+    text += f", {loader_count:,} for materialization"
     return NodeGroup(
         "serving",
         node_count + spare_count,
@@ -100,7 +103,11 @@ def size_cache_nodes(
 
 
 def size_store_nodes(
-    workload: Workload, replicas: ReplicaEstimate, benchmarks: Measurements, prices: Prices
+    workload: Workload,
+    replicas: ReplicaEstimate,
+    benchmarks: Measurements,
+    prices: Prices,
+    refresh_writes_per_s: float,
 ) -> NodeGroup:
     """Sizes Cassandra, with enough replicas to meet the availability target.
 
@@ -112,9 +119,8 @@ def size_store_nodes(
         replication_factor(workload.node_availability, workload.availability),
     )
     read_us = workload.predictions_per_s * replicas.reads.store.server_us * (replication // 2 + 1)
-    write_us = (
-        workload.events_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
-    )
+    writes_per_s = workload.events_per_s + refresh_writes_per_s
+    write_us = writes_per_s * benchmarks["online-store.cassandra_cell_written_server_cpu_us"]
     cpus = (read_us + write_us * replication) / 1e6
     # The benchmark measured five aggregations. Scale linearly for larger views.
     scale = max(1.0, workload.features / workload.views / _BENCHMARK_AGGREGATIONS)

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from math import floor, log10
 
 from tondo.app.capacity.service.caches import PopularityDistribution
+from tondo.app.capacity.service.materialization import MaterializationEstimate, plan_materialization
 from tondo.app.capacity.service.measurements import BenchmarkValue, Measurements
 from tondo.app.capacity.service.nodes import (
     DAY_S,
@@ -49,6 +50,7 @@ class CapacityEstimate:
     """
 
     replicas: ReplicaEstimate
+    materialization: MaterializationEstimate
     nodes: Sequence[NodeGroup]
     monthly: Sequence[float | None]
     storage_bytes: float
@@ -70,14 +72,15 @@ def plan_capacity(
     """Plans capacity for peak load, at no more than 60% utilization."""
     popularity = PopularityDistribution.zipf(workload.entities, workload.exponent)
     replicas = plan_replicas(workload, popularity, benchmarks, settings.serving.model_bytes)
+    loads = plan_materialization(workload, benchmarks)
     serving_group = size_serving_nodes(
-        workload, replicas, benchmarks, prices, settings.ray.object_store_bytes
+        workload, replicas, benchmarks, prices, settings.ray.object_store_bytes, loads.cpus
     )
     nodes = [
         NodeGroup("head", 1, 0, 0, 0, "one, without replicas"),
         serving_group,
         size_cache_nodes(workload, replicas, popularity, benchmarks, prices),
-        size_store_nodes(workload, replicas, benchmarks, prices),
+        size_store_nodes(workload, replicas, benchmarks, prices, loads.writes_per_s),
         *([size_log_nodes(workload, prices)] if workload.events_per_s else []),
     ]
     cpu_hour_price = settings.training.cpu_hour_price
@@ -92,12 +95,13 @@ def plan_capacity(
     price = prices.storage_gb_month
     return CapacityEstimate(
         replicas=replicas,
+        materialization=loads,
         nodes=nodes,
         monthly=[prices.monthly_cost(group.kind, group.number, cpu_hour_price) for group in nodes],
         storage_bytes=storage_bytes,
         storage_monthly=None if price is None else storage_bytes / GB * price,
         limits=_find_bottlenecks(
-            workload, replicas, serving_group.number, benchmarks, settings.serving
+            workload, replicas, loads, serving_group.number, benchmarks, settings.serving
         ),
         measured=sorted(benchmarks.used.values(), key=lambda measurement: measurement.name),
     )
@@ -106,6 +110,7 @@ def plan_capacity(
 def _find_bottlenecks(
     workload: Workload,
     replicas: ReplicaEstimate,
+    loads: MaterializationEstimate,
     node_count: int,
     benchmarks: Measurements,
     settings: ServingSettings,
@@ -127,6 +132,12 @@ def _find_bottlenecks(
             "the event writer", workload.events_per_s * benchmarks["writers.event_cpu_us"] / 1e6,
             "one process appends all events that are sent over HTTP",
             "Send events to several installations.",
+        ),
+        Bottleneck(
+            "the refresh of a view",
+            loads.refresh_cpu_s / workload.refresh_interval_s if loads.is_incremental else 0.0,
+            "one process updates all changed entities",
+            "Stream the source instead, or split the view.",
         ),
         Bottleneck(
             "the shared cache", rate * replicas.reads.cache.server_us / 1e6,

@@ -14,6 +14,9 @@ class Workload:
     reads served from caches; None estimates it for unbounded caches. ``model_bytes`` is the memory
     per model, and ``log_rate`` is the fraction of predictions logged. ``availability`` is the
     cluster's target uptime, and ``node_availability`` is the uptime of one node.
+
+    A view's history has ``events_per_entity`` events per entity. It is materialized every
+    ``refresh_interval_s`` seconds, in which ``changed_fraction`` of its entities get new events.
     """
 
     predictions_per_s: float
@@ -30,3 +33,6 @@ class Workload:
     retention_days: float
     availability: float
     node_availability: float
+    events_per_entity: float
+    changed_fraction: float
+    refresh_interval_s: float

@@ -43,6 +43,8 @@ def number(plan: CapacityEstimate, kind: str) -> int:
         ("serving", {"models": 20_000_000}),
         ("serving", {"events_per_s": 20_000_000}),
         ("serving", {"availability": 0.999999999}),
+        ("serving", {"refresh_interval_s": 1, "changed_fraction": 0.5}),
+        ("cassandra", {"refresh_interval_s": 10, "changed_fraction": 0.5}),
         ("redis", {"predictions_per_s": 400_000}),
         ("cassandra", {"hit_rate": 0.1}),
         ("cassandra", {"entities": 1_000_000_000}),
@@ -61,6 +63,47 @@ def test_stream_workers_are_sized_from_the_rate_with_many_entities(tmp_path: Pat
     report.write_text(json.dumps({"name": "growth", "values": values}))
     plan = plan_capacity(LOAD, load_measurements(report), load_prices(), load_settings(environ={}))
     assert number(plan, "serving") > number(planned(), "serving")
+
+
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        (
+            "10",
+            {
+                "full_load_cpu_s": 40,
+                "refresh_cpu_s": 20,
+                "incremental": True,
+                "cpus": 0.4,
+                "writes_per_s": 4_000,
+            },
+        ),
+        (
+            "1",
+            {
+                "full_load_cpu_s": 4,
+                "refresh_cpu_s": 4,
+                "incremental": False,
+                "cpus": 0.08,
+                "writes_per_s": 20_000,
+            },
+        ),
+    ],
+)
+def test_materialization_is_planned_from_the_growth_benchmark(tondo, tmp_path, history, expected):
+    """Two views, each twice as wide as the benchmark's. A table that grows by 20% is rebuilt."""
+    report = tmp_path / "growth.json"
+    values = {"full_load_cpu_us_per_event": 2, "refresh_cpu_us_per_entity": 50}
+    report.write_text(json.dumps({"name": "growth", "values": values}))
+    command = (
+        "capacity --json --predictions-per-s 1 --features 48 --views 2 --entities 1000000 "
+        f"--refresh-every 100s --changed 0.2 --events-per-entity {history} --measured {report}"
+    )
+    assert json.loads(tondo(*command.split()).out)["materialization"] == expected
+
+
+def test_a_refresh_interval_must_be_positive(tondo):
+    assert tondo("capacity", "--predictions-per-s", "1", "--refresh-every", "0s").code == 2
 
 
 def test_more_replicas_find_less_in_their_caches() -> None:
