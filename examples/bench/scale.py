@@ -20,11 +20,11 @@ import numpy as np
 import psutil
 import pyarrow as pa
 
-from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.app.installation.settings import StateSettings
 from tondo.examples.bench import gallery
+from tondo.examples.bench.local_servers import start_local_ray
 from tondo.examples.bench.report import (
     Json,
     build_report,
@@ -46,7 +46,6 @@ from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
-from tondo.features.system.child_process import with_tondo_on_path
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.storage import open_storage
 from tondo.training.gallery.sql import SqlGallery
@@ -57,7 +56,6 @@ _WORKER_COUNTS = (1, 2, 4)
 _SNAPSHOT_COUNTS = (10, 1_000)
 _TIMED_COMMITS = 10
 _TABLE = TableSpec("lake.landed", pa.schema([("k", pa.string())]), "k", 4, ("k",))
-_OBJECT_STORE_BYTES = 200_000_000
 _VERSION_COUNT, _READ_COUNT, _ROUNDS = 2_000, 1_000, 3
 
 
@@ -131,19 +129,12 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
 
     Returns the duration and peak worker memory of each task.
     """
-    os.environ.update(with_tondo_on_path(os.environ) | LOOPBACK_ONLY_ENV)
+    start_local_ray(workers)
     import ray
 
     from tondo.features.on_ray import join_on_ray
     from tondo.features.on_ray.runner import RayRunner
 
-    ray.init(
-        address="local",
-        num_cpus=workers,
-        include_dashboard=False,
-        log_to_driver=False,
-        object_store_memory=_OBJECT_STORE_BYTES,
-    )
     plan, now = plan_for_task("latest"), SystemClock().now()
     store = LmdbStore(data.folder / f"on-{workers}")
     tasks: dict[str, Callable[[], object]] = {

@@ -36,6 +36,7 @@ def measure(folder: Path, entities: int) -> tuple[report.Json, dict[str, float]]
     values = {
         "refresh_first_load_cpu_s": round(first_load.cpu_s, 3),
         "refresh_mean_cpu_s": round(refresh_cpu_s, 3),
+        "refresh_cpu_us_per_entity": round(refresh_cpu_s / (entities // 100) * 1e6, 1),
         "refresh_peak_memory_bytes": max(u.peak_memory_bytes for u in (first_load, *refreshes)),
     }
     return values, {"refresh_vs_first_load": refresh_cpu_s / first_load.cpu_s}
