@@ -35,6 +35,7 @@ from tests.support.features.online_promises import (
 )
 from tests.support.features.online_redis import wait_for
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
+from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.refresh_contract import RefreshContract
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
@@ -84,7 +85,7 @@ def store(server: RedisServer) -> OnlineStore:
     return opened(server, next(_prefixes))
 
 
-class TestRedis(OnlineStorePromises, RefreshContract):
+class TestRedis(OnlineStorePromises, RefreshContract, RedisPartsContract):
     """The promises of every store."""
 
 

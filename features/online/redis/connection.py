@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any
+from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import redis
 from redis.backoff import NoBackoff
@@ -16,6 +17,11 @@ from tondo.features.errors import BadInput, Unavailable
 from tondo.features.system.files import read_password
 from tondo.features.system.redis_server import tls_hint
 
+Address = tuple[str, int]
+
+_DISCOVERY_PARAMETERS = ("sentinel", "fallbacks")
+_REDIS_PORT, _SENTINEL_PORT = 6379, 26379
+
 
 @dataclass(frozen=True, slots=True)
 class RedisOptions:
@@ -23,14 +29,54 @@ class RedisOptions:
 
     ``url`` starts with ``redis://``, ``rediss://`` (TLS) or ``unix://``. The password is read from
     ``password_file``. ``deadline_s`` is the timeout per response, in seconds.
+
+    With ``?sentinel=NAME``, the URL is that of a Sentinel that monitors the primary NAME.
+    ``fallbacks=HOST:PORT,HOST:PORT`` lists more Sentinels or cluster nodes to ask.
     """
 
-    url: str
+    url: str = field(repr=False)  # it may contain a password
     deadline_s: float = 2.0
     password_file: str = ""
 
+    @property
+    def sentinel_name(self) -> str:
+        """The name under which the Sentinels know the primary, or "" without Sentinel."""
+        return self._parameters().get("sentinel", "")
 
-def connect(options: RedisOptions) -> redis.Redis:
+    def addresses(self) -> list[Address]:
+        """Returns the URL's address and its fallbacks. Raises ValueError for an invalid port."""
+        fallbacks = self._parameters().get("fallbacks", "").split(",")
+        urls = map(urlsplit, [self.url, *(f"//{address.strip()}" for address in fallbacks)])
+        default_port = _SENTINEL_PORT if self.sentinel_name else _REDIS_PORT
+        return [(url.hostname, url.port or default_port) for url in urls if url.hostname]
+
+    def for_server(self, address: Address) -> RedisOptions:
+        """Returns the options for one server, with the same credentials and TLS settings."""
+        url, (host, port) = urlsplit(self.client_url()), address
+        credentials, separator, _ = url.netloc.rpartition("@")
+        host = f"[{host}]" if ":" in host else host
+        url = url._replace(netloc=f"{credentials}{separator}{host}:{port}")
+        return replace(self, url=url.geturl())
+
+    def client_url(self) -> str:
+        """Returns the URL without the parameters that redis-py does not know."""
+        parameters = {k: v for k, v in self._parameters().items() if k not in _DISCOVERY_PARAMETERS}
+        return f"{self.url.partition('?')[0]}?{urlencode(parameters)}".removesuffix("?")
+
+    def _parameters(self) -> dict[str, str]:
+        return dict(parse_qsl(urlsplit(self.url).query))
+
+
+class RedisClient(redis.Redis):
+    """A client that retains its options, for connecting to other nodes and from other processes."""
+
+    options: RedisOptions
+
+    def __repr__(self) -> str:
+        return f"RedisClient({self.options.addresses()})"  # older redis-py prints the password
+
+
+def connect(options: RedisOptions) -> RedisClient:
     """Creates a thread-safe client that connects lazily.
 
     It reconnects once if the connection was lost. Commands that time out are not retried.
@@ -38,17 +84,24 @@ def connect(options: RedisOptions) -> redis.Redis:
     """
     retry = Retry(NoBackoff(), 1, supported_errors=(redis.ConnectionError,))
     try:
-        return redis.Redis.from_url(options.url, retry=retry, **_connection_kwargs(options))
+        options.addresses()
+        client = RedisClient.from_url(
+            options.client_url(), retry=retry, **_connection_kwargs(options)
+        )
     except ValueError as error:
+        detail = "" if "@" in options.url else f": {error}"  # it may quote part of a password
         raise BadInput(
-            f"invalid Redis URL: {error}", "Use a URL such as redis://HOST:6379/0."
+            f"invalid Redis URL{detail}", "Use a URL such as redis://HOST:6379/0."
         ) from None
+    assert isinstance(client, RedisClient)
+    client.options = options
+    return client
 
 
 def connect_cluster(options: RedisOptions) -> RedisCluster:
     """Connects to a Redis Cluster, discovering its nodes from one server. Retries are disabled."""
     return RedisCluster.from_url(
-        options.url, retry=Retry(NoBackoff(), 0), **_connection_kwargs(options)
+        options.client_url(), retry=Retry(NoBackoff(), 0), **_connection_kwargs(options)
     )
 
 

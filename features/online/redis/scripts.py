@@ -39,6 +39,16 @@ return cells
 """
 """Counts the cells of a piece and marks it as complete."""
 
+WRITE_PART_SCRIPT = """
+-- KEYS: a piece that is being written. ARGV: fields and cells in turn.
+if redis.call('HGET', KEYS[1], 'p') ~= '' then return -2 end
+for i = 1, #ARGV, 1000 do
+    redis.call('HSET', KEYS[1], unpack(ARGV, i, math.min(i + 999, #ARGV)))
+end
+return 1
+"""
+"""Adds cells to an unfinished piece. A late task can neither change nor recreate any other."""
+
 WRITE_HEAD_SCRIPT = """
 -- KEYS: the view's versions, the head. ARGV: the expected versions, the offset, the minimum
 -- offset that the head must have, the position, then fields and cells in turn.

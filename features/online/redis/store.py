@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import secrets
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -25,9 +25,10 @@ from tondo.features.errors import DamagedData
 from tondo.features.online import catalog
 from tondo.features.online.catalog import TailFile, VersionEntry
 from tondo.features.online.redis import versions
-from tondo.features.online.redis.connection import translate_errors
+from tondo.features.online.redis.connection import RedisClient, translate_errors
 from tondo.features.online.redis.erasure import CellEraser, keys_with_prefix
 from tondo.features.online.redis.heads import RedisHeadWriter
+from tondo.features.online.redis.parts import ServerPartWriter, check_cell_count
 from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD
 from tondo.features.online.redis.versions import (
     BatchLimits,
@@ -46,6 +47,7 @@ from tondo.features.online.store import (
     Version,
 )
 from tondo.features.online.tail_layers import TailUpdate
+from tondo.features.online.tail_parts import PartWriter, TailPart
 
 _UNPUBLISHED_CELLS = EntityCells()
 _SCAN_BATCH_SIZE = 500
@@ -73,6 +75,24 @@ class RedisStore(OnlineStore):
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
         return self._write_layer(TailUpdate(version, cells))
+
+    def accepts_parts(self, view: str) -> bool:
+        """Whether other processes can connect, which requires a client from ``connect``."""
+        return isinstance(self._client, RedisClient)
+
+    def write_tail_parts(
+        self, version: Version, write_parts: Callable[[PartWriter], Sequence[TailPart]]
+    ) -> int:
+        """Atomically writes a tail from several processes, and returns the cell count."""
+        assert isinstance(self._client, RedisClient)
+        options = self._client.options
+
+        def fill(name: str) -> int:
+            key = self._versions.begin(name)
+            parts = write_parts(ServerPartWriter(options, key, self._portion))
+            return check_cell_count(self._versions.finish(name), parts)
+
+        return self._commit_layer(TailUpdate(version, ()), fill)
 
     def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
         with translate_errors(f"the tail of {version.view}"):
@@ -109,11 +129,16 @@ class RedisStore(OnlineStore):
     def _write_layer(self, update: TailUpdate) -> int:
         version = update.version
         merged_cells = (self._scan_layer(version.view, layer) for layer in update.merged)
-        cells = itertools.chain(*merged_cells, update.cells)
+        batches = self._portion.encode_batches(itertools.chain(*merged_cells, update.cells))
+        return self._commit_layer(update, lambda name: self._versions.fill(name, batches))
+
+    def _commit_layer(self, update: TailUpdate, fill: Callable[[str], int]) -> int:
+        """Commits a new layer. ``fill`` writes the named piece and returns its cell count."""
+        version = update.version
         name = f"{versions.TAIL}:{secrets.token_hex(8)}"
         with translate_errors(f"the tail of {version.view}"):
             try:
-                count = self._versions.fill(name, self._portion.encode_batches(cells))
+                count = fill(name)
                 tail = TailFile(name, count, 0)
                 self._versions.change(
                     version.view,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 import redis
 
@@ -31,6 +31,8 @@ from tondo.features.online.redis.scripts import (
 )
 from tondo.features.online.sealing import damaged_data_error, seal_cell
 from tondo.features.online.store import Cell, batch_cells
+
+T = TypeVar("T")
 
 MAX_ATTEMPTS = 50
 """The maximum number of attempts under contention."""
@@ -153,27 +155,44 @@ class VersionCatalog:
 
         Raises Unavailable if Redis lost data during the write.
         """
+        key = self.begin(name)
+        # A retried HSET may report no new fields, so this is a lower bound.
+        return self.finish(name, sum(self._write_batch(key, batch) for batch in batches))
+
+    def begin(self, name: str) -> bytes:
+        """Creates an empty, unfinished piece and returns its key."""
         key = self.piece_key(name)
         with self._client.pipeline(transaction=True) as pipe:
             pipe.hset(key, MARKER_FIELD, b"")
             pipe.expire(key, UNFINISHED_TTL_S)
             pipe.execute()
-        # A retried HSET may report no new fields, so this is a lower bound.
-        added_count = sum(self._write_batch(key, batch) for batch in batches)
-        count = int(self._count_script(keys=[key], args=[added_count]))
+        return key
+
+    def finish(self, name: str, min_count: int = 0) -> int:
+        """Marks a piece as complete and counts its cells. Raises Unavailable if any are lost."""
+        count = int(self._count_script(keys=[self.piece_key(name)], args=[min_count]))
         if count == STATUS_DATA_LOST:
-            raise Unavailable(
-                "Redis lost part of a version while it was being written",
-                "Set maxmemory-policy to noeviction in Redis, then try again.",
-            )
+            raise lost_write_error()
         return count
 
     def _write_batch(self, key: bytes, batch: Mapping[bytes, bytes]) -> int:
-        """Writes a batch, retrying on timeout so that one slow reply does not fail the piece."""
-        for _ in range(_WRITE_ATTEMPTS - 1):
-            with contextlib.suppress(redis.TimeoutError):
-                return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
-        return self._client.hset(key, mapping=batch)  # type: ignore[arg-type]
+        return retry_timeouts(lambda: self._client.hset(key, mapping=batch))  # type: ignore[arg-type]
+
+
+def retry_timeouts(write: Callable[[], T]) -> T:
+    """Writes a batch, retrying on timeout so that one slow reply does not fail the piece."""
+    for _ in range(_WRITE_ATTEMPTS - 1):
+        with contextlib.suppress(redis.TimeoutError):
+            return write()
+    return write()
+
+
+def lost_write_error() -> Unavailable:
+    """Returns the error for a piece that lost cells before it was complete."""
+    return Unavailable(
+        "Redis lost part of a version while it was being written",
+        "Try again. If there was no failover or erasure, set maxmemory-policy to noeviction.",
+    )
 
 
 def split_layers(name: str) -> list[str]:
