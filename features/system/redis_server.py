@@ -7,6 +7,7 @@ until Redis rewrites them, so an erasure has to request that and wait for it.
 from __future__ import annotations
 
 import threading
+import time
 from typing import Any
 
 import redis
@@ -14,6 +15,7 @@ import redis
 from tondo.features.errors import Unavailable
 
 _POLL_INTERVAL_S = 0.02
+_REPLICATION_TIMEOUT_S = 30
 _PERSISTENCE_HINT = (
     "Check Redis's disk space, and that this user can run BGREWRITEAOF, BGSAVE and INFO."
 )
@@ -59,6 +61,24 @@ def rewrite_persistence_files(client: redis.Redis) -> None:
             error
         ):  # managed servers have neither; their snapshots are backups
             raise
+
+
+def rewrite_replica_files(replica: redis.Redis, primary: redis.Redis) -> None:
+    """Rewrites a replica's files once it has applied everything that its primary has deleted."""
+    target = primary.info("replication")
+    deadline = time.monotonic() + _REPLICATION_TIMEOUT_S
+    while True:
+        state = replica.info("replication")
+        is_following = state["master_replid"] == target["master_replid"]
+        if is_following and state["master_repl_offset"] >= target["master_repl_offset"]:
+            break
+        if time.monotonic() > deadline:
+            raise Unavailable(
+                "a Redis replica has not received the erasure",
+                "Wait for it to catch up with its primary, then erase again.",
+            )
+        threading.Event().wait(_POLL_INTERVAL_S)
+    rewrite_persistence_files(replica)
 
 
 def is_unknown_command(error: redis.ResponseError) -> bool:

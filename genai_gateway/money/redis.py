@@ -7,10 +7,11 @@ sent as strings because Lua's JSON encoder preserves only 14 digits. Redis must 
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -192,12 +193,17 @@ return answer
 
 @dataclass(frozen=True, slots=True)
 class RedisLedgerConfig:
-    """Redis connection settings. ``url`` uses ``redis://``, ``rediss://`` or ``unix://``."""
+    """Redis connection settings. ``url`` uses ``redis://``, ``rediss://`` or ``unix://``.
+
+    ``find_primary`` returns the URL of the current primary, for a Redis behind Sentinel. It may
+    block, and raises a redis-py error if it fails.
+    """
 
     url: str
     prefix: str = "tondo"
     password_file: str = ""
     deadline_s: float = 2.0
+    find_primary: Callable[[], str] | None = None
 
 
 class RedisLedger(Ledger):
@@ -251,7 +257,9 @@ class RedisLedger(Ledger):
         now = 0 if self._clock is None else self._clock.now()
         arguments = [operation, now, replica, json.dumps(payload)]
         try:
-            if not self._is_cluster_checked:
+            if self._place.find_primary is not None:
+                await self._switch_to(await asyncio.to_thread(self._place.find_primary))
+            elif not self._is_cluster_checked:
                 await self._detect_cluster()
             if self._cluster is not None:  # loading a script would need every node to be up
                 return await self._cluster.eval(_LUA_SCRIPT, 1, self._base, *arguments)
@@ -261,6 +269,13 @@ class RedisLedger(Ledger):
                 f"the ledger's Redis cannot be reached: {error}",
                 "Check that Redis is running and is the primary.",
             ) from None
+
+    async def _switch_to(self, url: str) -> None:
+        if url != self._place.url:
+            place, old_client = replace(self._place, url=url), self._client
+            self._place, self._client = place, _create_client(redis.asyncio.Redis, place)
+            self._script = self._client.register_script(_LUA_SCRIPT)
+            await old_client.aclose()
 
     async def _detect_cluster(self) -> None:
         """Switches to a client that follows failovers if the server is part of a Redis Cluster."""

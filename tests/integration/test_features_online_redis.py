@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import secrets
 import time
 from collections.abc import Iterator
@@ -41,6 +42,7 @@ from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.redis.heads import RedisHeadWriter
+from tondo.features.online.redis.single_server import SingleServerStore
 from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
 from tondo.features.online.store import EntityCells, Head, OnlineStore, Version
 
@@ -139,7 +141,7 @@ def test_what_is_erased_leaves_the_disk(own: RedisServer, tmp_path: Path) -> Non
         yield from [(SECRET, b"cell")] * 5_000
         raise KeyboardInterrupt
 
-    with patch.object(RedisStore, "_discard"), pytest.raises(KeyboardInterrupt):
+    with patch.object(SingleServerStore, "_discard"), pytest.raises(KeyboardInterrupt):
         store.write_tail(THIRD, dies())  # and cannot even tidy up
     with (
         patch(
@@ -258,6 +260,20 @@ def test_a_redis_that_went_back_is_noticed(own: RedisServer) -> None:
     client.hset(head, mapping=before)
     with pytest.raises(DamagedData, match="head"):
         store.write_head(FIRST, 0, [(b"a", b"three")], Head(3, 3, 3))
+    restarted = opened(own)
+    restarted.write_head(FIRST, 0, [(b"a", b"four")], Head(4, 4, 4))  # must not block the repair
+    with pytest.raises(DamagedData):
+        one(restarted, b"b")
+
+
+def test_an_erasure_does_not_hide_a_lost_tail(own: RedisServer) -> None:
+    store = opened(own)
+    published(store, FIRST)
+    store.write_head(FIRST, 0, [(b"b", b"head")], Head(1, 1, 1))
+    raw(own).delete(*raw(own).keys("*:tail:*"))
+    assert store.erase(VIEW, [b"b"]) == 1
+    with pytest.raises(DamagedData):
+        one(store)
 
 
 def test_a_full_redis_says_so(own: RedisServer) -> None:
@@ -354,6 +370,29 @@ def test_connects_with_tls_and_password(tmp_path: Path) -> None:
             with pytest.raises(Unavailable) as caught:
                 RedisStore(connect(RedisOptions(url, 5.0, file))).versions(VIEW)
             assert hint in caught.value.hint, str(caught.value)
+
+
+def test_passwords_are_not_printed(own: RedisServer) -> None:
+    raw(own).config_set("requirepass", "swordfish")
+    client = connect(RedisOptions(own.url.replace("//", "//:swordfish@")))
+    texts = [repr(client), repr(client.options)]
+    RedisStore(client).write_tail_parts(FIRST, lambda writer: texts.append(repr(writer)) or [])
+    with pytest.raises(BadInput) as caught:
+        RedisStore(own.url.replace("//", "//user:swordfish/@"))
+    assert "swordfish" not in repr([*texts, caught.value])
+
+
+def test_data_of_an_earlier_release_opens_and_refreshes(own: RedisServer) -> None:
+    dump = json.loads((Path(__file__).parents[1] / "released" / "redis-v3.json").read_text())
+    for command in dump:
+        raw(own).execute_command(*(word.encode("latin-1") for word in command))
+    store = opened(own)
+    store.write_head(FIRST, 0, [(b"b", b"new head")], Head(6, 6, 6))
+    store.update_tail(SECOND, FIRST, [(b"b", b"new")])
+    store.publish(SECOND)
+    assert [one(store, key).tail for key in (b"a", b"b")] == [b"old a", b"new"]
+    positions = (Head(6, 6, 6), Head(0, None, FIRST.cut))
+    assert one(store, at=FIRST.cut) == EntityCells(FIRST, b"old a", (b"old head", None), positions)
 
 
 def test_the_commands_use_it_by_settings(own: RedisServer, tmp_path: Path) -> None:

@@ -21,7 +21,6 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import Unavailable
 from tondo.features.online.redis import (
     RedisOptions,
-    RedisStore,
     RedisTier,
     connect,
     connect_cluster,
@@ -200,11 +199,3 @@ def test_a_cache_is_on_all_servers(tmp_path: Path) -> None:
         assert other.clear() == len(items)
         assert other.get(names) == [None] * len(names)
         copy.process.kill()
-
-
-def test_the_online_store_says_that_it_needs_one_server(cluster: RedisCluster) -> None:
-    """Its reads span several keys at one moment."""
-    store = RedisStore(connect(RedisOptions(cluster.url)))
-    with pytest.raises(Unavailable) as caught:
-        store.read([(f"view{number}@1", b"a") for number in range(9)], 0)
-    assert "cluster" in caught.value.hint

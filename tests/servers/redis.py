@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import redis
@@ -102,7 +102,7 @@ SLOTS = 16_384
 class RedisCluster:
     """Some Redis servers that share the slots of a cluster evenly."""
 
-    def __init__(self, folder: Path, size: int) -> None:
+    def __init__(self, folder: Path, size: int, extra_options: Sequence[str] = ()) -> None:
         self.nodes = []
         self._share = -(-SLOTS // size)
         self._buses = [free_port() for _ in range(size)]
@@ -110,7 +110,7 @@ class RedisCluster:
             (folder / str(number)).mkdir()
             options = ["--cluster-enabled", "yes", "--cluster-port", str(bus)]
             options += ["--cluster-node-timeout", "500", "--repl-diskless-sync-delay", "0"]
-            self.nodes.append(RedisServer(folder / str(number), options))
+            self.nodes.append(RedisServer(folder / str(number), [*options, *extra_options]))
 
     @property
     def url(self) -> str:
@@ -138,12 +138,14 @@ class RedisCluster:
             slot = client.execute_command("CLUSTER KEYSLOT", key)
         return self.nodes[slot // self._share]
 
-    def copy(self, node: RedisServer, folder: Path) -> RedisServer:
+    def copy(
+        self, node: RedisServer, folder: Path, extra_options: Sequence[str] = ()
+    ) -> RedisServer:
         """A new server with a copy of another one's keys, which takes over if that one dies."""
         options = ["--cluster-enabled", "yes", "--cluster-port", str(free_port())]
         # However long a crowded machine takes to notice the death, the copy is as good.
         options += ["--cluster-node-timeout", "500", "--cluster-replica-validity-factor", "0"]
-        copy = RedisServer(folder, options)
+        copy = RedisServer(folder, [*options, *extra_options])
         copy.start()
         with redis.Redis(port=node.port) as old, redis.Redis(port=copy.port) as new:
             name = old.execute_command("CLUSTER MYID").decode()
@@ -156,8 +158,10 @@ class RedisCluster:
         copy.process.wait(lambda: all(map(_knows_a_copy, self.nodes)), _START_SECONDS)
         return copy
 
-    def move(self, key: str, target: RedisServer) -> None:
-        """Moves a key's slot with all of its keys to another server."""
+    def move(
+        self, key: str, target: RedisServer, halfway: Callable[[], object] = lambda: None
+    ) -> None:
+        """Moves a key's slot with all of its keys to another server, calling ``halfway`` midway."""
         source = self.owner(key)
         with redis.Redis(port=source.port) as old, redis.Redis(port=target.port) as new:
             slot = old.execute_command("CLUSTER KEYSLOT", key)
@@ -165,7 +169,11 @@ class RedisCluster:
             new.execute_command("CLUSTER SETSLOT", slot, "IMPORTING", names[0])
             old.execute_command("CLUSTER SETSLOT", slot, "MIGRATING", names[1])
             keys = old.execute_command("CLUSTER GETKEYSINSLOT", slot, 1_000)
-            old.migrate("127.0.0.1", target.port, keys, 0, 10_000)
+            if keys[1::2]:
+                old.migrate("127.0.0.1", target.port, keys[1::2], 0, 10_000)
+            halfway()
+            while keys := old.execute_command("CLUSTER GETKEYSINSLOT", slot, 1_000):
+                old.migrate("127.0.0.1", target.port, keys, 0, 10_000)
         for node in (target, source, *self.nodes):
             with redis.Redis(port=node.port) as client:
                 client.execute_command("CLUSTER SETSLOT", slot, "NODE", names[1])
@@ -191,12 +199,66 @@ def _epochs(client: redis.Redis) -> dict[str, str]:
 
 
 @contextmanager
-def redis_cluster(folder: Path, size: int = 3) -> Iterator[RedisCluster]:
+def redis_cluster(
+    folder: Path, size: int = 3, options: Sequence[str] = ()
+) -> Iterator[RedisCluster]:
     """A running Redis Cluster, gone afterwards."""
-    cluster = RedisCluster(folder, size)
+    cluster = RedisCluster(folder, size, options)
     try:
         cluster.start()
         yield cluster
     finally:
         for node in cluster.nodes:
             node.process.kill()
+
+
+class RedisSentinel:
+    """A Sentinel that monitors the first of ``nodes``. The others are its replicas."""
+
+    def __init__(self, folder: Path, nodes: Sequence[RedisServer], down_after_ms: int) -> None:
+        self.nodes, self.port = nodes, free_port()
+        self.url = f"redis://127.0.0.1:{self.port}/1?sentinel=main"
+        config = folder / "sentinel.conf"
+        config.write_text(
+            f"port {self.port}\nbind 127.0.0.1\n"
+            f"sentinel monitor main 127.0.0.1 {nodes[0].port} 1\n"
+            f"sentinel down-after-milliseconds main {down_after_ms}\n"
+            "sentinel failover-timeout main 10000\n"
+        )
+        command = ["redis-server", str(config), "--sentinel"]
+        self.process = ServerProcess(command, folder / "sentinel.log", folder)
+
+    def primary_port(self) -> int:
+        """The port of the current primary."""
+        with redis.Redis(port=self.port) as client:
+            return int(client.execute_command("SENTINEL MASTER", "main")["port"])
+
+    def knows_all_replicas(self) -> bool:
+        """Whether it is running and sees all replicas connected."""
+        try:
+            with redis.Redis(port=self.port, retry=None) as client:
+                replicas = client.execute_command("SENTINEL SLAVES", "main")
+        except redis.RedisError:
+            return False
+        return sum(r["master-link-status"] == "ok" for r in replicas) == len(self.nodes) - 1
+
+
+@contextmanager
+def redis_sentinel(
+    folder: Path, replicas: int = 2, down_after_ms: int = 60_000
+) -> Iterator[RedisSentinel]:
+    """A running primary with its replicas and one Sentinel, gone afterwards."""
+    with ExitStack() as stack:
+        nodes: list[RedisServer] = []
+        for number in range(replicas + 1):
+            (folder / str(number)).mkdir()
+            options = ["--repl-diskless-sync-delay", "0"]
+            options += ["--replicaof", "127.0.0.1", str(nodes[0].port)] if nodes else []
+            nodes.append(stack.enter_context(redis_server(folder / str(number), options)))
+        with redis.Redis(port=nodes[0].port) as client:
+            client.set("started", "")
+            nodes[0].process.wait(lambda: client.wait(replicas, 100) == replicas, _START_SECONDS)
+        sentinel = RedisSentinel(folder, nodes, down_after_ms)
+        sentinel.process.start(sentinel.knows_all_replicas, _START_SECONDS)
+        stack.callback(sentinel.process.kill)
+        yield sentinel

@@ -2,6 +2,7 @@
 
 from tondo.features.online.redis.cache import RedisTier
 from tondo.features.online.redis.connection import RedisOptions, connect, connect_cluster
+from tondo.features.online.redis.sentinel import Sentinels
 from tondo.features.online.redis.store import RedisStore
 
-__all__ = ["RedisOptions", "RedisStore", "RedisTier", "connect", "connect_cluster"]
+__all__ = ["RedisOptions", "RedisStore", "RedisTier", "Sentinels", "connect", "connect_cluster"]

@@ -15,7 +15,7 @@ from redis.retry import Retry
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.system.files import read_password
-from tondo.features.system.redis_server import tls_hint
+from tondo.features.system.redis_server import is_unknown_command, tls_hint
 
 Address = tuple[str, int]
 
@@ -126,7 +126,13 @@ def translate_errors(subject: str) -> Iterator[None]:
 def _error_hint(error: Exception) -> str:
     message = str(error)
     if isinstance(error, (redis.exceptions.MovedError, redis.exceptions.ClusterCrossSlotError)):
-        return "Use a standalone Redis, not a cluster: reads require multi-key transactions."
+        return "Try again. If this server has only just joined a Redis Cluster, restart Tondo."
+    if isinstance(error, redis.exceptions.ClusterDownError):
+        return "Wait for the failover to finish, or start the missing nodes of the Redis Cluster."
+    if isinstance(error, redis.ResponseError) and is_unknown_command(error):
+        return "Add ?sentinel=NAME to the URL of a Sentinel, and omit it for other servers."
+    if "No such master" in message:
+        return "Set ?sentinel= in the URL to the name after `sentinel monitor` in sentinel.conf."
     if isinstance(error, redis.AuthenticationError) or message.startswith(("NOAUTH", "NOPERM")):
         return "Check the Redis user and password."
     if message.startswith("OOM") or isinstance(error, redis.OutOfMemoryError):

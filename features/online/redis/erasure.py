@@ -23,6 +23,8 @@ from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, DISCARD_SCRIP
 from tondo.features.online.redis.versions import HEAD, TAIL, StoredVersions, VersionCatalog
 from tondo.features.system.redis_server import rewrite_persistence_files
 
+UNREACHABLE_COPIES = ("Redis replicas and backups: erased data remains until they are replaced",)
+
 
 class CellEraser:
     """Erases entities from the tails and heads stored in Redis."""
@@ -81,6 +83,7 @@ class CellEraser:
                 self._discard_script(keys=[prefix + name, self._marker_key])
         if self._client.exists(self._marker_key):
             rewrite_persistence_files(self._client)
+            self._versions.replication.purge_replicas()
             self._client.delete(self._marker_key)
 
 

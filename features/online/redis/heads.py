@@ -52,12 +52,16 @@ class RedisHeadWriter:
     """Writes head cells and positions to Redis. Errors from redis-py are not translated."""
 
     def __init__(
-        self, client: redis.Redis, versions: VersionCatalog, batch_limits: BatchLimits
+        self,
+        client: redis.Redis,
+        versions: VersionCatalog,
+        batch_limits: BatchLimits,
+        written_offsets: dict[str, int],
     ) -> None:
         self._client = client
         self._versions = versions
         self._portion = batch_limits
-        self._written_offsets: dict[str, int] = {}
+        self._written_offsets = written_offsets
         self._write_script = client.register_script(WRITE_HEAD_SCRIPT)
         self._attach_script = client.register_script(ATTACH_OVERLAY_SCRIPT)
         self._merge_script = client.register_script(MERGE_OVERLAY_SCRIPT)
@@ -165,9 +169,12 @@ class RedisHeadWriter:
         """Checks a script's result. Returns False if the versions changed, to request a retry."""
         if status == STATUS_DATA_LOST:
             raise damaged_data_error(f"a head of {view}")
+        if status == STATUS_STALE:
+            return False
+        self._versions.replication.confirm_writes()
         if status == 1:
             self._written_offsets[name] = head.offset
-        return bool(status != STATUS_STALE)
+        return True
 
     def _merge_overlay(self, version: Version, partition: int) -> tuple[StoredVersions, str | None]:
         """Merges any overlay into a head, and returns the view's versions and the head's name."""

@@ -49,12 +49,21 @@ return 1
 """
 """Adds cells to an unfinished piece. A late task can neither change nor recreate any other."""
 
-WRITE_HEAD_SCRIPT = """
+# Without a position, reads fail. With an unreachable offset, later writes are ignored, so that the
+# stream worker can go on to build the head of the version that repairs the view.
+_MARK_LOST = """
+local function mark_lost(head)
+    redis.call('HSET', head, 'p', '', 'o', '9223372036854775807')
+    return -2
+end
+"""
+
+WRITE_HEAD_SCRIPT = f"""{_MARK_LOST}
 -- KEYS: the view's versions, the head. ARGV: the expected versions, the offset, the minimum
 -- offset that the head must have, the position, then fields and cells in turn.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
 local kept = tonumber(redis.call('HGET', KEYS[2], 'o') or '-1')
-if kept < tonumber(ARGV[3]) then return -2 end
+if kept < tonumber(ARGV[3]) then return mark_lost(KEYS[2]) end
 if tonumber(ARGV[2]) < kept then return 0 end
 redis.call('HSET', KEYS[2], 'o', ARGV[2], 'p', ARGV[4])
 for i = 5, #ARGV, 1000 do
@@ -64,14 +73,14 @@ return 1
 """
 """Writes a head's cells and position, unless the stored offset is higher."""
 
-ATTACH_OVERLAY_SCRIPT = """
+ATTACH_OVERLAY_SCRIPT = f"""{_MARK_LOST}
 -- KEYS: the view's versions, the head, the piece to lay over it; if there is no head yet, twice
 -- that piece. ARGV: as for a write to a head, then the new versions and the piece's mark.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
 if redis.call('HGET', KEYS[3], 'p') ~= ARGV[6] then return -2 end
 local kept = tonumber(redis.call('HGET', KEYS[2], 'o') or '-1')
 if KEYS[2] ~= KEYS[3] then
-    if kept < tonumber(ARGV[3]) then return -2 end
+    if kept < tonumber(ARGV[3]) then return mark_lost(KEYS[2]) end
     if tonumber(ARGV[2]) < kept then return 0 end
 end
 redis.call('HSET', KEYS[3], 'o', ARGV[2], 'p', ARGV[4])
@@ -81,17 +90,21 @@ return 1
 """
 """Attaches a completed piece as a head's overlay, unless the stored offset is higher."""
 
-MERGE_OVERLAY_SCRIPT = """
+MERGE_OVERLAY_SCRIPT = f"""{_MARK_LOST}
 -- KEYS: the view's versions, the piece over a head, the head. ARGV: the expected versions, where
 -- to go on, how many cells to copy.
 if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return -1 end
+if redis.call('EXISTS', KEYS[2], KEYS[3]) < 2 then
+    mark_lost(KEYS[2])
+    mark_lost(KEYS[3])
+end
 local found = redis.call('HSCAN', KEYS[2], ARGV[2], 'COUNT', ARGV[3])
 local cells, size = found[2], 0
 for i = 2, #cells, 2 do size = size + #cells[i] end
 for i = 1, #cells, 1000 do
     redis.call('HSET', KEYS[3], unpack(cells, i, math.min(i + 999, #cells)))
 end
-return {found[1], size}
+return {{found[1], size}}
 """
 """Copies a batch of an overlay into its head. Returns the next cursor and the bytes copied."""
 
@@ -104,7 +117,10 @@ redis.call('SET', KEYS[2], '1')
 for i = 3, #KEYS do
     for j = 4 + tails, #ARGV do redis.call('HDEL', KEYS[i], ARGV[j]) end
 end
-for i = 1, tails do redis.call('HSET', KEYS[2 + i], 'p', ARGV[3 + i]) end
+for i = 1, tails do -- a lost tail must not come back as an empty one
+    local tail = KEYS[2 + i]
+    if redis.call('EXISTS', tail) == 1 then redis.call('HSET', tail, 'p', ARGV[3 + i]) end
+end
 redis.call('SET', KEYS[1], ARGV[2])
 return 1
 """

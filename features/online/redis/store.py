@@ -1,42 +1,24 @@
-"""A Redis online store shared by all nodes. Each request takes one round trip.
-
-A piece is committed once a version references it, and is deleted atomically with that reference,
-so that no search for leftovers is needed. A read fetches the versions, the cells and the positions
-in one transaction, and uses the cells only if the versions are as expected. So versions, cells and
-positions form a consistent snapshot.
-
-Redis must neither evict nor expire these keys (``maxmemory-policy noeviction``), and acknowledged
-writes must survive a crash (``appendonly yes``, ``appendfsync always``). Data that is lost
-anyway is detected as damage, never read as "no events".
-"""
+"""The Redis online store, which adapts to a single server, Sentinel or a Redis Cluster."""
 
 from __future__ import annotations
 
-import contextlib
-import itertools
-import secrets
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import redis
 
-from tondo.features.errors import DamagedData
-from tondo.features.online import catalog
-from tondo.features.online.catalog import TailFile, VersionEntry
-from tondo.features.online.redis import versions
-from tondo.features.online.redis.connection import RedisClient, translate_errors
-from tondo.features.online.redis.erasure import CellEraser, keys_with_prefix
-from tondo.features.online.redis.heads import RedisHeadWriter
-from tondo.features.online.redis.parts import ServerPartWriter, check_cell_count
-from tondo.features.online.redis.scripts import CELL_FIELD_PREFIX, MARKER_FIELD
-from tondo.features.online.redis.versions import (
-    BatchLimits,
-    PendingPiece,
-    StoredVersions,
-    VersionCatalog,
+from tondo.features.online.redis.cluster.nodes import is_cluster
+from tondo.features.online.redis.cluster.store import ClusterStore
+from tondo.features.online.redis.connection import (
+    RedisClient,
+    RedisOptions,
+    connect,
+    translate_errors,
 )
-from tondo.features.online.sealing import damaged_data_error, unpack_head, unseal_cell
+from tondo.features.online.redis.erasure import UNREACHABLE_COPIES
+from tondo.features.online.redis.replication import NoReplication, Replication
+from tondo.features.online.redis.sentinel import SentinelReplication, Sentinels
+from tondo.features.online.redis.single_server import SingleServerStore
+from tondo.features.online.redis.versions import BATCH_LIMITS, BatchLimits
 from tondo.features.online.store import (
     Cell,
     EntityCells,
@@ -46,294 +28,94 @@ from tondo.features.online.store import (
     TailSummary,
     Version,
 )
-from tondo.features.online.tail_layers import TailUpdate
-from tondo.features.online.tail_parts import PartWriter, TailPart
-
-_UNPUBLISHED_CELLS = EntityCells()
-_SCAN_BATCH_SIZE = 500
+from tondo.features.online.tail_parts import PartWriter, SupportsTailParts, TailPart
 
 
-class RedisStore(OnlineStore):
-    """An OnlineStore backed by a shared Redis server.
+class RedisStore(OnlineStore, SupportsTailParts):
+    """An OnlineStore backed by a Redis server, a primary behind Sentinel, or a Redis Cluster.
+
+    ``client`` is a URL (see ``RedisOptions``) or the result of ``connect``. Any other redis-py
+    client is treated as a single server. The store connects on first use.
 
     Unfinished tails expire after a day; published data never does. Raises DamagedData for corrupt
-    cells.
+    or lost cells.
     """
 
     def __init__(
         self,
-        client: redis.Redis,
+        client: redis.Redis | str,
         *,
         prefix: str = "tondo",
-        portion: BatchLimits = versions.BATCH_LIMITS,
+        portion: BatchLimits = BATCH_LIMITS,
     ) -> None:
-        self._client = client
-        self._portion = portion
-        self._versions = VersionCatalog(client, prefix.encode())
-        self._heads = RedisHeadWriter(client, self._versions, portion)
-        self._erasure = CellEraser(client, self._versions)
+        self._client = connect(RedisOptions(client)) if isinstance(client, str) else client
+        self._prefix, self._limits = prefix, portion
+        options = self._client.options if isinstance(self._client, RedisClient) else None
+        self._options = options
+        self._sentinels = Sentinels(options) if options and options.sentinel_name else None
+        self._opened: tuple[redis.Redis, SingleServerStore | ClusterStore] | None = None
+        self._written_offsets: dict[str, int] = {}
+
+    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
+        return self._backend().read(entities, at) if entities else []
+
+    def versions(self, view: str) -> tuple[Version, ...]:
+        return self._backend().versions(view)
+
+    def views(self) -> tuple[str, ...]:
+        return self._backend().views()
 
     def write_tail(self, version: Version, cells: Iterable[Cell]) -> int:
-        return self._write_layer(TailUpdate(version, cells))
+        return self._backend().write_tail(version, cells)
 
     def accepts_parts(self, view: str) -> bool:
-        """Whether other processes can connect, which requires a client from ``connect``."""
-        return isinstance(self._client, RedisClient)
+        return self._options is not None
 
     def write_tail_parts(
         self, version: Version, write_parts: Callable[[PartWriter], Sequence[TailPart]]
     ) -> int:
-        """Atomically writes a tail from several processes, and returns the cell count."""
-        assert isinstance(self._client, RedisClient)
-        options = self._client.options
-
-        def fill(name: str) -> int:
-            key = self._versions.begin(name)
-            parts = write_parts(ServerPartWriter(options, key, self._portion))
-            return check_cell_count(self._versions.finish(name), parts)
-
-        return self._commit_layer(TailUpdate(version, ()), fill)
+        return self._backend().write_tail_parts(version, write_parts)
 
     def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
-        with translate_errors(f"the tail of {version.view}"):
-            update = TailUpdate.plan(self._versions.now(version.view).entries, version, base, cells)
-            if update.is_empty:
-                self._versions.change(version.view, update.commit)
-            else:
-                self._write_layer(update)
+        self._backend().update_tail(version, base, cells)
 
     def tail_summary(self, version: Version) -> TailSummary | None:
-        with translate_errors(f"the tail of {version.view}"):
-            return self._verify_entry(version).summary
-
-    def _verify_entry(self, version: Version) -> VersionEntry:
-        """Returns a version's entry. Raises DamagedData if its tail has lost cells."""
-        entry = catalog.get_entry(self._versions.now(version.view).entries, version)
-        for layer in entry.layers:
-            self._check_layer(version.view, layer)
-        return entry
-
-    def _check_layer(self, view: str, layer: TailFile) -> None:
-        if self._client.hlen(self._versions.piece_key(layer.name)) != layer.size + 1:
-            raise damaged_data_error(f"the tail of view {view}")
-
-    def _scan_layer(self, view: str, layer: TailFile) -> Iterator[Cell]:
-        """Yields a layer's cells, possibly more than once. Raises DamagedData if any are lost."""
-        hash_key, description = self._versions.piece_key(layer.name), f"a cell of view {view}"
-        for name, raw in self._client.hscan_iter(hash_key, count=_SCAN_BATCH_SIZE):
-            if name.startswith(CELL_FIELD_PREFIX):
-                key = name.removeprefix(CELL_FIELD_PREFIX)
-                yield key, unseal_cell(key, raw, description)
-        self._check_layer(view, layer)
-
-    def _write_layer(self, update: TailUpdate) -> int:
-        version = update.version
-        merged_cells = (self._scan_layer(version.view, layer) for layer in update.merged)
-        batches = self._portion.encode_batches(itertools.chain(*merged_cells, update.cells))
-        return self._commit_layer(update, lambda name: self._versions.fill(name, batches))
-
-    def _commit_layer(self, update: TailUpdate, fill: Callable[[str], int]) -> int:
-        """Commits a new layer. ``fill`` writes the named piece and returns its cell count."""
-        version = update.version
-        name = f"{versions.TAIL}:{secrets.token_hex(8)}"
-        with translate_errors(f"the tail of {version.view}"):
-            try:
-                count = fill(name)
-                tail = TailFile(name, count, 0)
-                self._versions.change(
-                    version.view,
-                    lambda entries: update.commit(entries, tail),
-                    PendingPiece(versions.TAIL, name, b"%d" % count),
-                )
-            except BaseException:
-                self._discard(name, version)
-                raise
-        return count
+        return self._backend().tail_summary(version)
 
     def write_head(
         self, version: Version, partition: int, cells: Iterable[Cell], head: Head
     ) -> None:
-        """Upserts head cells and sets the head's position.
-
-        Raises BadInput for an unknown partition, and DamagedData if Redis has lost an earlier write
-        from this process.
-        """
-        catalog.check_partition(version, partition)
-        with translate_errors(f"the head of view {version.view}"):
-            self._heads.write(version, partition, cells, head)
+        self._backend().write_head(version, partition, cells, head)
 
     def publish(self, version: Version, summary: TailSummary | None = None) -> None:
-        """Sets the view's current version.
-
-        Raises NotFound if it has no tail, DamagedData if the tail is corrupt.
-        """
-        with translate_errors(f"version {version.number} of view {version.view}"):
-            self._verify_entry(version)
-            self._versions.change(
-                version.view,
-                lambda entries: catalog.with_current_version(entries, version, summary),
-            )
-
-    def versions(self, view: str) -> tuple[Version, ...]:
-        with translate_errors(f"the version list of view {view}"):
-            return catalog.published_versions(self._versions.now(view).entries)
-
-    def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
-        if not entities:
-            return []
-        with translate_errors("the online store"):
-            for _ in range(versions.MAX_ATTEMPTS):
-                queries = build_queries(entities, self._versions.seen, at)
-                replies = self._execute_queries(list(queries.values()))
-                if self._used_current_versions(queries, replies):
-                    return self._parse_replies(queries, entities, replies)
-        raise versions.contention_error(entities[0][0])
-
-    def views(self) -> tuple[str, ...]:
-        with translate_errors("the online store's view list"):
-            names = sorted(
-                key.decode() for key in keys_with_prefix(self._client, self._versions.key(""))
-            )
-            return tuple(view for view in names if self._versions.now(view).entries)
-
-    def erase(self, view: str, keys: Collection[bytes]) -> int:
-        """Removes entities from every version of a view; returns the number of removed cells.
-
-        Pieces of any view that are still being written are removed too, and their writers fail.
-        """
-        keys_to_erase, erased_count = set(keys), 0
-        with translate_errors(f"the version list of view {view}"):
-            for _ in range(versions.MAX_ATTEMPTS):
-                stored_versions = self._heads.merge_overlays(view)
-                new_entries, count = self._erasure.plan(stored_versions.entries, keys_to_erase)
-                erased_count = max(erased_count, count)  # a response may have been lost
-                if not count or self._erasure.apply(
-                    view, stored_versions, new_entries, keys_to_erase
-                ):
-                    self._erasure.finish()
-                    return erased_count
-        raise versions.contention_error(view)
-
-    def remains(self) -> tuple[str, ...]:
-        """Describes the copies that an erasure cannot reach: replicas and backups."""
-        return ("Redis replicas and backups: erased data remains until they are replaced",)
+        self._backend().publish(version, summary)
 
     def drop(self, version: Version) -> None:
-        with translate_errors(f"version {version.number} of view {version.view}"):
-            self._versions.change(
-                version.view, lambda entries: catalog.without_version(entries, version)
-            )
+        self._backend().drop(version)
 
-    def _execute_queries(self, queries: list[ViewQuery]) -> list[Any]:
-        with self._client.pipeline(transaction=True) as pipe:
-            pipe.mget([self._versions.key(query.view) for query in queries])
-            for query in queries:
-                fields = [MARKER_FIELD, *(CELL_FIELD_PREFIX + key for key in query.keys)]
-                for name in query.hash_names:
-                    pipe.hmget(self._versions.piece_key(name), fields)
-            return pipe.execute()
+    def erase(self, view: str, keys: Collection[bytes]) -> int:
+        return self._backend().erase(view, keys)
 
-    def _used_current_versions(self, queries: dict[str, ViewQuery], replies: list[Any]) -> bool:
-        """Checks that the queries used current versions, and updates the cache if they did not."""
-        is_current = True
-        for view, raw in zip(queries, replies[0], strict=True):
-            if raw != queries[view].known.raw:
-                self._versions.update_cache(view, raw)
-                is_current = False
-        return is_current
+    def remains(self) -> tuple[str, ...]:
+        return UNREACHABLE_COPIES
 
-    def _parse_replies(
-        self, queries: dict[str, ViewQuery], entities: Sequence[EntityKey], replies: list[Any]
-    ) -> list[EntityCells]:
-        cell_replies = iter(replies[1:])
-        cells_by_view = {view: query.parse(cell_replies) for view, query in queries.items()}
-        return [cells_by_view[view][key] for view, key in entities]
+    def _backend(self) -> SingleServerStore | ClusterStore:
+        """Returns the store for one whole operation, which must not switch primaries midway."""
+        opened = self._opened
+        if opened is None or self._sentinels is not None:
+            with translate_errors("the online store"):
+                client = self._sentinels.primary() if self._sentinels else self._client
+                if opened is None or opened[0] is not client:
+                    opened = self._opened = client, self._open(client)
+        return opened[1]
 
-    def _discard(self, name: str, version: Version) -> None:
-        """Deletes an unreferenced tail. If that fails, its TTL eventually removes it."""
-        with contextlib.suppress(redis.RedisError, DamagedData):
-            if name not in versions.referenced_pieces(self._versions.now(version.view).entries):
-                self._client.unlink(self._versions.piece_key(name))
-
-
-@dataclass(slots=True)
-class ViewQuery:
-    """A query for one view: the version to read and the distinct keys."""
-
-    view: str
-    known: StoredVersions
-    entry: VersionEntry | None
-    keys: dict[bytes, None] = field(default_factory=dict)
-
-    @property
-    def hash_names(self) -> list[str]:
-        """The names of the Redis hashes to read: the tail's layers, then each head's pieces."""
-        names = [] if self.entry is None else catalog.part_names(self.entry)
-        return [piece for name in names for piece in versions.split_layers(name)]
-
-    def parse(self, replies: Iterator[list[bytes | None]]) -> dict[bytes, EntityCells]:
-        """Parses Redis replies (one per piece) into cells by key. May raise DamagedData."""
-        if self.entry is None:
-            return dict.fromkeys(self.keys, _UNPUBLISHED_CELLS)
-        entry, version = self.entry, self.entry.version
-        tail_cells = self._verify_cells(next(replies))[1:]
-        for _ in entry.lower_layers:
-            tail_cells = self._fill_missing(tail_cells, next(replies))
-        heads: list[Sequence[bytes | None]] = []
-        positions: list[Head] = []
-        for name in entry.heads:
-            if name is None:
-                heads.append([None] * len(tail_cells))
-                positions.append(Head(0, None, version.cut))
-                continue
-            marker, *cells = self._verify_cells(next(replies))
-            positions.append(
-                unpack_head(unseal_cell(MARKER_FIELD, marker or b"", f"a head of view {self.view}"))
-            )
-            for _ in versions.split_layers(name)[1:]:
-                cells = self._fill_missing(cells, next(replies))
-            heads.append(cells)
-        head_cells_per_key = zip(*heads, strict=True) if heads else ((),) * len(tail_cells)
-        head_positions = tuple(positions)
-        return {
-            key: EntityCells(version, cell, tuple(head_cells), head_positions)
-            for key, cell, head_cells in zip(self.keys, tail_cells, head_cells_per_key, strict=True)
-        }
-
-    def _fill_missing(
-        self, cells: list[bytes | None], lower_reply: list[bytes | None]
-    ) -> list[bytes | None]:
-        """Replaces absent cells with the cells of the next lower layer."""
-        lower_cells = self._verify_cells(lower_reply)[1:]
-        return [
-            lower if cell is None else cell for cell, lower in zip(cells, lower_cells, strict=True)
-        ]
-
-    def _verify_cells(self, reply: list[bytes | None]) -> list[bytes | None]:
-        """Returns a piece's marker and verified cells. A missing marker means data loss."""
-        marker, *raw_cells = reply
-        if not marker:
-            raise damaged_data_error(f"a version of view {self.view}")
-        description = f"a cell of view {self.view}"
-        cells = [
-            None if cell is None else unseal_cell(key, cell, description)
-            for key, cell in zip(self.keys, raw_cells, strict=True)
-        ]
-        return [marker, *cells]
-
-
-def build_queries(
-    entities: Sequence[EntityKey], cache: Mapping[str, StoredVersions], query_time: int
-) -> dict[str, ViewQuery]:
-    """Groups entities into one query per view, using the cached versions."""
-    queries: dict[str, ViewQuery] = {}
-    for view, key in entities:
-        if view not in queries:
-            stored_versions = cache.get(view) or StoredVersions()
-            version = catalog.version_at(
-                catalog.published_versions(stored_versions.entries), query_time
-            )
-            entry = None if version is None else catalog.get_entry(stored_versions.entries, version)
-            queries[view] = ViewQuery(view, stored_versions, entry)
-        queries[view].keys[key] = None
-    return queries
+    def _open(self, client: redis.Redis) -> SingleServerStore | ClusterStore:
+        replication: Replication = NoReplication()
+        if isinstance(client, RedisClient):
+            if self._sentinels is not None:
+                replication = SentinelReplication(self._sentinels, client, self._prefix)
+            elif is_cluster(client, self._prefix):
+                return ClusterStore(client.options, self._prefix, self._limits)
+        return SingleServerStore(
+            client, self._prefix, self._limits, self._written_offsets, replication
+        )

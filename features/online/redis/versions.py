@@ -21,6 +21,7 @@ from tondo.features.online.catalog import (
     encode_entries,
     referenced_files,
 )
+from tondo.features.online.redis.replication import Replication
 from tondo.features.online.redis.scripts import (
     CELL_FIELD_PREFIX,
     COUNT_CELLS_SCRIPT,
@@ -80,7 +81,8 @@ BATCH_LIMITS = BatchLimits()
 class VersionCatalog:
     """Reads and updates view versions under a key prefix. Redis errors are not translated."""
 
-    def __init__(self, client: redis.Redis, prefix: bytes) -> None:
+    def __init__(self, client: redis.Redis, prefix: bytes, replication: Replication) -> None:
+        self.replication = replication
         self._client = client
         self._prefix = prefix
         self._update_script = client.register_script(UPDATE_VERSIONS_SCRIPT)
@@ -120,6 +122,7 @@ class VersionCatalog:
             stored_versions = self.now(view)
             new_entries = change(stored_versions.entries)
             if new_entries == stored_versions.entries:
+                self.replication.confirm_writes()  # an earlier attempt may have failed here
                 return
             obsolete_pieces = sorted(
                 referenced_pieces(stored_versions.entries) - referenced_pieces(new_entries)
@@ -130,6 +133,7 @@ class VersionCatalog:
             if status == STATUS_DATA_LOST:
                 raise damaged_data_error(f"the tail of view {view}")
             if status != STATUS_STALE:
+                self.replication.confirm_writes()
                 return
         raise contention_error(view)
 
