@@ -9,7 +9,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.covering import last_interval_indexes
-from tondo.features.batch.order import argsort_by_code_and_time, sort_tied_runs
+from tondo.features.batch.order import argsort_selected, sort_tied_runs
 from tondo.features.batch.picks import to_sort_keys
 from tondo.features.batch.queries import (
     Intervals,
@@ -55,7 +55,7 @@ class EventHistory:
         cls, codes: Ints, moments: EventTimings, questions: SpineQueries, *, inclusive: bool
     ) -> EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
-        rows = _sort_events(codes, moments.happened)
+        rows = argsort_selected(codes, moments.happened, codes >= 0)
         codes, times = codes[rows], moments.happened[rows]
         is_tied = _order_ties(rows, codes, times, moments)
         bounds = entity_bounds(codes, len(questions.bounds) - 1)
@@ -122,14 +122,6 @@ class VisibleEvents:
         if not len(self.rows):
             return pa.nulls(len(latest_indexes), pa.int64())
         return pa.array(self.rows[latest_indexes], mask=latest_indexes < 0)
-
-
-def _sort_events(codes: Ints, times: Ints) -> Ints:
-    """Returns the row indices of the queried entities' events, sorted by entity and time."""
-    if not len(codes) or int(codes.min()) >= 0:
-        return argsort_by_code_and_time(codes, times)
-    rows = np.flatnonzero(codes >= 0)
-    return rows[argsort_by_code_and_time(codes[rows], times[rows])]
 
 
 def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> Mask:

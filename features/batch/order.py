@@ -11,8 +11,8 @@ Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
 
 _KEY_BITS = 63
-_BLOCK_ROWS = 1 << 18
-"""Rows to pack per batch. Batching avoids slow allocations of large temporary arrays."""
+_BLOCK_ROWS = 1 << 14
+"""Rows to pack per batch. Small temporary arrays stay in the CPU cache."""
 
 
 def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
@@ -44,6 +44,14 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     if is_tied is not None:
         sort_tied_runs(packed_keys, is_tied, lambda tied_rows: (times[tied_rows], codes[tied_rows]))
     return packed_keys
+
+
+def argsort_selected(codes: Ints, times: Ints, is_selected: Mask) -> Ints:
+    """Returns the indices of the selected rows, stably sorted by (code, time)."""
+    if is_selected.all():
+        return argsort_by_code_and_time(codes, times)
+    rows = np.flatnonzero(is_selected)
+    return rows[argsort_by_code_and_time(codes[rows], times[rows])]
 
 
 def argsort_by_pair(codes: Ints, numbers: Ints) -> tuple[Ints, Ints]:

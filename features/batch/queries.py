@@ -17,10 +17,15 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.batch.order import argsort_by_code_and_time
+from tondo.features.batch.order import argsort_selected, block_slices
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
+
+_MAX_SLOTS_PER_ROW = 4
+"""Integer keys are looked up in an array if their range is at most this many times the rows."""
+_SEARCH_BLOCK_ROWS = 1 << 14
+"""Targets to search for at a time, chosen to fit in the CPU cache."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +70,7 @@ class SpineQueries:
     """
 
     def __init__(self, codes: Ints, times: Ints, is_valid: Mask, entity_count: int) -> None:
-        rows = np.flatnonzero(is_valid & (codes >= 0))
-        self.rows = rows[argsort_by_code_and_time(codes[rows], times[rows])]
+        self.rows = argsort_selected(codes, times, is_valid & (codes >= 0))
         self.codes = codes[self.rows]
         self.times = times[self.rows]
         self.size = len(self.rows)
@@ -101,15 +105,17 @@ def search_ranges(
     Returns the insertion point before equal times, or after them with ``after_equal``.
     """
     is_before: Callable[..., Any] = np.less_equal if after_equal else np.less
-    positions = low.copy()
-    max_length = int((high - low).max()) if len(low) else 0
-    for step in (1 << bit for bit in reversed(range(max_length.bit_length()))):
-        probe_indexes = positions + (step - 1)
-        should_advance = (probe_indexes < high) & is_before(
-            times.take(probe_indexes, mode="clip"), targets
-        )
-        positions += should_advance * step  # a masked addition takes several times as long
-    return positions
+    all_positions = low.copy()
+    for block in block_slices(len(low), _SEARCH_BLOCK_ROWS):
+        positions, ends = all_positions[block], high[block]
+        max_length = int((ends - positions).max())
+        for step in (1 << bit for bit in reversed(range(max_length.bit_length()))):
+            probe_indexes = positions + (step - 1)
+            should_advance = (probe_indexes < ends) & is_before(
+                times.take(probe_indexes, mode="clip"), targets[block]
+            )
+            positions += should_advance * step  # a masked addition takes several times as long
+    return all_positions
 
 
 def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, Ints, int]:
@@ -135,6 +141,10 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
 
 
 def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
+    if left.type == right.type == pa.int64() and left.null_count < len(left):
+        low, high = (bound.as_py() for bound in pc.min_max(left).values())
+        if high - low < _MAX_SLOTS_PER_ROW * (len(left) + len(right)):
+            return _factorize_dense(left, right, low, high - low + 1)
     distinct_values = left.unique().drop_null()
     distinct_values = distinct_values.take(pc.sort_indices(distinct_values))
     return (
@@ -142,6 +152,25 @@ def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
         _look_up_codes(right, distinct_values),
         len(distinct_values),
     )
+
+
+def _factorize_dense(left: pa.Array, right: pa.Array, low: int, span: int) -> tuple[Ints, Ints, int]:
+    """Factorizes integers without hashing. Those in ``left`` are in ``[low, low + span)``."""
+
+    def to_slots(column: pa.Array) -> Ints:
+        # Unsigned, a key below the range wraps around. All unknown keys share one extra slot.
+        offsets = (to_int64_array(column) - low).view(np.uint64)
+        slots: Ints = np.minimum(offsets, span, out=offsets).view(np.int64)
+        if column.null_count:
+            slots[column.is_null().to_numpy(zero_copy_only=False)] = span
+        return slots
+
+    left_slots, is_used = to_slots(left), np.zeros(span + 1, dtype=bool)
+    is_used[left_slots] = True
+    used_slots = np.flatnonzero(is_used[:span])
+    codes = np.full(span + 1, -1, dtype=np.int64)
+    codes[used_slots] = np.arange(len(used_slots))
+    return codes[left_slots], codes[to_slots(right)], len(used_slots)
 
 
 def _look_up_codes(column: pa.Array, distinct_values: pa.Array) -> Ints:
@@ -164,4 +193,6 @@ def to_int64_array(array: Any) -> Ints:
     """Converts an Arrow integer or timestamp column to int64, replacing nulls with 0."""
     if pa.types.is_timestamp(array.type):
         array = array.cast(pa.int64())
-    return np.asarray(pc.fill_null(array, 0).to_numpy(zero_copy_only=False), dtype=np.int64)
+    if array.null_count:
+        array = pc.fill_null(array, 0)
+    return np.asarray(array.to_numpy(zero_copy_only=False), dtype=np.int64)

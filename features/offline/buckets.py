@@ -12,8 +12,12 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.batch.order import block_slices
+
 Hashes = npt.NDArray[np.uint32]
 _MURMUR_C1, _MURMUR_C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
+_BLOCK_ROWS = 1 << 15
+"""Numbers to hash at a time, chosen to fit in the CPU cache."""
 
 
 def assign_buckets(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
@@ -24,7 +28,10 @@ def assign_buckets(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
         column_hashes = _hash_values(column.combine_chunks())
         hashes = column_hashes if index == 0 else _finalize(_mix(hashes, column_hashes), 8)
         null_mask |= column.is_null().to_numpy()
-    return np.where(null_mask, 0, (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64) % bucket_count)
+    buckets = (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64)
+    buckets %= bucket_count
+    buckets[null_mask] = 0
+    return buckets
 
 
 def _hash_values(values: pa.Array) -> Hashes:
@@ -44,8 +51,11 @@ def _hash_values(values: pa.Array) -> Hashes:
 
 
 def _hash_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
-    words = numbers.astype("<i8").view("<u4").reshape(-1, 2)
-    return _finalize(_mix(_mix(np.zeros(len(words), np.uint32), words[:, 0]), words[:, 1]), 8)
+    words = np.ascontiguousarray(numbers, "<i8").view("<u4").reshape(-1, 2)
+    hashes = np.zeros(len(words), np.uint32)
+    for block in block_slices(len(words), _BLOCK_ROWS):
+        hashes[block] = _finalize(_mix(_mix(hashes[block], words[block, 0]), words[block, 1]), 8)
+    return hashes
 
 
 def _hash_strings(strings: pa.Array) -> Hashes:

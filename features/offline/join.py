@@ -38,6 +38,7 @@ from tondo.features.offline.staged_join import (
     StageRunner,
     Work,
     choose_bucket_count,
+    refine_bucket_count,
     staged_join,
 )
 from tondo.features.reading.arrow_files import row_count
@@ -113,7 +114,7 @@ def join_local(
     """Runs a point-in-time join in this process. See ``Join`` for the ``options``."""
     thread_count = min(pa.cpu_count(), MAX_THREADS)
     runner = thread_runner(progress, thread_count)
-    return run_join(plan, lake, spine, Path(out), runner, thread_count, **options)
+    return run_join(plan, lake, spine, Path(out), runner, thread_count, small_tasks=True, **options)
 
 
 def run_join(
@@ -130,11 +131,13 @@ def run_join(
     exchange: str = "",
     always_staged: bool = False,
     task_rows: int | None = None,
+    small_tasks: bool = False,
 ) -> JoinReport:
     """Joins a spine in memory if it is small, and otherwise in stages executed by ``run``.
 
     Tasks exchange files next to the output. If they do not share that disk, pass an object storage
-    URL as ``exchange``. A smaller ``task_rows`` trades speed for memory.
+    URL as ``exchange``. A smaller ``task_rows`` trades speed for memory. ``small_tasks`` is faster
+    if ``run`` starts a task at almost no cost.
     """
     start_time = time.monotonic()
     check_output(out)
@@ -172,9 +175,10 @@ def run_join(
             starts = range(0, joined_table.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined_table.slice(start, PART_ROWS) for start in starts))
         else:
-            buckets = choose_bucket_count(
-                max(event_count, _count_spine_rows(spine)), workers, task_rows
-            )
+            row_total = max(event_count, _count_spine_rows(spine))
+            buckets = choose_bucket_count(row_total, workers, task_rows)
+            if small_tasks:
+                buckets = refine_bucket_count(buckets, row_total, plan, files_by_source)
             job = JoinJob(plan, time_column, inclusive, scratch_folder(), buckets, task_rows)
             count = staged_join(job, spine, files_by_source, out, run, bad_values)
     return JoinReport(str(out), count, time.monotonic() - start_time, snapshot_ids, bad_values)

@@ -14,6 +14,7 @@ No process loads a whole table. The caller runs the tasks in this process or on 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -54,6 +55,9 @@ TASK_ROWS = 1_000_000
 _HOT_BUCKET_FACTOR = 2
 """A bucket with more than this many times ``TASK_ROWS`` events is divided among several tasks."""
 MAX_BUCKETS = 256
+_SMALL_TASK_ROWS = 125_000
+_MAX_SMALL_BUCKETS = 32
+"""Every task opens a file per spine part, which outweighs the gain from even more buckets."""
 ROW_COLUMN = "__row"
 
 Work = TypeVar("Work")
@@ -142,6 +146,22 @@ def choose_bucket_count(row_count: int, workers: int, task_rows: int | None = No
     """
     task_count = max(workers, -(-row_count // (task_rows or TASK_ROWS)))
     return min(MAX_BUCKETS, 1 << (task_count - 1).bit_length())
+
+
+def refine_bucket_count(
+    bucket_count: int, row_count: int, plan: ServicePlan, sources: Mapping[str, EventFiles]
+) -> int:
+    """Raises a bucket count for runners whose tasks start at almost no cost, such as threads.
+
+    Small tasks work within the CPU cache and reuse each other's memory. A table that could be read
+    in place with ``bucket_count`` buckets still can.
+    """
+    count = min(choose_bucket_count(row_count, 1, _SMALL_TASK_ROWS), _MAX_SMALL_BUCKETS)
+    for view in plan.views:
+        files = sources[view.view.source.name]
+        if files.is_bucketed_for(view, bucket_count):
+            count = math.gcd(count, files.buckets)
+    return max(bucket_count, count)
 
 
 def partition_spine(job: JoinJob, part: int) -> list[list[int]]:
@@ -235,8 +255,11 @@ def _merge_columns(tables: Sequence[pa.Table]) -> pa.Table:
 
 
 def _sort_by_row(rows: pa.Table) -> pa.Table:
-    """Restores the spine's original row order."""
-    return rows.take(pa.array(np.argsort(rows.column(ROW_COLUMN).to_numpy(), kind="stable")))
+    """Restores the spine's original row order. Row numbers are distinct, but may have gaps."""
+    row_numbers = rows.column(ROW_COLUMN).to_numpy()
+    positions = np.full(row_numbers.max(initial=-1) + 1, -1)
+    positions[row_numbers] = np.arange(len(row_numbers))
+    return rows.take(pa.array(positions[positions >= 0]))
 
 
 def _find_duplicate_rows(
