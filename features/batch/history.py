@@ -55,9 +55,7 @@ class EventHistory:
         cls, codes: Ints, moments: EventTimings, questions: SpineQueries, *, inclusive: bool
     ) -> EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
-        rows = argsort_selected(codes, moments.happened, codes >= 0)
-        codes, times = codes[rows], moments.happened[rows]
-        is_tied = _order_ties(rows, codes, times, moments)
+        rows, codes, times, is_tied = sort_events(codes, moments)
         bounds = entity_bounds(codes, len(questions.bounds) - 1)
         events_before = _count_events_before(
             questions, bounds, times, questions.times, after_equal=inclusive
@@ -122,6 +120,16 @@ class VisibleEvents:
         if not len(self.rows):
             return pa.nulls(len(latest_indexes), pa.int64())
         return pa.array(self.rows[latest_indexes], mask=latest_indexes < 0)
+
+
+def sort_events(codes: Ints, timings: EventTimings) -> tuple[Ints, Ints, Ints, Mask]:
+    """Sorts events by entity and time, skipping those with code −1.
+
+    Returns their rows, codes and event times, and a mask of the adjacent pairs that still tie.
+    """
+    rows = argsort_selected(codes, timings.happened, codes >= 0)
+    codes, times = codes[rows], timings.happened[rows]
+    return rows, codes, times, _order_ties(rows, codes, times, timings)
 
 
 def _order_ties(rows: Ints, codes: Ints, times: Ints, timings: EventTimings) -> Mask:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 
 import numpy as np
 import pyarrow as pa
@@ -12,15 +13,20 @@ from tondo.features.algebra.view import to_micros_array, valid_events
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.kernel import (
     AS_OF_COLUMN,
+    LatestValueIndex,
     PointInTimeFeatures,
     compute_derived_feature,
     features_as_of,
 )
+from tondo.features.batch.latest import has_only_latest_values
+from tondo.features.batch.queries import to_contiguous
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 _ERROR_PREFIX = "__error__"
+_Kernel = Callable[..., PointInTimeFeatures]
+"""``features_as_of``, bound to a view and its events."""
 
 
 def join_in_memory(
@@ -36,16 +42,44 @@ def join_in_memory(
     ``sources`` maps source names to events. Errors and NaNs are counted in ``bad_values``. Raises
     BadInput if a spine column is missing or has the wrong type.
     """
+    kernels = _create_kernels(plan, sources, is_reused=False)
+    return _join_spine(plan, kernels, spine, time_column, inclusive, bad_values)
+
+
+def prepare_join(
+    plan: ServicePlan, sources: Mapping[str, pa.Table], time_column: str
+) -> Callable[[pa.Table], pa.Table]:
+    """Returns a thread-safe ``join_in_memory`` for many spines, which shares work among them."""
+    kernels = list(_create_kernels(plan, sources, is_reused=True))
+    return lambda spine: _join_spine(plan, kernels, spine, time_column)
+
+
+def _create_kernels(
+    plan: ServicePlan, sources: Mapping[str, pa.Table], *, is_reused: bool
+) -> Iterator[_Kernel]:
     sources_by_name = {view.view.source.name: view.view.source for view in plan.views}
     events = {name: valid_events(sources[name], source) for name, source in sources_by_name.items()}
-    stored_features = {}
     for view in plan.views:
-        keys = key_table(view, spine, time_column, plan.lag)
         rows = events[view.view.source.name]
         available_times = to_micros_array(rows.column(view.view.source.available_at))
-        features = features_as_of(
-            view, rows, keys, inclusive=inclusive, lag=plan.lag, known_from=available_times
-        )
+        if is_reused and has_only_latest_values(view):
+            yield LatestValueIndex(view, rows, available_times).features_as_of
+        else:
+            yield partial(features_as_of, view, rows, known_from=available_times)
+
+
+def _join_spine(
+    plan: ServicePlan,
+    kernels: Iterable[_Kernel],
+    spine: pa.Table,
+    time_column: str,
+    inclusive: bool = False,
+    bad_values: BadValueCounts | None = None,
+) -> pa.Table:
+    stored_features = {}
+    for view, kernel in zip(plan.views, kernels, strict=True):
+        keys = key_table(view, spine, time_column, plan.lag)
+        features = kernel(keys, inclusive=inclusive, lag=plan.lag)
         if bad_values is not None:
             bad_values.count(view.role, features)
         stored_features[view.role] = stored_features_table(plan, view, features)
@@ -118,7 +152,7 @@ def assemble_output_table(
     features, errors = {}, {}
     for role, table in stored.items():
         for name, column in zip(table.column_names, table.columns, strict=True):
-            values = column.combine_chunks()
+            values = to_contiguous(column)
             if name.startswith(_ERROR_PREFIX):
                 mask = values.to_numpy(zero_copy_only=False)
                 errors[f"{role}:{name.removeprefix(_ERROR_PREFIX)}"] = mask

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -13,7 +13,15 @@ from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
-from tondo.features.batch.queries import Ints, Mask, SpineQueries, entity_codes, to_int64_array
+from tondo.features.batch.latest import LatestValues, Timeline, has_only_latest_values
+from tondo.features.batch.queries import (
+    Ints,
+    Mask,
+    SpineQueries,
+    entity_codes,
+    to_contiguous,
+    to_int64_array,
+)
 from tondo.features.batch.series import WindowSeries
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ViewPlan
@@ -54,26 +62,78 @@ def features_as_of(
     ``known_from`` gives each event's arrival time in µs. If it is passed, the caller must already
     have removed malformed, late and duplicate events.
     """
-    events = events.combine_chunks()  # once, because several steps read the same columns
-    if known_from is None:
-        events = valid_events(events, plan.view.source)
-        known_from = to_micros_array(events.column(plan.view.source.available_at))
-    if plan.view.source.has_facts:
-        events = deduplicate_facts(events, plan.view)
-        known_from = to_micros_array(events.column(plan.view.source.available_at))
-    times = spine.column(AS_OF_COLUMN).combine_chunks()
-    queries, block, history = _prepare_join(plan, events, known_from, spine, times, inclusive)
-    rows = spine.num_rows
+    events, known_from = _prepare_events(plan, events, known_from)
+    spine_keys, times = _keys_and_times(plan, spine)
+    has_query = _all_valid([*spine_keys, times])
+    spine_codes, event_codes, entity_count = entity_codes(spine_keys, _event_keys(plan, events))
+    if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
+        # Most events are of entities that the spine does not have: drop them before computing.
+        is_queried = event_codes >= 0
+        events = events.filter(pa.array(is_queried))
+        event_codes, known_from = event_codes[is_queried], known_from[is_queried]
+    timings = _event_timings(plan.view.source, events, known_from)
+    if has_only_latest_values(plan):
+        timeline = Timeline(event_codes, timings, entity_count)
+        ranges = timeline.search(
+            np.where(has_query, spine_codes, -1), to_int64_array(times), inclusive
+        )
+        results: Iterable[tuple[str, AggregateResult]] = (
+            (name, values.look_up(ranges))
+            for name, values in _latest_values(plan, events, timeline)
+        )
+    else:
+        queries = SpineQueries(spine_codes, to_int64_array(times), has_query, entity_count)
+        history = EventHistory.build(event_codes, timings, queries, inclusive=inclusive)
+        results = _compute_aggregations(plan, events, history, spine.num_rows)
+    del spine_codes, event_codes, timings  # frees their memory before the results are computed
+    return _finish_features(plan, results, times, has_query, lag)
+
+
+class LatestValueIndex:
+    """A view's events, sorted once for many spines. Requires ``has_only_latest_values(plan)``.
+
+    The arguments and results are those of ``features_as_of``. Threads may share an index.
+    """
+
+    def __init__(self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None) -> None:
+        events, known_from = _prepare_events(plan, events, known_from)
+        keys = _event_keys(plan, events)
+        codes, _, entity_count = entity_codes(keys, [column[:0] for column in keys])
+        row_by_code = np.empty(entity_count + 1, dtype=np.int64)  # the last is for code −1
+        row_by_code[codes] = np.arange(len(codes))
+        self._plan = plan
+        self._entities = [column.take(pa.array(row_by_code[:-1])) for column in keys]
+        timings = _event_timings(plan.view.source, events, known_from)
+        self._timeline = Timeline(codes, timings, entity_count)
+        self._values = dict(_latest_values(plan, events, self._timeline))
+
+    def features_as_of(
+        self, spine: pa.Table, *, inclusive: bool = False, lag: int = 0
+    ) -> PointInTimeFeatures:
+        """Computes the view's features for each spine row, in order."""
+        keys, times = _keys_and_times(self._plan, spine)
+        has_query = _all_valid([*keys, times])
+        # Codes follow key order, so the same entities get the same codes as in the timeline.
+        codes = np.where(has_query, entity_codes(self._entities, keys)[1], -1)
+        ranges = self._timeline.search(codes, to_int64_array(times), inclusive)
+        results = ((name, values.look_up(ranges)) for name, values in self._values.items())
+        return _finish_features(self._plan, results, times, has_query, lag)
+
+
+def _finish_features(
+    plan: ViewPlan,
+    results: Iterable[tuple[str, AggregateResult]],
+    times: pa.Array,
+    has_query: Mask,
+    lag: int,
+) -> PointInTimeFeatures:
+    """Adds the derived features to the aggregations' results, which are in spine order."""
     columns, errors = {}, {}
-    for slot, result in _compute_aggregations(
-        ViewAlgebra(plan.view, plan.aggregations), block, history
-    ):
-        dtype = to_arrow(plan.dtypes[slot.name])
-        columns[slot.name] = queries.scatter(result.values.cast(dtype), rows)
+    for name, result in results:
+        columns[name] = result.values.cast(to_arrow(plan.dtypes[name]))
         if result.errors is not None:
-            errors[slot.name] = queries.scatter_mask(result.errors, rows)
+            errors[name] = result.errors
     query_times = times if lag == 0 else pc.add(times, pa.scalar(lag, pa.duration("us")))
-    has_query = queries.scatter_mask(np.ones(queries.size, dtype=bool), rows)
     for name, expr in plan.derived:
         inputs = {f"@{feature}": column for feature, column in columns.items()}
         values, error_mask = compute_derived_feature(expr, plan.schema, inputs, errors, query_times)
@@ -108,28 +168,44 @@ def compute_derived_feature(
     return pc.if_else(pa.array(mask), pa.scalar(None, result.values.type), result.values), mask
 
 
-def _prepare_join(
-    plan: ViewPlan,
-    events: pa.Table,
-    visible_from: Ints,
-    spine: pa.Table,
-    times: pa.Array,
-    inclusive: bool,
-) -> tuple[SpineQueries, pa.Table, EventHistory]:
-    """Returns a spine's queries, the events relevant to them, and the sorted event history."""
+def _prepare_events(
+    plan: ViewPlan, events: pa.Table, known_from: Ints | None
+) -> tuple[pa.Table, Ints]:
+    """Returns the events that count, and their arrival times."""
     source = plan.view.source
-    keys = typed_columns(events, source, plan.view.entity.keys)
-    spine_keys = [spine.column(name).combine_chunks() for name in plan.key_columns]
-    spine_codes, event_codes, entity_count = entity_codes(spine_keys, list(keys.values()))
-    is_valid = np.asarray(times.is_valid().to_numpy(zero_copy_only=False))
-    queries = SpineQueries(spine_codes, to_int64_array(times), is_valid, entity_count)
-    if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
-        # Most events are of entities that the spine does not have: drop them before computing.
-        rows = np.flatnonzero(event_codes >= 0)
-        events = events.take(pa.array(rows))
-        event_codes, visible_from = event_codes[rows], visible_from[rows]
-    timings = _event_timings(source, events, visible_from)
-    return queries, events, EventHistory.build(event_codes, timings, queries, inclusive=inclusive)
+    # Columns that several steps read are combined once. Latest values are read one at a time.
+    if has_only_latest_values(plan):
+        for name, column in typed_columns(
+            events, source, [*{source.event_time, source.available_at}]
+        ).items():
+            events = events.set_column(events.column_names.index(name), name, column)
+    else:
+        events = events.combine_chunks()
+    if known_from is None:
+        events = valid_events(events, source)
+    if source.has_facts:
+        events = deduplicate_facts(events, plan.view)
+    if known_from is None or source.has_facts:
+        known_from = to_micros_array(events.column(source.available_at))
+    return events, known_from
+
+
+def _event_keys(plan: ViewPlan, events: pa.Table) -> list[pa.Array]:
+    return list(typed_columns(events, plan.view.source, plan.view.entity.keys).values())
+
+
+def _keys_and_times(plan: ViewPlan, spine: pa.Table) -> tuple[list[pa.Array], pa.Array]:
+    keys = [to_contiguous(spine.column(name)) for name in plan.key_columns]
+    return keys, to_contiguous(spine.column(AS_OF_COLUMN))
+
+
+def _all_valid(columns: Sequence[pa.Array]) -> Mask:
+    """Returns a mask of the rows without a null."""
+    is_valid = np.ones(len(columns[0]), dtype=bool)
+    for column in columns:
+        if column.null_count:
+            is_valid &= column.is_valid().to_numpy(zero_copy_only=False)
+    return is_valid
 
 
 def _event_timings(source: Source, events: pa.Table, visible_from: Ints) -> EventTimings:
@@ -143,10 +219,21 @@ def _event_timings(source: Source, events: pa.Table, visible_from: Ints) -> Even
     return EventTimings(event_times, available_at, visible_at, sequence)
 
 
+def _latest_values(
+    plan: ViewPlan, events: pa.Table, timeline: Timeline
+) -> Iterator[tuple[str, LatestValues]]:
+    source = plan.view.source
+    sign_columns = [] if source.before_image is None else [source.before_image]
+    for slot in ViewAlgebra(plan.view, plan.aggregations).slots:
+        columns = typed_columns(events, source, [*slot.spec.columns(), *sign_columns])
+        yield slot.name, LatestValues(timeline, slot.take(columns, events.num_rows), plan.view.ttl)
+
+
 def _compute_aggregations(
-    algebra: ViewAlgebra, events: pa.Table, history: EventHistory
-) -> Iterator[tuple[CompiledAggregation, AggregateResult]]:
-    """Yields each aggregation's results, reusing work for the same expression and window."""
+    plan: ViewPlan, events: pa.Table, history: EventHistory, row_count: int
+) -> Iterator[tuple[str, AggregateResult]]:
+    """Yields results in spine order, reusing work for the same expression and window."""
+    algebra, queries = ViewAlgebra(plan.view, plan.aggregations), history.questions
     columns = typed_columns(events, algebra.source, algebra.columns)
     for slots_by_window in _group_by_expression(algebra.slots):
         inputs = slots_by_window[0][0].take(columns, events.num_rows)
@@ -154,7 +241,14 @@ def _compute_aggregations(
             window, hop = slots[0].window, slots[0].hop
             ttl = algebra.view.ttl if window is None else None
             series = WindowSeries(window, hop, inputs, history, ttl)
-            yield from ((slot, series.answer(slot)) for slot in slots)
+            for slot in slots:
+                result = series.answer(slot)
+                errors = (
+                    None
+                    if result.errors is None
+                    else queries.scatter_mask(result.errors, row_count)
+                )
+                yield slot.name, AggregateResult(queries.scatter(result.values, row_count), errors)
 
 
 def _group_by_expression(

@@ -26,18 +26,16 @@ def argsort_by_code_and_time(codes: Ints, times: Ints) -> Ints:
     if not size:
         return np.zeros(0, dtype=np.int64)
     min_time, max_time = int(times.min()), int(times.max())
-    span = max_time - min_time + 1
-    keys = (int(codes.max()) + 1) * span
-    if keys >= 1 << _KEY_BITS:
+    row_bits, span_bits = size.bit_length(), (max_time - min_time).bit_length()
+    time_bits = _KEY_BITS - int(codes.max()).bit_length() - row_bits
+    if time_bits < 0 or span_bits > _KEY_BITS:
         return np.lexsort((times, codes))
-    row_bits = size.bit_length()
-    dropped_bits = max(0, keys.bit_length() + row_bits - _KEY_BITS)
-    packed_keys = np.empty(size, dtype=np.int64)
+    dropped_bits = max(0, span_bits - time_bits)
+    packed_keys = np.arange(size, dtype=np.int64)
     for block in block_slices(size):
-        key = codes[block] * span + (times[block] - min_time)
-        packed_keys[block] = ((key >> dropped_bits) << row_bits) | np.arange(
-            block.start, block.stop
-        )
+        keys = np.left_shift(codes[block], time_bits, dtype=np.int64)
+        keys |= (times[block] - min_time) >> dropped_bits
+        packed_keys[block] |= keys << row_bits
     packed_keys.sort(kind="stable")  # much faster if runs are sorted, as in the files of a table
     is_tied = _find_ties(packed_keys, row_bits) if dropped_bits else None
     packed_keys &= (1 << row_bits) - 1

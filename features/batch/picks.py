@@ -97,6 +97,11 @@ def top_k_values(k: int, intervals: Intervals, values: pa.Array) -> AggregateRes
     return AggregateResult(gather_lists(np.where(top_ranks < 0, -1, sort_order[top_ranks]), values))
 
 
+def tie_break_keys(values: pa.Array) -> Ints:
+    """Returns the keys that order simultaneous events by value. −0.0 equals 0.0."""
+    return value_ranks(pc.add(values, 0.0) if pa.types.is_floating(values.type) else values)
+
+
 def value_ranks(values: pa.Array) -> Ints:
     """Returns integer sort keys. NaN sorts first, and strings compare by code point.
 

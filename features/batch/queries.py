@@ -154,7 +154,9 @@ def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
     )
 
 
-def _factorize_dense(left: pa.Array, right: pa.Array, low: int, span: int) -> tuple[Ints, Ints, int]:
+def _factorize_dense(
+    left: pa.Array, right: pa.Array, low: int, span: int
+) -> tuple[Ints, Ints, int]:
     """Factorizes integers without hashing. Those in ``left`` are in ``[low, low + span)``."""
 
     def to_slots(column: pa.Array) -> Ints:
@@ -187,6 +189,11 @@ def _renumber(codes: Ints, distinct_codes: Ints) -> Ints:
         return np.full(len(codes), -1, dtype=np.int64)
     indices = np.minimum(np.searchsorted(distinct_codes, codes), len(distinct_codes) - 1)
     return np.where((codes >= 0) & (distinct_codes[indices] == codes), indices, -1)
+
+
+def to_contiguous(column: pa.ChunkedArray) -> pa.Array:
+    """Combines a column's chunks. Unlike ``combine_chunks``, it does not copy a single chunk."""
+    return column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
 
 
 def to_int64_array(array: Any) -> Ints:

@@ -202,9 +202,7 @@ class EventValues:
 
     def _value_sort_keys(self, events: Ints) -> Sequence[Ints]:
         values = self._values_by_row.take(pa.array(self._visible_events.rows[events]))
-        if pa.types.is_floating(values.type):
-            values = pc.add(values, 0.0)
-        return (picks.value_ranks(values),)
+        return (picks.tie_break_keys(values),)
 
 
 _AGGREGATORS_BY_KIND: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {

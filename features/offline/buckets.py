@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.batch.order import block_slices
+from tondo.features.batch.queries import to_contiguous, to_int64_array
 
 Hashes = npt.NDArray[np.uint32]
 _MURMUR_C1, _MURMUR_C2 = np.uint32(0xCC9E2D51), np.uint32(0x1B873593)
@@ -25,7 +26,7 @@ def assign_buckets(keys: pa.Table, bucket_count: int) -> npt.NDArray[np.int64]:
     hashes = np.zeros(keys.num_rows, dtype=np.uint32)
     null_mask = np.zeros(keys.num_rows, dtype=bool)
     for index, column in enumerate(keys.columns):
-        column_hashes = _hash_values(column.combine_chunks())
+        column_hashes = _hash_values(to_contiguous(column))
         hashes = column_hashes if index == 0 else _finalize(_mix(hashes, column_hashes), 8)
         null_mask |= column.is_null().to_numpy()
     buckets = (hashes & np.uint32(0x7FFFFFFF)).astype(np.int64)
@@ -47,7 +48,7 @@ def _hash_values(values: pa.Array) -> Hashes:
     if pa.types.is_floating(values.type):
         floats = values.fill_null(0).to_numpy().astype("<f8") + 0.0  # −0.0 is 0.0
         return _hash_numbers(floats.view("<i8"))
-    return _hash_numbers(values.cast(pa.int64()).fill_null(0).to_numpy())
+    return _hash_numbers(to_int64_array(values.cast(pa.int64())))
 
 
 def _hash_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:

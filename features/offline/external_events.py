@@ -104,6 +104,7 @@ def write_files(batches: Iterable[pa.Table], location: str) -> EventFiles:
                     compression="lz4",
                     filesystem=filesystem,
                     use_dictionary=False,  # not worth it for a file that is read once
+                    write_statistics=False,
                 )
                 files.append(EventFile(f"{location}/{name}", 0))
             writer.write_table(rows)
@@ -143,7 +144,9 @@ def build_scan_conditions(
     availability_filter = Condition(source.available_at, operator, end)
     if source.event_id is not None:
         return [availability_filter]
-    conditions = [availability_filter, Condition(source.event_time, operator, end)]
+    conditions = [availability_filter]
+    if source.event_time != source.available_at:
+        conditions.append(Condition(source.event_time, operator, end))
     windows = [
         (aggregation.window, view) for view in views for aggregation in view.aggregations.values()
     ]

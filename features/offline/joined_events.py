@@ -9,7 +9,7 @@ from tempfile import gettempdir
 import pyarrow as pa
 
 from tondo.features.batch.bad_values import BadValueCounts
-from tondo.features.batch.join import join_in_memory
+from tondo.features.batch.join import prepare_join
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -30,7 +30,7 @@ from tondo.features.system.lake_files import prefetch_map
 
 _JOIN_THREADS = 2
 MAX_IN_MEMORY_EVENTS = 1_000_000
-"""The maximum number of joined events to hold in memory. Each batch re-sorts them."""
+"""The maximum number of joined events to hold in memory. Aggregates re-sort them for each batch."""
 
 
 class JoinedEvents:
@@ -100,9 +100,7 @@ def _join_each_batch(
         name: open_event_table(source, lake).scan(snapshots[source.table], columns)
         for name, (source, columns) in columns_by_source(plan).items()
     }
-    return prefetch_map(
-        lambda rows: join_in_memory(plan, events, rows, time_column), batches, _JOIN_THREADS
-    )
+    return prefetch_map(prepare_join(plan, events, time_column), batches, _JOIN_THREADS)
 
 
 def _join_staged(
