@@ -74,7 +74,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     """Runs the batch and streaming benchmarks. ``size`` is the batch event count (min. 20,000)."""
     events = resolve_size(size, EVENT_COUNT, 20_000)
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        batch = _measure_batch(Path(folder), events)
+        batch = measure_batch(Path(folder), events)
         pause_s = platform.settings.stream.flush_s / 2
         baseline_usage, _ = _measure_stream(
             Path(folder, "bare"), events // _STREAM_DIVISOR, pause_s, VIEW
@@ -102,8 +102,11 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
-    """Joins the same files with both engines, each in its own process, and compares the values."""
+def measure_batch(folder: Path, events: int, runs: int = 1) -> dict[str, ResourceUsage]:
+    """Joins the same files with both engines, each in its own process, and compares the values.
+
+    Returns the run with the least CPU time for each engine.
+    """
     rng = np.random.default_rng(SEED)
 
     def random_table(rows: int, **keys: int) -> pa.Table:
@@ -124,8 +127,10 @@ def _measure_batch(folder: Path, events: int) -> dict[str, ResourceUsage]:
         ingest(lake, source, [folder / f"{source.name}.parquet"])
     pq.write_table(random_table(events // 10, user=user_count), folder / "spine.parquet")
     usage_by_engine = {
-        "tondo": run_in_new_process(_join_in_tondo, folder),
-        "duckdb": run_in_new_process(_join_in_sql, folder),
+        engine: min(
+            (run_in_new_process(join, folder) for _ in range(runs)), key=lambda usage: usage.cpu_s
+        )
+        for engine, join in {"tondo": _join_in_tondo, "duckdb": _join_in_sql}.items()
     }
     tondo_result, duckdb_result = (
         pq.read_table(folder / f"{engine}.parquet").sort_by(

@@ -64,8 +64,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
     flights_values, flights_ratio = join_flights()
     with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
-        small_results = _measure_latest(Path(folder, "small"), events // 5, 10, feast_python)
-        large_results = _measure_latest(Path(folder, "large"), events, 5, feast_python)
+        small_results, large_results = measure_latest_joins(Path(folder), events, feast_python)
         windowed_input = write_input(
             Path(folder, "windowed"), events, events // 10, keys=events // _DENSE_EVENTS_PER_KEY
         )
@@ -102,14 +101,27 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
+def measure_latest_joins(
+    folder: Path, events: int, feast_python: str = "", runs: int = 1
+) -> tuple[dict[str, Json], dict[str, Json]]:
+    """Returns each engine's results for a small and a large join of latest values.
+
+    Tondo and DuckDB run ``runs`` times, and the run with the least CPU time counts.
+    """
+    return (
+        _measure_latest(folder / "small", events // 5, 10, feast_python, runs),
+        _measure_latest(folder / "large", events, 5, feast_python, runs),
+    )
+
+
 def _measure_latest(
-    folder: Path, events: int, events_per_row: int, feast_python: str
+    folder: Path, events: int, events_per_row: int, feast_python: str, runs: int
 ) -> dict[str, Json]:
     """Benchmarks a latest-value join on five columns, with few events per key."""
     data = write_input(
         folder, events, events // events_per_row, keys=events // _SPARSE_EVENTS_PER_KEY
     )
-    results = _compare_with_duckdb(data, "latest", max_mismatch_rate=_MAX_TIE_FRACTION)
+    results = _compare_with_duckdb(data, "latest", max_mismatch_rate=_MAX_TIE_FRACTION, runs=runs)
     if feast_python:
         command = [feast_python, str(_FEAST_SCRIPT), str(folder), str(folder / "feast.parquet")]
         results["feast"] = run_engine("Feast", command)
@@ -117,13 +129,14 @@ def _measure_latest(
 
 
 def _compare_with_duckdb(
-    data: JoinInput, task: str, max_mismatch_rate: float = 0.0
+    data: JoinInput, task: str, max_mismatch_rate: float = 0.0, runs: int = 1
 ) -> dict[str, Json]:
     """Joins with both engines and compares all values; returns the time and memory of each."""
     results, files = {}, {}
     for engine, join in {"tondo": _join_in_tondo, "duckdb": _join_in_sql}.items():
         files[engine] = data.folder / f"{engine}.parquet"
-        results[engine] = run_in_new_process(join, data, task, files[engine])
+        all_stats = [run_in_new_process(join, data, task, files[engine]) for _ in range(runs)]
+        results[engine] = min(all_stats, key=lambda stats: stats["cpu_s"])
     names = [output.column for output in plan_for_task(task).outputs]
     tondo_table = pq.read_table(files["tondo"], columns=names)
     duckdb_table = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
@@ -155,7 +168,11 @@ def _join_in_sql(data: JoinInput, task: str, output_path: Path) -> Json:
 
 def _measure_join(join: Callable[[], object]) -> Json:
     usage = measure(join)[1]
-    return {"seconds": usage.seconds, "peak_memory_bytes": usage.added_memory_bytes}
+    return {
+        "seconds": usage.seconds,
+        "cpu_s": usage.cpu_s,
+        "peak_memory_bytes": usage.added_memory_bytes,
+    }
 
 
 def _latest_sql(data: JoinInput) -> str:

@@ -14,12 +14,12 @@ ENTITY_COUNT = 100_000
 def run(platform: Platform, size: int | None = None) -> Json:
     """Runs every part with ``size`` entities. Raises BadInput for fewer than 200."""
     # Imported late, so that a part's subprocess does not load the other parts into its memory.
-    from tondo.examples.bench.growth import checks, full_load, refresh, streams, training
+    from tondo.examples.bench.growth import checks, full_load, joins, refresh, streams, training
 
     entities = resolve_size(size, ENTITY_COUNT, 200, "entities")
     values: Json = {"entities": entities}
-    ratios: dict[str, float] = {}
-    for part in (refresh, full_load, streams, checks, training):
+    ratios: dict[str, float | None] = {}
+    for part in (refresh, full_load, streams, joins, checks, training):
         with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
             part_values, part_ratios = part.measure(Path(folder), entities)
         values |= part_values
