@@ -19,6 +19,7 @@ from tondo.features.batch.queries import (
     Mask,
     SpineQueries,
     entity_codes,
+    find_rows,
     to_contiguous,
     to_int64_array,
 )
@@ -113,8 +114,7 @@ class LatestValueIndex:
         """Computes the view's features for each spine row, in order."""
         keys, times = _keys_and_times(self._plan, spine)
         has_query = _all_valid([*keys, times])
-        # Codes follow key order, so the same entities get the same codes as in the timeline.
-        codes = np.where(has_query, entity_codes(self._entities, keys)[1], -1)
+        codes = np.where(has_query, find_rows(keys, self._entities), -1)
         ranges = self._timeline.search(codes, to_int64_array(times), inclusive)
         results = ((name, values.look_up(ranges)) for name, values in self._values.items())
         return _finish_features(self._plan, results, times, has_query, lag)

@@ -140,6 +140,15 @@ def entity_codes(spine: list[pa.Array], events: list[pa.Array]) -> tuple[Ints, I
     return spine_codes, event_codes, size
 
 
+def find_rows(keys: list[pa.Array], distinct_keys: list[pa.Array]) -> Ints:
+    """Returns each key's row in ``distinct_keys``, or −1 if it is null or not found."""
+    codes, distinct_codes, size = entity_codes(keys, distinct_keys)
+    row_by_code = np.full(size + 1, -1, dtype=np.int64)
+    row_by_code[distinct_codes] = np.arange(len(distinct_codes))
+    row_by_code[-1] = -1
+    return row_by_code[codes]
+
+
 def _factorize(left: pa.Array, right: pa.Array) -> tuple[Ints, Ints, int]:
     if left.type == right.type == pa.int64() and left.null_count < len(left):
         low, high = (bound.as_py() for bound in pc.min_max(left).values())

@@ -6,26 +6,30 @@ state of each table, even if a database changes while it runs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeAlias
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.batch.join import spine_column
+from tondo.features.batch.order import run_starts
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
+from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFile, EventFiles, open_event_table
 from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.outside.table import open_external
-from tondo.features.system.lake_files import resolve_file_system
+from tondo.features.system.lake_files import is_local, resolve_file_system
 from tondo.features.values.windows import resolve_hop, window_start
 
 TimeSpan: TypeAlias = tuple[int, int]
@@ -73,9 +77,12 @@ def copy_external_events(
     )
     for task in joined_tasks:  # here, because only this process has the lake
         read_batches = open_event_table(task.source, lake, snapshots).pieces
-        copies.append(
-            write_files(read_batches(task.snapshot, task.columns, task.where), task.folder)
-        )
+        batches = read_batches(task.snapshot, task.columns, task.where)
+        spec = lake.describe(task.source.table).spec if task.source.at is None else None
+        if spec is not None and spec.bucket_by in task.columns:
+            copies.append(write_files(batches, task.folder, spec.bucket_by, spec.buckets))
+        else:
+            copies.append(write_files(batches, task.folder))
     return dict(
         zip([task.source.name for task in (*external_tasks, *joined_tasks)], copies, strict=True)
     )
@@ -87,32 +94,60 @@ def copy_external_table(task: ExternalCopyTask) -> EventFiles:
     return write_files(batches, task.folder)
 
 
-def write_files(batches: Iterable[pa.Table], location: str) -> EventFiles:
-    """Streams batches into Parquet files under ``location``."""
+def write_files(
+    batches: Iterable[pa.Table], location: str, bucket_by: str | None = None, buckets: int = 0
+) -> EventFiles:
+    """Streams batches into Parquet files under ``location``.
+
+    With ``bucket_by``, each file holds a single bucket, so that a join can read it in place.
+    """
     filesystem, folder = resolve_file_system(location)
     filesystem.create_dir(folder)
     files, writer = list[EventFile](), None
     try:
-        for rows in batches:
-            if writer is None or files[-1].rows >= _ROWS_PER_FILE:
+        for bucket, rows in _split_by_bucket(batches, bucket_by, buckets):
+            if writer is None or files[-1].rows >= _ROWS_PER_FILE or files[-1].bucket != bucket:
                 if writer is not None:
                     writer.close()
                 name = f"{len(files)}.parquet"
                 writer = pq.ParquetWriter(
                     f"{folder}/{name}",
                     rows.schema,
-                    compression="lz4",
+                    compression=_choose_compression(rows.schema, location),
                     filesystem=filesystem,
                     use_dictionary=False,  # not worth it for a file that is read once
                     write_statistics=False,
                 )
-                files.append(EventFile(f"{location}/{name}", 0))
+                files.append(EventFile(f"{location}/{name}", 0, bucket))
             writer.write_table(rows)
-            files[-1] = EventFile(files[-1].path, files[-1].rows + rows.num_rows)
+            files[-1] = EventFile(files[-1].path, files[-1].rows + rows.num_rows, bucket)
     finally:
         if writer is not None:
             writer.close()
-    return EventFiles(tuple(files))
+    return EventFiles(tuple(files), bucket_by, buckets)
+
+
+def _choose_compression(schema: pa.Schema, location: str) -> str:
+    """Skips compression for numbers on a local disk, where it costs more time than it saves."""
+    has_only_numbers = all(pa.types.is_primitive(field.type) for field in schema)
+    return "none" if has_only_numbers and is_local(location) else "lz4"
+
+
+def _split_by_bucket(
+    batches: Iterable[pa.Table], bucket_by: str | None, buckets: int
+) -> Iterator[tuple[int | None, pa.Table]]:
+    for rows in batches:
+        if bucket_by is None or not rows.num_rows:
+            yield None, rows
+            continue
+        bucket_ids = assign_buckets(rows.select([bucket_by]), buckets)
+        starts = run_starts(bucket_ids).tolist()
+        if len(starts) <= buckets:  # as usual, since a table is read bucket by bucket
+            for start, end in itertools.pairwise([*starts, rows.num_rows]):
+                yield int(bucket_ids[start]), rows.slice(start, end - start)
+        else:
+            for bucket in np.unique(bucket_ids).tolist():
+                yield bucket, rows.filter(pa.array(bucket_ids == bucket))
 
 
 def query_time_span(

@@ -175,7 +175,7 @@ def read_task_events(task: BucketRange) -> pa.Table:
     """Reads the events needed to compute a task's features."""
     view, source, bucket_slice = task.view, task.view.view.source, task.share
     if not (task.files or task.exchanged):
-        types = source.columns
+        types = source.view_columns
         return pa.schema([(n, to_arrow(types[n])) for n in view.source_columns]).empty_table()
     batches = _read_batches(task, view.source_columns)
     if bucket_slice is None:

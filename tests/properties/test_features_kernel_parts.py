@@ -16,7 +16,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tondo.features.batch import covering, distinct, groups, order, picks
-from tondo.features.batch.queries import Intervals, search_ranges
+from tondo.features.batch.queries import Intervals, entity_codes, search_ranges
 from tondo.features.batch.sums import SumAggregator
 
 HUGE, LEAST, NORMAL = 1.7976931348623157e308, 5e-324, 2.2250738585072014e-308
@@ -243,3 +243,24 @@ def test_places_are_found_within_bounds(
     for (a, b), time, place in zip(bounds, wanted.tolist(), found.tolist(), strict=True):
         before = [t for t in times[a:b] if (t <= time if after else t < time)]
         assert place == a + len(before)
+
+
+def test_searches_span_several_blocks() -> None:
+    """Each block of targets has its own longest range."""
+    random = np.random.default_rng(4)
+    times, targets = np.sort(random.integers(0, 999, 500)), random.integers(0, 999, 40_000)
+    high = np.sort(random.integers(0, 501, len(targets)))
+    positions = search_ranges(times, high // 2, high, targets)
+    assert (positions == np.clip(np.searchsorted(times, targets), high // 2, high)).all()
+
+
+@given(data=st.data(), low=st.sampled_from([-(2**63), -3, 2**63 - 6]))
+def test_integer_keys_are_numbered_in_order(data: st.DataObject, low: int) -> None:
+    """Null and unknown keys get −1, even if their distance from the spine's keys overflows."""
+    nearby = st.none() | st.integers(low, low + 5)
+    spine = data.draw(st.lists(nearby))
+    events = data.draw(st.lists(nearby | st.sampled_from([-(2**63), 0, 2**63 - 1])))
+    codes = {key: code for code, key in enumerate(sorted(set(spine) - {None}))}
+    left, right, size = entity_codes([pa.array(spine, pa.int64())], [pa.array(events, pa.int64())])
+    assert [*left, *right] == [codes.get(key, -1) for key in spine + events]
+    assert size == len(codes)

@@ -43,3 +43,9 @@ def test_null_keys_have_a_bucket() -> None:
     keys = pa.table({"a": pa.array([None, "x"]), "b": pa.array([1, None])})
     assert assign_buckets(keys, 7).tolist() == [0, 0]
     assert assign_buckets(keys.slice(0, 0), 7).tolist() == []
+
+
+def test_many_numbers_are_bucketed_as_in_iceberg() -> None:
+    """They are hashed in several blocks."""
+    keys = pa.array(range(-40_000, 40_000))
+    assert assign_buckets(pa.table({"k": keys}), 7).tolist() == iceberg_bucket(keys, 7).to_pylist()
