@@ -179,6 +179,7 @@ class StreamWorker:
         self._clock = clock or SystemClock()
         self._processor: StreamProcessor | None = None
         self._lock = threading.RLock()
+        self._head_lock = threading.Lock()  # always acquired before _lock
         self._snapshot_lock = threading.Lock()
         self._snapshot = 0
         self._wake_event, self._stop_event = threading.Event(), threading.Event()
@@ -234,16 +235,14 @@ class StreamWorker:
     def start_head(self, version: Mapping[str, Any]) -> dict[str, Any]:
         """Populates the head of a feature view version, which is passed in serialized form.
 
-        Reloads the definitions if the view is new.
+        Reloads the definitions if the view is new. Events keep flowing while the version's event
+        ids are indexed.
         """
         target_version = Version(**version)
-        with self._lock:
-            try:
-                self._opened().start_head(target_version)
-            except NotFound:
-                self.reload()
-                self._opened().start_head(target_version)
-            return self._updated_stats(self._opened())
+        with self._head_lock:
+            while (stats := self._try_start_head(target_version)) is None:
+                _log.info("%s: reopened while indexing event ids; retrying", self._thread.name)
+            return stats
 
     def stats(self) -> dict[str, Any]:
         """Returns the processor's statistics and the worker's status."""
@@ -300,7 +299,35 @@ class StreamWorker:
         if self._processor is not None and self._processor.source.topic:
             self._attempt(self.land)  # a renamed source continues after what this one has copied
         self._attempt(self._copy)
-        self._release()
+        with self._head_lock:  # no index may still be written once the partition is released
+            self._release()
+
+    def _try_start_head(self, version: Version) -> dict[str, Any] | None:
+        """Returns the processor's stats, or None if the processor was closed in the meantime."""
+        with self._lock:
+            try:
+                draft = self._opened().draft_id_index(version)
+            except NotFound:
+                self.reload()
+                draft = self._opened().draft_id_index(version)
+            processor = self._opened()
+        try:
+            if draft is not None:
+                draft.build()
+            with self._lock:
+                if processor is not self._processor:
+                    return None
+                if draft is not None:
+                    draft.commit()
+                processor.start_head(version)
+                return self._updated_stats(processor)
+        except (Unavailable, DamagedData):
+            if processor is self._processor:
+                raise
+            return None  # the next processor may have deleted the draft's files
+        finally:
+            if draft is not None:
+                draft.close()
 
     def _release(self) -> None:
         with self._lock, self._snapshot_lock:

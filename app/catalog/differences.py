@@ -23,7 +23,9 @@ from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
 
-_DURATION_FIELDS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"})
+_DURATION_FIELDS = frozenset(
+    {"duplicates_within", "hop", "keep", "lag", "lateness", "max_staleness", "ttl"}
+)
 _DERIVED_FIELDS = frozenset({"name", "keys", "types", "joined"})
 """Fields omitted from diffs, because they repeat the resource name or derive from other fields."""
 _MAX_LINE_WIDTH = 92

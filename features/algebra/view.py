@@ -103,7 +103,8 @@ def valid_events(events: pa.Table, source: Source) -> pa.Table:
     """Drops malformed, late and duplicate events.
 
     Among events that share an id, the one with the lowest (available_at, event_time) wins. Ties are
-    broken by comparing columns in name order. Events with null ids are never duplicates.
+    broken by comparing columns in name order. Events with null ids are never duplicates. With
+    ``duplicates_within``, a row also counts if the previous copy is more than that much older.
     """
     events = on_time_events(events, source)
     is_duplicate = duplicate_mask(events, source)
@@ -149,6 +150,9 @@ def duplicate_mask(events: pa.Table, source: Source) -> Mask | None:
     sorted_codes = codes[order]
     is_duplicate = np.zeros(len(order), dtype=bool)
     is_duplicate[order[1:]] = (sorted_codes[1:] == sorted_codes[:-1]) & (sorted_codes[1:] >= 0)
+    if source.duplicate_window is not None:
+        gaps = np.diff(to_micros_array(events.column(source.available_at))[order])
+        is_duplicate[order[1:]] &= gaps <= source.duplicate_window
     return is_duplicate
 
 

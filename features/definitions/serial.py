@@ -27,12 +27,14 @@ from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
-    | {"sheet", "units", "read_as", "optional", "unique"}
+    | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
-_DURATION_FIELDS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
+_DURATION_FIELDS = frozenset(
+    {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
+)
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
 

@@ -134,6 +134,8 @@ class Source(ByValue):
         units: The unit symbol next to each column's numbers, such as ``{"amount": "$"}``.
         read_as: Strings to replace, by column, such as ``{"city": {"PARIS": "Paris", "?": None}}``.
         optional: Columns that a file may omit.
+        duplicates_within: A row is a duplicate only if a copy with its ``event_id`` became
+            available at most this long (µs) before it. None means at any earlier time.
     """
 
     name: str
@@ -164,6 +166,7 @@ class Source(ByValue):
     units: Mapping[str, str] | None = None
     read_as: Mapping[str, Mapping[str, str | None]] | None = None
     optional: Sequence[str] | None = None
+    duplicates_within: int | None = None
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
@@ -183,6 +186,9 @@ class Source(ByValue):
             self,
             lateness=validate_duration(f"source {self.name!r}", "lateness", self.lateness, least=0),
             keep=validate_duration(f"source {self.name!r}", "keep", self.keep, least=DAY),
+            duplicates_within=validate_duration(
+                f"source {self.name!r}", "duplicates_within", self.duplicates_within
+            ),
         )
         check_strings(f"source {self.name!r}", description=self.description, owner=self.owner)
         if type(self.partitions) is not int or self.partitions < 1:
@@ -290,6 +296,11 @@ class Source(ByValue):
             raise DefinitionError(
                 f"{prefix} with before_image=, because updates and deletes repeat earlier rows",
                 "Remove unique=, and enforce it in the upstream database.",
+            )
+        if self.duplicate_window is not None:
+            raise DefinitionError(
+                f"{prefix} with duplicates_within=, because a repeated row may count again",
+                "Remove unique= or duplicates_within=.",
             )
 
     def _set_joins(self) -> None:
@@ -427,6 +438,20 @@ class Source(ByValue):
     def id_columns(self) -> tuple[str, ...]:
         """The event id columns, or an empty tuple if ``event_id`` is not set."""
         return () if self.event_id is None else as_name_tuple(self.event_id)
+
+    @property
+    def duplicate_window(self) -> int | None:
+        """The value of ``duplicates_within`` (µs), or None if it or ``event_id`` is not set."""
+        if self.event_id is None or self.duplicates_within is None:
+            return None
+        return int(self.duplicates_within)
+
+    @property
+    def identity_columns(self) -> tuple[str, ...]:
+        """The columns that no two counted events share: the id and, if it can recur, its time."""
+        if self.duplicate_window is None:
+            return self.id_columns
+        return tuple(dict.fromkeys((*self.id_columns, self.available_at)))
 
     @property
     def unique_columns(self) -> tuple[str, ...]:

@@ -76,7 +76,8 @@ class DuplicateChecker:
         """Returns (rows to add, rows that conflict with a stored event).
 
         If the source has an ``event_id``, the stored row wins a conflict. Otherwise, identical rows
-        are treated as separate events, so they are counted but still added.
+        are treated as separate events, so they are counted but still added. With a duplicate
+        window, a copy with another ``available_at`` is always added, since it extends the window.
         """
         if self._source.event_id is None:
             self.count += 0 if self._allow_reload else int(self._match_rows(self._rows, rows).sum())
@@ -237,7 +238,7 @@ def _open_snapshot(lake: Lake, source: Source, snapshot: int) -> _TableSnapshot:
     elif snapshot:
         ranges.append([-(1 << 63), (1 << 63) - 1])
     lower, upper = np.array(ranges, np.int64).reshape(-1, 2).T
-    return _TableSnapshot(lake, source, source.id_columns, snapshot, files, lower, upper)
+    return _TableSnapshot(lake, source, source.identity_columns, snapshot, files, lower, upper)
 
 
 class _SeenRows:

@@ -81,7 +81,8 @@ def review_loaded_rows(
             find_conflicts(read_on_time, source, source.id_columns),
             source.id_columns,
             "the row that became available first wins, and ties go to the row with the smallest "
-            "values. To override this, load the corrected rows with --replace",
+            f"values{window_clause(source)}. To override this, load the corrected rows with "
+            "--replace",
         )
     yield from review_facts(read, source, views)
     yield from dict.fromkeys(text for view in views for text in tie_remarks(read, source, view))
@@ -174,6 +175,12 @@ def conflict_remark(conflicts: RowConflicts, names: Sequence[str], outcome: str)
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}"
             f"{suffix} ({values} duplicated in one load). Rows are not merged: {outcome}"
         )
+
+
+def window_clause(source: Source) -> str:
+    """Qualifies a warning about repeated ids. Empty unless the source has a duplicate window."""
+    window = source.duplicate_window
+    return "" if window is None else f" (an id counts again after a gap of over {duration(window)})"
 
 
 def format_row_count(count: int) -> str:

@@ -120,10 +120,8 @@ def check_no_revived_duplicates(
     def cast_columns(rows: pa.Table) -> pa.Table:
         return pa.table(typed_columns(rows, source, columns))
 
-    def hash_ids(rows: pa.Table) -> UInt64Array:
-        return np.asarray(
-            row_digests([*typed_columns(rows, source, source.id_columns).values()])[0]
-        )
+    def hash_ids(rows: pa.Table, names: Sequence[str] = source.id_columns) -> UInt64Array:
+        return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
     def filter_outside_range(rows: pa.Table) -> pa.Table:
         times = to_micros_array(rows[source.event_time])
@@ -147,9 +145,9 @@ def check_no_revived_duplicates(
         )
         for rows_in_range in (removed_rows, [cast_columns(rows) for rows in new_batches])
     )
-    revived_rows = active_after.filter(
-        pa.array(~np.isin(hash_ids(active_after), hash_ids(active_before)))
-    )
+    identity = source.identity_columns
+    was_active = np.isin(hash_ids(active_after, identity), hash_ids(active_before, identity))
+    revived_rows = active_after.filter(pa.array(~was_active))
     if revived_rows.num_rows:
         days = _format_days(count_rows_by_day([revived_rows[source.event_time]]))
         raise BadInput(

@@ -12,7 +12,7 @@ from functools import partial
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import to_micros_array
+from tondo.features.algebra.view import Times, to_micros_array
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -33,6 +33,7 @@ from tondo.features.offline.load_review import (
     late_row_remarks,
     read_on_time_rows,
     tie_remarks,
+    window_clause,
 )
 
 
@@ -156,7 +157,8 @@ def _conflict_remarks(
             f"{source.table} has rows with the same {', '.join(source.id_columns)} that differ in "
             f"{', '.join(conflicts.columns)} ({conflicts.ids:,} id{'s' * (conflicts.ids > 1)}). "
             "Features use the row that became available first, and ties go to the row with the "
-            f"smallest values, even if it was added later. To override this, {remedy}"
+            f"smallest values, even if it was added later{window_clause(source)}. "
+            f"To override this, {remedy}"
         )
 
 
@@ -217,14 +219,29 @@ def count_unmatched_before_images(
             has_id = non_null_mask(rows, source.id_columns)
             ids[has_id] = column_digests(rows, source, source.id_columns)[has_id]
         is_relevant = image_hashes.contains(row_hashes)
-        parts.append([values[is_relevant] for values in (row_hashes, times, is_before_image, ids)])
-    row_hashes, times, is_before_image, ids = map(np.concatenate, zip(*parts, strict=True))
+        arrays = row_hashes, times, is_before_image, ids, to_micros_array(rows[source.available_at])
+        parts.append([values[is_relevant] for values in arrays])
+    row_hashes, times, is_before_image, ids, arrivals = map(
+        np.concatenate, zip(*parts, strict=True)
+    )
+    if source.duplicate_window is not None:
+        ids = _renumber_recurring_ids(ids, arrivals, source.duplicate_window)
     order = np.lexsort((is_before_image, times, row_hashes))
     is_unique = ids[order] == 0
     is_unique[np.unique(ids[order], return_index=True)[1]] = True
     return _count_unmatched_retractions(
         row_hashes[order[is_unique]], is_before_image[order[is_unique]]
     )
+
+
+def _renumber_recurring_ids(ids: UInt64Array, times: Times, window: int) -> UInt64Array:
+    """Gives an id a new number after each gap of more than ``window``. Zero means no id."""
+    order = np.lexsort((times, ids))
+    is_new = (np.diff(ids[order]) != 0) | (np.diff(times[order]) > window)
+    numbers = np.ones_like(ids)
+    numbers[order[1:]] += np.cumsum(is_new, dtype=np.uint64)
+    numbers[ids == 0] = 0
+    return numbers
 
 
 def _count_unmatched_retractions(row_hashes: UInt64Array, is_before_image: Mask) -> int:

@@ -15,8 +15,10 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 def events_for_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:
     """Returns the tail and head events for a cut, deduplicated by id; tail events take priority."""
     available_times = to_micros_array(events.column(source.available_at))
-    tail_events = valid_events(events.filter(pa.array(available_times < cut)), source)
     is_streamed = events.column(OFFSET_COLUMN).is_valid().to_numpy()
+    if source.duplicate_window is not None:  # uncounted copies matter too, and heads have no ties
+        return valid_events(events.filter(pa.array((available_times < cut) | is_streamed)), source)
+    tail_events = valid_events(events.filter(pa.array(available_times < cut)), source)
     head_events = events.filter(pa.array((available_times >= cut) & is_streamed))
     if source.event_id is not None:
         tail_ids = event_ids(tail_events, source).drop_null()

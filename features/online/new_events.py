@@ -10,7 +10,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.fact_rows import fact_id_columns
-from tondo.features.algebra.view import duplicate_mask, event_ids, on_time_events
+from tondo.features.algebra.view import (
+    composite_ids,
+    duplicate_mask,
+    event_ids,
+    on_time_events,
+    to_micros_array,
+    typed_columns,
+    valid_events,
+)
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.added_rows import AddedRows, NotAppendOnly, ReadTables
 from tondo.features.offline.events import LakeEvents
@@ -32,7 +40,7 @@ class NewEvents:
         self, view: FeatureView, lake: Lake, base: Version, version: Version, pins: ExitStack
     ) -> None:
         source = view.source
-        self._view, self._source, self._base = view, source, base
+        self._view, self._source, self._base, self._version = view, source, base, version
         self._table = LakeEvents(lake, source.table)
         self._columns = event_columns(view)
         self._before_base = [Condition(source.available_at, "<", base.cut)]
@@ -56,11 +64,14 @@ class NewEvents:
         return False
 
     def blocks(self) -> Iterator[pa.Table]:
-        """Yields at least one block of events. Ids may repeat, but none is in the base's tail."""
+        """Yields at least one block of events. They may duplicate each other, but not the base."""
         for events in self._read_blocks():
             if fact_id_columns(self._view):
                 self._check_facts(events)
-            yield self._drop_known_ids(events) if self._source.id_columns else events
+            if self._source.duplicate_window is not None:
+                yield self._drop_recent_ids(events, self._source.duplicate_window)
+            else:
+                yield self._drop_known_ids(events) if self._source.id_columns else events
 
     def _read_blocks(self) -> Iterator[pa.Table]:
         return self._scan() if self._only_block is None else iter([self._only_block])
@@ -102,14 +113,58 @@ class NewEvents:
                 raise NotAppendOnly("a new row supersedes an online event with the same id")
         return events.filter(pc.invert(self._has_id_in(events, counted_events)))
 
-    def _find_stored(
-        self, events: pa.Table, columns: Sequence[str], where: Sequence[Condition] = ()
+    def _drop_recent_ids(self, events: pa.Table, window: int) -> pa.Table:
+        source = self._source
+        later_events = filter_rows(events, [Condition(source.available_at, ">=", self._base.cut)])
+        backfills = self._drop_known_backfills(filter_rows(events, self._before_base), window)
+        events = pa.concat_tables([backfills, later_events])
+        # The previous copy may be a new row that another block drops, so read the new snapshot.
+        columns = tuple(dict.fromkeys((*source.identity_columns, source.event_time)))
+        copies = self._find_copies(events, columns, self._version, window)
+        counted_identities = self._identities(valid_events(copies, source))
+        identities = self._identities(events)
+        return events.filter(pc.or_(identities.is_null(), pc.is_in(identities, counted_identities)))
+
+    def _drop_known_backfills(self, backfills: pa.Table, window: int) -> pa.Table:
+        """Drops duplicates. Raises NotAppendOnly if a row makes a counted event a duplicate."""
+        stored = self._find_copies(backfills, self._columns, self._base, window)
+        is_duplicate = duplicate_mask(pa.concat_tables([stored, backfills]), self._source)
+        if is_duplicate is None:
+            return backfills
+        if (~is_duplicate[: stored.num_rows]).sum() < valid_events(stored, self._source).num_rows:
+            raise NotAppendOnly("a new row supersedes an online event with the same id")
+        return backfills.filter(pa.array(~is_duplicate[stored.num_rows :]))
+
+    def _find_copies(
+        self, events: pa.Table, columns: Sequence[str], version: Version, window: int
     ) -> pa.Table:
-        """Returns the rows in the base's snapshot that share an id with one of ``events``."""
+        """Returns a tail's on-time rows with the ids of ``events``, at most a window from them."""
+        if not events.num_rows:
+            return events.select(columns)
+        available_at = self._source.available_at
+        times = to_micros_array(events.column(available_at))
+        nearby = [
+            Condition(available_at, ">=", int(times.min()) - window),
+            Condition(available_at, "<", min(int(times.max()) + window + 1, version.cut)),
+        ]
+        return on_time_events(self._find_stored(events, columns, nearby, version), self._source)
+
+    def _identities(self, rows: pa.Table) -> pa.Array:
+        source = self._source
+        return composite_ids([*typed_columns(rows, source, source.identity_columns).values()])
+
+    def _find_stored(
+        self,
+        events: pa.Table,
+        columns: Sequence[str],
+        where: Sequence[Condition] = (),
+        version: Version | None = None,
+    ) -> pa.Table:
+        """Returns the rows with the ids of ``events`` in a snapshot, by default the base's."""
         if event_ids(events, self._source).null_count == events.num_rows:
             return self._table.scan(0, columns)
         conditions = [*where, *self._id_range(events)]
-        tables = self._table.pieces(self._base.snapshot, columns, conditions)
+        tables = self._table.pieces((version or self._base).snapshot, columns, conditions)
         return pa.concat_tables(self._with_ids_of(rows, events) for rows in tables)
 
     def _id_range(self, events: pa.Table) -> Iterator[Condition]:

@@ -16,6 +16,7 @@ from tondo.features.online.store import Cell, Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
 from tondo.features.stream.first_states import FirstStates
+from tondo.features.stream.head_filter import IDS_SUFFIX, HeadFilter
 from tondo.features.stream.states import CheckpointChanges, StateCache
 from tondo.features.stream.tail_ids import TailIds
 
@@ -111,9 +112,12 @@ class Generation:
     ) -> None:
         self._progress = progress
         self.algebra = algebra
-        self.excluded = excluded_ids
         self._joiner = joiner
-        self._states = StateCache(algebra.slots, checkpoint, checkpoint_space(progress.version))
+        space = checkpoint_space(progress.version)
+        self._states = StateCache(algebra.slots, checkpoint, space)
+        self._filter = HeadFilter(
+            algebra.source, progress.version.cut, excluded_ids, checkpoint, space + IDS_SUFFIX
+        )
 
     @property
     def version(self) -> Version:
@@ -130,18 +134,12 @@ class Generation:
     @property
     def spaces(self) -> set[str]:
         """The checkpoint spaces that the generation uses."""
-        return {self._states.space, *(() if self._joiner is None else self._joiner.spaces())}
+        join_spaces = () if self._joiner is None else self._joiner.spaces()
+        return {self._states.space, *self._filter.changes(), *join_spaces}
 
     def select(self, block: EventBlock, accepted_events: pa.Table) -> pa.Table:
         """Filters a block's accepted events for this head and adds the joined columns."""
-        mask = (
-            to_micros_array(accepted_events.column(self.algebra.source.available_at))
-            >= self.version.cut
-        )
-        ids = block.accepted_ids
-        if self.excluded is not None and ids is not None:
-            mask &= ~self.excluded.contains(ids)
-        events = accepted_events if mask.all() else accepted_events.filter(pa.array(mask))
+        events = self._filter.select(accepted_events, block.accepted_ids)
         return events if self._joiner is None else self._joiner(events)
 
     def add(
@@ -153,6 +151,7 @@ class Generation:
         After an exception, the states may be inconsistent and the generation must be discarded.
         """
         self._states.apply(partials, first_states or FirstStates(self.algebra.slots, partials))
+        self._filter.commit()
         self._update_latest_time(events)
 
     def dry_run_rows(self, rows: Sequence[EventRow]) -> dict[bytes, EntityState]:
@@ -175,6 +174,7 @@ class Generation:
         """Commits the entity states that ``dry_run_rows`` computed for these events."""
         self._states.load(()).update(states)
         self._states.touched |= states.keys()
+        self._filter.commit()
         self._update_latest_time(events)
 
     def advance_watermark(self, watermark: int) -> None:
@@ -195,11 +195,12 @@ class Generation:
         """Returns the pending online store writes and checkpoint changes for the next flush."""
         cells, states = self._states.settled()
         join_changes = {} if self._joiner is None else self._joiner.changes()
-        return cells, {self._states.space: states, **join_changes}
+        return cells, {self._states.space: states, **self._filter.changes(), **join_changes}
 
     def mark_saved(self) -> None:
         """Marks the flushed states as saved to the checkpoint."""
         self._states.mark_saved()
+        self._filter.mark_saved()
         if self._joiner is not None:
             self._joiner.mark_saved()
 

@@ -7,7 +7,7 @@ cache: it has checksums instead of being synced to disk, and is rebuilt if it is
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from zlib import crc32
 
@@ -38,10 +38,11 @@ class IdIndex:
     Attributes:
         segments: Each segment's number of records, by file key. A file is in at most one segment.
         snapshots: The file keys of each completely indexed snapshot, by its fingerprint.
+        is_forked: Whether an ``IndexFork`` shares the folder, so that no file may be deleted.
     """
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        self.folder, self.is_forked = folder, False
         self.segments: dict[IdSegment, dict[int, int]] = {}
         self.snapshots: dict[str, list[int]] = {}
         try:
@@ -59,7 +60,7 @@ class IdIndex:
             return
         self.folder.mkdir(parents=True, exist_ok=True)
         keys, counts = np.unique(records[:, FILE_KEY], return_counts=True)
-        segment = write_segment(self.folder, [records])
+        segment = self._write_segment([records])
         self.segments[segment] = dict(zip(keys.tolist(), counts.tolist(), strict=True))
         self._rewrite(_segments_to_merge(self.segments), self.file_keys())
         self._save()
@@ -98,9 +99,12 @@ class IdIndex:
             if key in file_keys
         }
         if counts:
-            self.segments[write_segment(self.folder, read_by_range(segments, [*counts]))] = counts
+            self.segments[self._write_segment(read_by_range(segments, [*counts]))] = counts
         for segment in segments:
             del self.segments[segment]
+
+    def _write_segment(self, batches: Iterable[Integers]) -> IdSegment:
+        return write_segment(self.folder, batches)
 
     def _load(self) -> None:
         path = self.folder / _MANIFEST_FILE
@@ -123,9 +127,44 @@ class IdIndex:
         self.folder.mkdir(parents=True, exist_ok=True)
         with atomic_write(self.folder / _MANIFEST_FILE) as temp_path:
             temp_path.write_bytes(_with_checksum(content))
-        for path in self.folder.iterdir():
+        for path in () if self.is_forked else self.folder.iterdir():
             if path.name != _MANIFEST_FILE and path.name not in segments:
                 path.unlink(missing_ok=True)
+
+
+class IndexFork(IdIndex):
+    """A private copy of an index, which another thread can extend. The two share their segments."""
+
+    def __init__(self, original: IdIndex) -> None:
+        assert not original.is_forked, "an index has one fork at a time"
+        self._original, original.is_forked = original, True
+        self._own_segments: set[IdSegment] = set()
+        super().__init__(original.folder)
+
+    def commit(self) -> None:
+        """Overwrites the original. Snapshots added to it meanwhile are indexed again when used."""
+        original = self._original
+        original.segments, original.snapshots = self.segments, self.snapshots
+        self._own_segments, original.is_forked = set(), False
+        original._save()
+
+    def close(self) -> None:
+        """Deletes the segments that were not committed."""
+        self.segments, self._original.is_forked = {}, False
+        self._save()
+
+    def _write_segment(self, batches: Iterable[Integers]) -> IdSegment:
+        segment = super()._write_segment(batches)
+        self._own_segments.add(segment)
+        return segment
+
+    def _load(self) -> None:
+        self.segments, self.snapshots = {**self._original.segments}, {**self._original.snapshots}
+
+    def _save(self) -> None:
+        for segment in self._own_segments.difference(self.segments):
+            segment.path.unlink(missing_ok=True)
+            self._own_segments.remove(segment)
 
 
 def _segments_to_merge(segments: Collection[IdSegment]) -> list[IdSegment]:

@@ -32,6 +32,7 @@ from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import JoinPosition, JoinPositions, checkpoint_space
+from tondo.features.stream.head_filter import IDS_SUFFIX
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.source_follower import SourceFollower
 from tondo.features.stream.states import MAX_CACHED_ENTITIES, StateCache
@@ -42,7 +43,6 @@ from tondo.features.values.keys import key_bytes
 LogOpener = Callable[[Source], EventLog]
 _BATCH_CELLS = 10_000
 _PLACEHOLDER_HEADS = (Head(),)
-_IDS_SUFFIX = "/ids"
 
 
 class JoinManager:
@@ -108,7 +108,7 @@ class JoinManager:
                 lake=self._lake,
                 checkpoint=self._checkpoint,
                 tail_ids=self._tail_ids,
-                space=f"{space}{_IDS_SUFFIX}",
+                space=f"{space}{IDS_SUFFIX}",
                 tolerance=self._tolerance,
             )
         return JoinedView(plan, space, self._checkpoint, follower, position)
@@ -240,14 +240,14 @@ def _tail_space(space: str) -> str:
 
 
 def is_id_space(space: str) -> bool:
-    """Returns whether a checkpoint space holds a joined source's event ids."""
-    return f"{_IDS_SUFFIX}/" in space
+    """Returns whether a checkpoint space holds the event ids of a head or a joined source."""
+    return f"{IDS_SUFFIX}/" in space
 
 
 def space_belongs_to_head(space: str, head: Version) -> bool:
-    """Returns whether a checkpoint space holds a head's states or its joined views."""
+    """Returns whether a checkpoint space holds a head's states, ids or joined views."""
     head_space = checkpoint_space(head)
-    return space == head_space or f" of {head_space}/" in space
+    return f"{space}/".startswith(f"{head_space}/") or f" of {head_space}/" in space
 
 
 def _row_tuples(columns: Sequence[pa.Array]) -> zip[tuple[object, ...]]:

@@ -28,6 +28,7 @@ from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
+from tondo.features.stream.duplicate_window import SameTimeCopies
 from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.generation import (
     Generation,
@@ -43,7 +44,7 @@ from tondo.features.stream.log import Event, EventLog, first_retained_offset
 from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.source_follower import Missed
-from tondo.features.stream.tail_ids import TailIdCache
+from tondo.features.stream.tail_ids import IndexDraft, TailIdCache
 
 STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
 """Infrastructure errors, which are not caused by a bad event and can be retried."""
@@ -181,16 +182,20 @@ class StreamProcessor:
             self._landing_progress = progress
         return row_count
 
+    def draft_id_index(self, version: Version) -> IndexDraft | None:
+        """Returns the indexing that ``start_head`` would do, for another thread to do first.
+
+        Use one draft at a time. Raises NotFound like ``start_head``.
+        """
+        self._check_feeds(version)
+        return self._tail_ids.draft(self._source, version)
+
     def start_head(self, version: Version) -> None:
         """Builds a version's head from the events since its cutoff, unless the head exists.
 
         Raises NotFound if this processor does not compute the version's view.
         """
-        if version.view not in self._algebras:
-            raise NotFound(
-                f"stream {self._source.stream} does not feed view {version.view}",
-                "Apply the view's definition first.",
-            )
+        self._check_feeds(version)
         self._recover()
         if version not in self._generations and self._partition < version.partitions:
             self._drop_failed_attempts(version)
@@ -232,6 +237,13 @@ class StreamProcessor:
         """Closes the checkpoint, so that another processor can take over the partition."""
         self._checkpoint.close()
 
+    def _check_feeds(self, version: Version) -> None:
+        if version.view not in self._algebras:
+            raise NotFound(
+                f"stream {self._source.stream} does not feed view {version.view}",
+                "Apply the view's definition first.",
+            )
+
     def _load(self) -> None:
         """Restores the state from the checkpoint. Unflushed events will be read again."""
         self._needs_reload = True
@@ -240,6 +252,9 @@ class StreamProcessor:
             self._checkpoint, first_retained_offset(self._log, self._partition)
         )
         self._seen_ids = SeenIds(self._checkpoint)
+        self._same_time_copies = SameTimeCopies(
+            self._source, self._partition, self._log, self._classifier
+        )
         self._quarantine_reasons.clear()
         self._quarantine_reasons |= metadata.load_quarantine(self._checkpoint)
         self._unsaved_quarantine: dict[int, str] = {}
@@ -381,6 +396,8 @@ class StreamProcessor:
 
     def _classify(self, events: Sequence[Event]) -> EventBlock:
         """Assigns an outcome to each event and marks duplicates."""
+        if self._source.duplicate_window is not None:
+            return self._same_time_copies.classify(events)
         block = self._classifier(events)
         if not self._source.id_columns:
             return block
@@ -412,7 +429,8 @@ class StreamProcessor:
             head = generation.head(self.offset)
             self._store.write_head(generation.version, self._partition, cells, head)
             changes |= states
-        changes[IDS] = self._seen_ids.changes()
+        if self._source.duplicate_window is None:
+            changes[IDS] = self._seen_ids.changes()
         changes[metadata.QUARANTINE_SPACE] = metadata.quarantine_changes(self._unsaved_quarantine)
         self._checkpoint.save(
             self.offset, changes, meta | metadata.encode_landing_metadata(self._landing_progress)
@@ -487,7 +505,7 @@ class StreamProcessor:
     def _drop_unused_spaces(self) -> None:
         """Removes the states of generations that no longer exist."""
         live_spaces = {
-            IDS,
+            *([IDS] if self._source.duplicate_window is None else []),
             metadata.QUARANTINE_SPACE,
             metadata.SKIPPED_SPACE,
             *(space for g in self._generations.values() for space in g.spaces),

@@ -106,7 +106,7 @@ class HeadBuilder:
             except Exception as error:
                 view, offset = generation.version.view, block.end - 1
                 _log.warning("view %s skipped event %s: %s", view, offset, failure_reason(error))
-                continue
+                states, events = {}, events.slice(0, 0)  # it still makes later copies duplicates
             generation.put(states, events)
         return generation
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 import pyarrow as pa
 
@@ -14,6 +16,7 @@ from tondo.features.online.store import Cell, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.generation import JoinPosition
+from tondo.features.stream.head_filter import HeadFilter
 from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.landing import BLOCK
 from tondo.features.stream.log import EventLog, first_retained_offset
@@ -47,19 +50,26 @@ class SourceFollower:
         space: str,
         tolerance: int,
     ) -> None:
-        self._algebra, self._tail, self._log, self._lake = algebra, tail, log, lake
+        self._algebra, self._log, self._lake = algebra, log, lake
         source = algebra.source
-        self._tail_ids = tail_ids.open(source, tail)
+        excluded_ids = tail_ids.open(source, tail)
+        self._filters = [
+            HeadFilter(source, tail.cut, excluded_ids, checkpoint, f"{space}/{partition}")
+            for partition in range(source.partitions)
+        ]
         self._classifiers = [
             EventClassifier(source, partition, tolerance=tolerance, quarantined={})
             for partition in range(source.partitions)
         ]
         self._seen_ids = [
             SeenIds(checkpoint, f"{space}/{partition}")
-            for partition in range(source.partitions if source.id_columns else 0)
+            for partition in range(source.partitions)
+            if source.id_columns and source.duplicate_window is None
         ]
         self.reading = position
-        self._expired_rows = sorted(self._read_expired_rows(), key=_available_at, reverse=True)
+        self._expired_blocks = [
+            deque(self._read_expired_blocks(partition)) for partition in range(source.partitions)
+        ]
 
     def read_rows_before(self, time: int) -> list[EventRow]:
         """Returns the unread rows appended before ``time`` (UTC µs).
@@ -70,9 +80,9 @@ class SourceFollower:
         if time <= watermark:
             return []
         rows = []
-        while self._expired_rows and _available_at(self._expired_rows[-1]) < time:
-            rows.append(self._expired_rows.pop())
         for partition, offset in enumerate(offsets):
+            for block in self._pop_expired_blocks(partition, time):
+                rows += self._accepted_rows(block, partition)
             end = self._log.offset_at(partition, time)
             for block in self._read_blocks(partition, offset, end, watermark):
                 rows += self._accepted_rows(block, partition)
@@ -82,22 +92,33 @@ class SourceFollower:
 
     def changes(self) -> dict[str, Sequence[Cell]]:
         """Returns the unsaved event ids, grouped by checkpoint space."""
-        return {ids.space: list(ids.changes()) for ids in self._seen_ids}
+        changes = {space: ids for each in self._filters for space, ids in each.changes().items()}
+        return changes | {ids.space: list(ids.changes()) for ids in self._seen_ids}
 
     def mark_saved(self) -> None:
         """Marks the pending event ids as saved to the checkpoint."""
         for ids in self._seen_ids:
             ids.mark_saved()
+        for head_filter in self._filters:
+            head_filter.mark_saved()
 
-    def _read_expired_rows(self) -> Iterator[EventRow]:
-        """Yields unread rows from the lake that have expired from the log."""
-        source, watermark = self._algebra.source, self.reading.through
-        for partition in range(source.partitions):
-            first_offset = first_retained_offset(self._log, partition)
-            for block in read_expired_blocks(
-                self._lake, source, partition, watermark, first_offset, BLOCK
-            ):
-                yield from self._accepted_rows(block, partition)
+    def _read_expired_blocks(self, partition: int) -> Iterator[EventBlock]:
+        """Yields unread events from the lake that have expired from the log."""
+        first_offset = first_retained_offset(self._log, partition)
+        return read_expired_blocks(
+            self._lake, self._algebra.source, partition, self.reading.through, first_offset, BLOCK
+        )
+
+    def _pop_expired_blocks(self, partition: int, time: int) -> Iterator[EventBlock]:
+        """Yields the expired events before ``time``. Later ids must not be saved as seen yet."""
+        blocks = self._expired_blocks[partition]
+        while blocks and blocks[0].newest < time:
+            yield blocks.popleft()
+        if blocks:
+            times = to_micros_array(blocks[0].events.column(self._algebra.source.available_at))
+            if count := int(times.searchsorted(time)):
+                yield _slice_block(blocks[0], slice(count))
+                blocks[0] = _slice_block(blocks[0], slice(count, None))
 
     def _read_blocks(
         self, partition: int, offset: int, end: int, watermark: int
@@ -116,14 +137,13 @@ class SourceFollower:
     def _accepted_rows(self, block: EventBlock, partition: int) -> list[EventRow]:
         """Returns a block's accepted rows, skipping any that cannot be computed."""
         source = self._algebra.source
-        if self._seen_ids:
+        if source.id_columns:
             ids = block.ids or id_digests(event_ids(block.events, source))
-            block = self._seen_ids[partition].mark_duplicates(block, ids)
-        events = block.accepted_events
-        mask = to_micros_array(events.column(source.available_at)) >= self._tail.cut
-        if self._tail_ids is not None and block.accepted_ids is not None:
-            mask &= ~self._tail_ids.contains(block.accepted_ids)
-        events = events.filter(pa.array(mask))
+            block = replace(block, ids=ids)
+            if self._seen_ids:
+                block = self._seen_ids[partition].mark_duplicates(block, ids)
+        events = self._filters[partition].select(block.accepted_events, block.accepted_ids)
+        self._filters[partition].commit()
         try:
             return list(self._algebra.rows(events))
         except Exception:
@@ -139,6 +159,15 @@ class SourceFollower:
                 "cannot join an event from source %s", self._algebra.source.name, exc_info=error
             )
             return []
+
+
+def _slice_block(block: EventBlock, rows: slice) -> EventBlock:
+    return replace(
+        block,
+        events=block.events[rows],
+        outcomes=block.outcomes[rows],
+        ids=block.ids and block.ids[rows],
+    )
 
 
 def _available_at(row: EventRow) -> int:

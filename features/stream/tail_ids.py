@@ -14,12 +14,12 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.algebra.view import Mask, event_ids, on_time_events, to_micros_array
+from tondo.features.algebra.view import Mask, Times, event_ids, on_time_events, to_micros_array
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import group_files
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Condition, Lake
 from tondo.features.online.store import Version
-from tondo.features.stream.id_index import IdIndex
+from tondo.features.stream.id_index import IdIndex, IndexFork
 from tondo.features.stream.id_segments import (
     AVAILABLE_AT,
     FILE_KEY,
@@ -58,11 +58,17 @@ class TailIdCache:
         if (tail := self._open_tails.get(key)) is not None:
             return tail
         with storage(folder, _DESCRIPTION):
-            if folder not in self._indexes:
-                self._indexes[folder] = IdIndex(folder)
-            tail = TailIds(self._indexes[folder], self._lake, source, version)
+            tail = TailIds(self._open_index(folder), self._lake, source, version)
         self._open_tails[key] = tail
         return tail
+
+    def draft(self, source: Source, version: Version) -> IndexDraft | None:
+        """Returns a draft that indexes a tail's new data files, or None if there can be none."""
+        if not source.id_columns or version.snapshot == 0 or not hasattr(self._lake, "files"):
+            return None
+        folder = self._folder / _index_name(source)
+        with storage(folder, _DESCRIPTION):
+            return IndexDraft(self._open_index(folder), self._lake, source, version)
 
     def remove_unused(self) -> None:
         """Frees the disk space of tails that are no longer referenced."""
@@ -76,9 +82,39 @@ class TailIdCache:
             for folder in set(self._folder.glob("*")).difference(self._indexes):
                 shutil.rmtree(folder, ignore_errors=True)
 
+    def _open_index(self, folder: Path) -> IdIndex:
+        if folder not in self._indexes:
+            self._indexes[folder] = IdIndex(folder)
+        return self._indexes[folder]
+
+
+class IndexDraft:
+    """Adds a tail to a fork of an index. Only ``build`` may run while the index is in use."""
+
+    def __init__(self, index: IdIndex, lake: Lake, source: Source, version: Version) -> None:
+        self._fork = IndexFork(index)
+        self._lake, self._source, self._version = lake, source, version
+
+    def build(self) -> None:
+        """Reads and indexes the tail's new data files."""
+        TailIds(self._fork, self._lake, self._source, self._version)
+
+    def commit(self) -> None:
+        """Replaces the index's contents with the draft's."""
+        with storage(self._fork.folder, _DESCRIPTION):
+            self._fork.commit()
+
+    def close(self) -> None:
+        """Deletes the draft's files, unless it was committed."""
+        with storage(self._fork.folder, _DESCRIPTION):
+            self._fork.close()
+
 
 class TailIds:
-    """The ids of the valid events in a version's snapshot that were available before its cut."""
+    """The ids of the on-time events in a version's snapshot that were available before its cut.
+
+    With a duplicate window, only the data files that reach into the last window are indexed.
+    """
 
     def __init__(self, index: IdIndex, lake: Lake, source: Source, version: Version) -> None:
         self._index, self._source, self._version = index, source, version
@@ -90,18 +126,28 @@ class TailIds:
             if hasattr(lake, "fingerprint")
             else uuid.uuid4().hex
         )
+        self._conditions = []
+        if source.duplicate_window is not None:
+            start = version.cut - source.duplicate_window
+            self._conditions.append(Condition(source.available_at, ">=", start))
+            self.fingerprint += f" since {start}"
         self.contains([])  # builds the index now, and not when the first event arrives
 
-    def contains(self, digests: Sequence[bytes | None]) -> Mask:
-        """Returns a boolean membership mask for the digests. None is never a member."""
+    def contains(self, digests: Sequence[bytes | None], times: Times | None = None) -> Mask:
+        """Returns a mask of the ids that are duplicates if they arrive at ``times`` (UTC µs).
+
+        The times default to the cut, and results for earlier ones are undefined. None is never a
+        duplicate.
+        """
+        times = np.full(len(digests), self._version.cut) if times is None else times
         with storage(self._index.folder, _DESCRIPTION):
             try:
-                return self._look_up(digests)
+                return self._look_up(digests, times)
             except DamagedIndex as error:
                 self._index.reset(error)
-                return self._look_up(digests)
+                return self._look_up(digests, times)
 
-    def _look_up(self, digests: Sequence[bytes | None]) -> Mask:
+    def _look_up(self, digests: Sequence[bytes | None], times: Times) -> Mask:
         if self.fingerprint not in self._index.snapshots:
             file_keys = self._index_new_files() if self._has_files else self._index_all_rows()
             self._index.add_snapshot(self.fingerprint, file_keys)
@@ -113,13 +159,17 @@ class TailIds:
             if len(matches):
                 in_tail = np.isin(records[:, FILE_KEY], self._index.snapshots[self.fingerprint])
                 in_tail &= records[:, AVAILABLE_AT] < self._version.cut
+                if (window := self._source.duplicate_window) is not None:
+                    in_tail &= records[:, AVAILABLE_AT] >= times[rows[matches]] - window
                 is_member[rows[matches[in_tail]]] = True
         return is_member
 
     def _index_new_files(self) -> list[int]:
         """Adds the snapshot's data files that the index lacks, and returns the keys of all."""
         source, indexed_keys = self._source, self._index.file_keys()
-        files = self._lake.files(source.table, snapshot=self._version.snapshot)
+        files = self._lake.files(
+            source.table, snapshot=self._version.snapshot, where=self._conditions
+        )
         keys = {file.path: _file_key(file.path) for file in files}
         new_files = [file for file in files if keys[file.path] not in indexed_keys]
         for group in group_files(new_files, _BATCH_ROWS):
@@ -161,7 +211,15 @@ def _columns(source: Source) -> list[str]:
 def _index_name(source: Source) -> str:
     """Names an index after everything that determines its records, except the data files."""
     id_types = [(name, source.columns[name]) for name in source.id_columns]
-    rules = (_FORMAT_VERSION, id_types, source.event_time, source.available_at, source.lateness)
+    rules: tuple[object, ...] = (
+        _FORMAT_VERSION,
+        id_types,
+        source.event_time,
+        source.available_at,
+        source.lateness,
+    )
+    if source.duplicate_window is not None:
+        rules += (source.duplicate_window,)
     return f"{_hash(source.table)}-{_hash(orjson.dumps(rules).decode())}"
 
 

@@ -99,6 +99,8 @@ def _option_problems(definition: object) -> Iterator[str]:
 
 def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
     """Yields (option, missing prerequisite) for each option that is set but has no effect."""
+    if isinstance(definition, Source) and definition.duplicates_within and not definition.event_id:
+        yield "duplicates_within=", "event_id="
     if isinstance(definition, FeatureView):
         if definition.hop and not any(each.window for each in definition.aggregations.values()):
             yield "hop=", "a window, such as .over(days(7))"

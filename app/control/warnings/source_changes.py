@@ -20,6 +20,8 @@ def retroactive_effects(old: Source, new: Source) -> Iterator[str]:
         return
     if {*old.id_columns} != {*new.id_columns}:
         yield f"event_id= applies to stored rows too: {_describe_deduplication(old, new)}"
+    if new.id_columns and old.duplicate_window != new.duplicate_window:
+        yield f"duplicates_within= applies to stored rows too: {_describe_window(new)}"
     if old.event_time != new.event_time:
         time_phrase = "no event time" if new.has_facts else f"{new.event_time} as their event time"
         yield f"event_time= applies to stored rows too: they now have {time_phrase}"
@@ -66,6 +68,12 @@ def _describe_deduplication(old: Source, new: Source) -> str:
     if not old_ids:
         return note
     return f"{note}, and rows are no longer deduplicated by {old_ids}"
+
+
+def _describe_window(source: Source) -> str:
+    if source.duplicate_window is None:
+        return "a repeated id no longer counts again"
+    return f"an id now counts again after a gap of more than {duration(source.duplicate_window)}"
 
 
 def _describe_availability(source: Source) -> str:

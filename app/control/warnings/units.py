@@ -37,7 +37,7 @@ from tondo.features.values.checks import (
 from tondo.features.values.naming import short_name
 
 _View = FeatureView | RequestView
-_DURATION_FIELDS = ("ttl", "lag", "lateness", "max_staleness")
+_DURATION_FIELDS = ("ttl", "lag", "lateness", "max_staleness", "duplicates_within")
 
 
 class UnitChecker:

@@ -155,7 +155,8 @@ class MessageAccounting:
         has_restarted = stage.startswith("first") and table in cursor.snapshot_tables
         if table not in cursor.snapshot_tables:
             cursor.snapshot_tables.append(table)
-        if (was_in_snapshot is False or has_restarted) and not has_stable_ids:
+        is_deduplicated = has_stable_ids and self._source.duplicate_window is None
+        if (was_in_snapshot is False or has_restarted) and not is_deduplicated:
             progress.notices.setdefault(
                 "snapshot",
                 f"Debezium started another snapshot at offset {message.offset} of partition "

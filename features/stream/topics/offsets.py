@@ -57,7 +57,8 @@ def detect_duplicate_streams(
         for name in counts_by_stream
         if counts_by_stream[name] != previous_counts.get(name) or name == progress.copied_by
     ]
-    progress.copied_by = streams[0] if streams and not source.id_columns else ""
+    can_reread = source.id_columns and source.duplicate_window is None
+    progress.copied_by = streams[0] if streams and not can_reread else ""
     progress.other_copies = counts_by_stream
 
 
@@ -127,6 +128,11 @@ def reset_offsets(
         if start == EARLIEST and not (is_new_topic or source.id_columns):
             raise BadInput(
                 f"source {source.name} has no event_id, so rereading would create duplicates",
+                f"If the partition has only new messages, use --from {partition}:{first_offset}.",
+            )
+        if start == EARLIEST and not is_new_topic and source.duplicate_window is not None:
+            raise BadInput(
+                f"source {source.name} has duplicates_within=, so old messages would count again",
                 f"If the partition has only new messages, use --from {partition}:{first_offset}.",
             )
         id_columns = set(source.id_columns) - {"kafka.partition", "kafka.key"}

@@ -103,7 +103,7 @@ def answer(
 
 
 def counting(plan: ViewPlan, rows: Sequence[Row]) -> list[Row]:
-    """Well-formed events that are not late, each id once."""
+    """Well-formed events that are neither late nor duplicates."""
     source = plan.view.source
     time, available = source.event_time, source.available_at
     good = [row for row in rows if row[time] is not None and row[available] is not None]
@@ -111,10 +111,15 @@ def counting(plan: ViewPlan, rows: Sequence[Row]) -> list[Row]:
         good = [row for row in good if row[available] - row[time] <= source.lateness]
     if source.event_id is None:
         return good
-    kept: dict[Any, Row] = {}
+    window = source.duplicates_within or float("inf")
+    earlier_times: dict[Any, list[int]] = {}
+    kept = set()
     for row in sorted(good, key=lambda r: (r[available], r[time], _content(plan, r))):
-        kept.setdefault(_id(plan, row), row)
-    return [row for row in good if None in _id(plan, row) or kept[_id(plan, row)] is row]
+        times = earlier_times.setdefault(_id(plan, row), [])
+        if not any(row[available] - earlier <= window for earlier in times):
+            kept.add(id(row))
+        times.append(row[available])
+    return [row for row in good if None in _id(plan, row) or id(row) in kept]
 
 
 def _without_cancelled(plan: ViewPlan, rows: list[Row]) -> list[Row]:

@@ -13,6 +13,7 @@ from tests.support.features.oracle import answer, counting
 from tondo.features import Source, col, count, mean
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.durations import Duration
 from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.reader import FeatureReader
@@ -54,6 +55,7 @@ def make_view(seed):
             views(source)[1], source=replace(source, before_image="was"), features=features
         )
     event_id, lateness = rng.choice([None, "id", "id", ("id", "b")]), rng.choice([None, 7_000])
+    source = replace(source, duplicates_within=Duration(2_500) if seed % 3 == 2 else None)
     return views(replace(source, event_id=event_id, lateness=lateness))[seed % 2]
 
 
@@ -82,11 +84,12 @@ class RefreshScript:
 
     def event(self, known):
         pick = self.rng.choice
+        id_count = 12 if self.source.duplicate_window else 10**6  # few ids form chains of copies
         return {
             "a": pick([*ENTITIES[:3] * 6, *ENTITIES, "new", None]), "b": pick([0, 0, 0, 1, None]),
             "x": pick(FLOATS), "n": pick([None, 2**62, *range(-9, 9)]), "s": pick(["u", "v", None]),
             "vector": pick([None, [], [pick(FLOATS), 1.0]]), "seq": pick([None, 0, 1]),
-            "id": pick([None, *[f"i{self.rng.randrange(10**6)}"] * 5]), "was": False,
+            "id": pick([None, *[f"i{self.rng.randrange(id_count)}"] * 5]), "was": False,
             "at": known - pick([0, 0, 500, 3_000, 8_000, -1_000, -6_000]), "known": known,
         }  # fmt: skip
 
