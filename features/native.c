@@ -12,6 +12,8 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "native_states.h"
+
 /* Rows that are traversed together: their values stay in the CPU cache, and so does each tree. */
 #define TOGETHER 64
 /* More rows keep no other thread of the process waiting. */
@@ -387,6 +389,8 @@ static PyType_Spec tree_spec = {"tondo.features.native.Trees", sizeof(Trees), 0,
 static PyMethodDef functions[] = {
     {"key", key, METH_VARARGS, "The key in these columns of a row as bytes, or None."},
     {"split", split, METH_VARARGS, "Parts chosen pairs of values and states into two lists."},
+    {"merge_states", merge_states, METH_VARARGS, "Merges two dumps into (cell, dump), or None."},
+    {"encode_partial", encode_partial, METH_VARARGS, "A small partial as bytes, or None."},
     {"fill", fill, METH_VARARGS, "Writes rows of numbers, bools and None to a float32 matrix."},
     {NULL, NULL, 0, NULL},
 };

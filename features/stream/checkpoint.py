@@ -86,7 +86,13 @@ class Checkpoint:
             prefix = txn.get(space.encode(), db=self._spaces_db)
             if prefix is None:
                 return [None] * len(keys)
-            return [self._read_value(txn, prefix, key) for key in keys]
+            inline_prefix, cells_db = prefix + _INLINE_KEY_TAG, self._cells_db
+            return [
+                txn.get(inline_prefix + key, None, cells_db)
+                if len(key) <= _MAX_INLINE_KEY_BYTES
+                else self._read_value(txn, prefix, key)
+                for key in keys
+            ]
 
     def scan(self, space: str) -> Iterator[tuple[bytes, bytes]]:
         """Yields a consistent snapshot of a space's keys and values, in arbitrary order."""
@@ -199,12 +205,14 @@ class Checkpoint:
         return prefix
 
     def _apply_changes(self, txn: Any, prefix: bytes, cells: Iterable[_Change]) -> None:
-        for key, value in cells:
-            stored_key = prefix + _encode_key(key)
-            if value is None:
-                txn.delete(stored_key, db=self._cells_db)
-            else:
-                txn.put(stored_key, _encode_value(key, value), db=self._cells_db)
+        # A cursor need not search the tree again for a key near the previous one.
+        with txn.cursor(db=self._cells_db) as cursor:
+            for key, value in cells:
+                stored_key = prefix + _encode_key(key)
+                if value is not None:
+                    cursor.put(stored_key, _encode_value(key, value))
+                elif cursor.set_key(stored_key):
+                    cursor.delete()
 
     def _read_value(self, txn: Any, prefix: bytes, key: bytes) -> bytes | None:
         stored_key = _encode_key(key)

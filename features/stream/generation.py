@@ -15,8 +15,8 @@ from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell, Head, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock
-from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.head_filter import IDS_SUFFIX, HeadFilter
+from tondo.features.stream.state_merging import StateMerger
 from tondo.features.stream.states import CheckpointChanges, StateCache
 from tondo.features.stream.tail_ids import TailIds
 
@@ -143,14 +143,14 @@ class Generation:
         return events if self._joiner is None else self._joiner(events)
 
     def add(
-        self, partials: TileUpdates, events: pa.Table, first_states: FirstStates | None = None
+        self, partials: TileUpdates, events: pa.Table, merger: StateMerger | None = None
     ) -> None:
         """Merges the events' partial aggregates into the entity states.
 
-        Generations that add the same ``partials`` can share their ``first_states``.
+        Generations that add the same ``partials`` can share their ``merger``.
         After an exception, the states may be inconsistent and the generation must be discarded.
         """
-        self._states.apply(partials, first_states or FirstStates(self.algebra.slots, partials))
+        self._states.apply(merger or StateMerger(self.algebra.slots, partials))
         self._filter.commit()
         self._update_latest_time(events)
 

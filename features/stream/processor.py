@@ -15,7 +15,6 @@ from typing import Any, NoReturn
 import pyarrow as pa
 
 from tondo.features.algebra.view import ViewAlgebra, event_ids
-from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
@@ -29,7 +28,6 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.duplicate_window import SameTimeCopies
-from tondo.features.stream.first_states import FirstStates
 from tondo.features.stream.generation import (
     Generation,
     GenerationProgress,
@@ -42,8 +40,10 @@ from tondo.features.stream.joins import JoinManager, LogOpener, space_belongs_to
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
 from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
+from tondo.features.stream.shared_tiles import SharedTiles
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.source_follower import Missed
+from tondo.features.stream.state_merging import StateMerger
 from tondo.features.stream.tail_ids import IndexDraft, TailIdCache
 
 STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
@@ -85,6 +85,7 @@ class StreamProcessor:
         self._store = store
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
+        self._tiles = {view: SharedTiles(algebra) for view, algebra in self._algebras.items()}
         self._tail_ids = TailIdCache(lake, checkpoint.folder)
         self._join_manager = JoinManager(
             checkpoint, lake, self._tail_ids, open_log or _raise_log_not_open, future_tolerance
@@ -324,16 +325,16 @@ class StreamProcessor:
         block = self._classify(events)
         accepted_events = block.accepted_events
         for view, algebra in self._algebras.items():
-            partials = None if algebra.is_joined else tile_updates(algebra, accepted_events)
-            first_states = None if partials is None else FirstStates(algebra.slots, partials)
+            partials = None if algebra.is_joined else self._tiles[view].updates(accepted_events)
+            merger = None if partials is None else StateMerger(algebra.slots, partials)
             for generation in self._generations_for(view):
                 head_events = self._select_events(generation, block, accepted_events)
                 if head_events is None:
                     continue
                 if partials is None or head_events is not accepted_events:
-                    generation.add(tile_updates(algebra, head_events), head_events)
+                    generation.add(self._tiles[view].updates(head_events), head_events)
                 else:
-                    generation.add(partials, head_events, first_states)
+                    generation.add(partials, head_events, merger)
         self._outcome_counts.add(block)
 
     def _select_events(

@@ -10,12 +10,13 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.batch.tile_updates import TileUpdates
 from tondo.features.online.store import Cell
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.first_states import FirstStates, SerializedState
+from tondo.features.stream.first_states import SerializedState
+from tondo.features.stream.state_merging import StateMerger
 
 MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
-_MIN_NEW_ENTITIES, _MIN_NEW_SHARE = 32, 0.2
-"""With fewer new entities in a block, ``FirstStates`` costs more than it saves."""
+_LARGE_SLOT_BYTES = 256
+"""A busy entity with more bytes per aggregation is cached, so that only its last hop is packed."""
 CheckpointChanges: TypeAlias = Mapping[str, Sequence[Cell]]
 """New values, by checkpoint space."""
 
@@ -31,25 +32,28 @@ class StateCache:
         self.touched: set[bytes] = set()
         self._slots, self._checkpoint = slots, checkpoint
         self._states_by_key: dict[bytes, EntityState] = {}
-        self._first_states: dict[bytes, SerializedState] = {}  # unsaved, and not in the cache
+        self._serialized: dict[bytes, SerializedState] = {}  # unsaved, and not in the cache
+        self._previous_keys: set[bytes] = set()  # of the last block
 
     def load(self, keys: Collection[bytes]) -> dict[bytes, EntityState]:
         """Loads these entities' states into the cache, and returns the whole mutable cache."""
-        for key in self._load_existing(keys):
-            self._states_by_key[key] = EntityState(self._slots)
+        self._decode(self._uncached_dumps(keys))
         return self._states_by_key
 
-    def apply(self, updates: TileUpdates, first_states: FirstStates) -> None:
-        """Merges a block's updates into the states. ``first_states`` belongs to these updates."""
-        keys = updates.affected_keys
-        new_keys = self._load_existing(keys)
-        if len(new_keys) >= max(_MIN_NEW_ENTITIES, _MIN_NEW_SHARE * len(keys)):
-            states = first_states.by_key
-            self._first_states |= {key: states[key] for key in new_keys if key in states}
-            updates = _without_entities(updates, self._first_states)
-        for key in new_keys:
-            if key not in self._first_states:
-                self._states_by_key[key] = EntityState(self._slots)
+    def apply(self, merger: StateMerger) -> None:
+        """Merges a block's updates into the states."""
+        updates, keys = merger.updates, merger.updates.affected_keys
+        dumps = self._uncached_dumps(keys)
+        max_bytes = _LARGE_SLOT_BYTES * len(self._slots)
+        for key in dumps.keys() & self._previous_keys:
+            if len(dumps[key] or b"") > max_bytes:
+                self._decode({key: dumps.pop(key)})
+        self._previous_keys = keys
+        merged_states = merger.merge(dumps)
+        self._serialized |= merged_states
+        self._decode({key: dump for key, dump in dumps.items() if key not in merged_states})
+        if merged_states:
+            updates = _without_entities(updates, merged_states)
         updates.apply_to(self._states_by_key)
         self.touched |= keys
 
@@ -60,7 +64,7 @@ class StateCache:
         """
         cells, states = [], []
         for key in sorted(self.touched):
-            cell, state = self._first_states.get(key) or _serialize(self._states_by_key[key])
+            cell, state = self._serialized.get(key) or _serialize(self._states_by_key[key])
             cells.append((key, cell))
             states.append((key, state))
         return cells, states
@@ -68,21 +72,26 @@ class StateCache:
     def mark_saved(self) -> None:
         """Marks all states as saved, and clears the cache if it has grown too large."""
         self.touched.clear()
-        self._first_states.clear()
+        self._serialized.clear()
         if len(self._states_by_key) > MAX_CACHED_ENTITIES:
             self._states_by_key.clear()
 
-    def _load_existing(self, keys: Collection[bytes]) -> list[bytes]:
-        """Loads the states that exist into the cache, and returns the keys that have none."""
-        missing_keys, new_keys = [key for key in keys if key not in self._states_by_key], []
-        saved_states = self._checkpoint.get(self.space, missing_keys)
-        for key, saved_state in zip(missing_keys, saved_states, strict=True):
-            data = self._first_states.pop(key)[1] if key in self._first_states else saved_state
-            if data is None:
-                new_keys.append(key)
-            else:
-                self._states_by_key[key] = EntityState.load(self._slots, data)
-        return new_keys
+    def _uncached_dumps(self, keys: Collection[bytes]) -> dict[bytes, bytes | None]:
+        """Returns the dumps of the entities that are not in the cache, with None for new ones."""
+        # The checkpoint finds keys faster in sorted order.
+        missing_keys = sorted(key for key in keys if key not in self._states_by_key)
+        saved_dumps = self._checkpoint.get(self.space, missing_keys)
+        return {
+            key: self._serialized[key][1] if key in self._serialized else dump
+            for key, dump in zip(missing_keys, saved_dumps, strict=True)
+        }
+
+    def _decode(self, dumps: Mapping[bytes, bytes | None]) -> None:
+        for key, dump in dumps.items():
+            self._states_by_key[key] = (
+                EntityState(self._slots) if dump is None else EntityState.load(self._slots, dump)
+            )
+            self._serialized.pop(key, None)
 
 
 def _serialize(state: EntityState) -> SerializedState:

@@ -18,7 +18,7 @@ from tondo.features.algebra.state import EntityState, OpenCell
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
-from tondo.features.stream import states
+from tondo.features.stream import state_merging, states
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.first_states import FirstStates
 
@@ -61,11 +61,11 @@ def test_new_and_returning_entities_can_share_blocks(
         Checkpoint(Path(folder)) as checkpoint,
         pytest.MonkeyPatch.context() as patch,
     ):
-        patch.setattr(states, "_MIN_NEW_ENTITIES", 1)
+        patch.setattr(state_merging, "_MIN_ENTITIES", 1)
         cache = states.StateCache(algebra.slots, checkpoint, "space")
         for start in range(0, len(table), size):
             updates = tile_updates(algebra, table.slice(start, size))
-            cache.apply(updates, FirstStates(algebra.slots, updates))
+            cache.apply(state_merging.StateMerger(algebra.slots, updates))
             if start + size >= len(table) or data.draw(st.booleans()):
                 new_cells, dumps = cache.settled()
                 cells.update(new_cells)

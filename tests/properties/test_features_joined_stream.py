@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -19,6 +20,7 @@ from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.durations import Duration
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
@@ -36,10 +38,11 @@ START = 1_000_000
 Event = dict[str, Any]
 
 
-def service(event_id: str | None, is_streamed: bool) -> ServicePlan:
+def service(event_id: str | None, is_streamed: bool, window: int | None = None) -> ServicePlan:
     """Features of users over the prices of what they bought, as of then."""
     changes = Source("changes", table="lake.changes", event_time="at", event_id=event_id,
                      stream="changes" if is_streamed else None, partitions=1 + is_streamed,
+                     duplicates_within=window and Duration(window),
                      schema={"item": int, "price": float, "id": str, "at": "time"})  # fmt: skip
     prices = FeatureView("prices", entity=Entity("item", key="item", type=int), source=changes,
                          features={"price": last(col("price")), "n": count(),
@@ -256,6 +259,29 @@ def test_heads_give_what_the_oracle_gives(
             world.check(later)
         finally:
             world.restart()
+
+
+@pytest.mark.parametrize("has_expired", [False, True])
+def test_a_joined_source_has_its_duplicate_window(tmp_path: Path, has_expired: bool) -> None:
+    """Also if its events are read from the lake, and the worker restarts among them."""
+    world = World(tmp_path, service("id", is_streamed=True, window=2_000), Fuse())
+    try:
+        for price, gap in enumerate([0, 0, 1_999, 2_000, 1_500, 1_500, 0, 4_000, 2_000]):
+            world.change([{"item": 1, "price": float(price), "at": 0, "id": "a"}], gap)
+            world.do(*BUY)
+        for partition in range(2):
+            world.processor(world.changes, partition).step()
+            world.processor(world.changes, partition).land()
+        if has_expired:
+            log: Any = world.logs["changes"]
+            log.offset_at = lambda partition, _: log.end(partition)
+        materialize(world.view, world.lake, world.store, START + 1, now=world.clock.now())
+        for _ in range(4):
+            world.read(2, is_flushed=True)
+            world.restart()
+        world.check(0)
+    finally:
+        world.restart()
 
 
 def test_an_event_that_becomes_visible_late_counts_all_the_same(tmp_path: Path) -> None:

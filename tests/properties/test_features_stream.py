@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from typing import Any
 
 import pyarrow as pa
@@ -10,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.crashes import Fuse
-from tests.support.features.oracle import answer
+from tests.support.features.oracle import answer, counting
 from tests.support.features.stream_scripts import (
     ENTITIES,
     FILES,
@@ -32,6 +33,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.online.log_cut import events_for_cut
 from tondo.features.online.materialize import view_id
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.values.dtypes import to_arrow
@@ -49,6 +51,30 @@ def test_heads_and_tail_give_what_the_oracle_gives(
         for view in found.views:
             for name in ENTITIES:
                 check_online(found, view, name, rows, later)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_duplicate_window_means_the_same_as_in_a_file(seed: int) -> None:
+    """The oracle gets the events as they were sent, and not as the stream stored them."""
+    rng, made = random.Random(seed), source(1, None, "id", window=2_000)
+    steps = [("step", 2, True), ("step", 3, False), ("restart",), ("land",), ("snapshot",),
+             ("move", 1), ("publish", 0, 0, True), ("publish", 0, 3_000, False)]  # fmt: skip
+    sent = [row(0, id="a", vector=None, known=START - 1_000)]
+    with world(made, sent, Fuse(rng.randrange(1, 500))) as found:
+        found.do(("publish", 0, 0, True))
+        for number in range(1, 46):
+            found.clock.advance(rng.choice([0, 0, 1, 1_000, 1_000, 2_000]))
+            event = row(number, id=rng.choice([*"aab", None]), vector=None)
+            found.log.append(0, [event])
+            sent.append(event | {"known": found.clock.now()})
+            found.do(rng.choices(steps, [8, 4, 4, 2, 1, 1, 1, 1])[0])
+            if number % 15 == 0:
+                found.finish()
+                for name in ENTITIES:
+                    check_online(found, found.views[0], name, sent, 0)
+        plan = ViewPlan.from_view("one", found.views[0], ("k",), ("count",))
+        checked = events_for_cut(found.lake.scan(made.table), made, START + 9_000)
+        assert sorted(checked["x"].to_pylist()) == [event["x"] for event in counting(plan, sent)]
 
 
 def check_online(

@@ -16,6 +16,7 @@ from tests.support.features.memory_log import MemoryLog
 from tondo.features import Entity, FeatureView, Source, col, count, distinct, last, mean
 from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table
+from tondo.features.durations import Duration
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
@@ -35,11 +36,16 @@ SCHEMA = {"id": str, "k": str, "x": float, "n": int, "vector": list[float],
           "at": "time", "known": "time"}  # fmt: skip
 
 
-def source(partitions: int, lateness: int | None, event_id: str | tuple[str, ...] | None) -> Source:
+def source(
+    partitions: int,
+    lateness: int | None,
+    event_id: str | tuple[str, ...] | None,
+    window: int | None = None,
+) -> Source:
     """A streamed source."""
     return Source("src", table="lake.src", stream="src", event_time="at", available_at="known",
                   partitions=partitions, event_id=event_id, lateness=lateness, bucket_by="k",
-                  schema=SCHEMA)  # fmt: skip
+                  schema=SCHEMA, duplicates_within=window and Duration(window))  # fmt: skip
 
 
 def views(made: Source) -> tuple[FeatureView, FeatureView]:

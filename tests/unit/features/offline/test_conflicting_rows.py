@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tondo.features import BadInput, Entity, FeatureView, Source, col, count, last
+from tondo.features import BadInput, Entity, FeatureView, Source, col, count, days, last
 from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
@@ -60,6 +60,40 @@ def assert_engines_give(expected: list[list[Any]], view: FeatureView, lake: Iceb
         [{"who": who} for who in PEOPLE], [2 * NOW] * len(PEOPLE)
     )
     assert [list(each.values) for each in served] == expected
+
+
+WINDOWED = Source("s", table="lake.s", event_time="at", event_id="id", duplicates_within=days(2),
+                  schema={"id": int, "who": str, "a": int, "at": "time"})  # fmt: skip
+
+
+@pytest.mark.parametrize("seed", SEEDS[1:8])
+def test_the_order_of_loads_does_not_matter_with_a_window(tmp_path: Path, seed: int) -> None:
+    """Overlapping files store each copy once."""
+    draw, lake = random.Random(seed), IcebergLake(tmp_path)
+    copies = draw.sample([(number, day) for number in range(5) for day in range(8)], 18)
+    rows = [{"id": number, "who": "ann", "a": 1 << bit, "at": day * DAY}
+            for bit, (number, day) in enumerate(copies)]  # fmt: skip
+    for start in (0, 6, 12):
+        load(lake, WINDOWED, rows[start : start + 8], NOW + start)
+    assert lake.scan("lake.s").num_rows == len(rows)
+    expected = sum(
+        1 << bit
+        for bit, (number, day) in enumerate(copies)
+        if not {(number, day - 1), (number, day - 2)}.intersection(copies)
+    )
+    view = FeatureView("v", entity=PERSON, source=WINDOWED, features={"a": total(col("a"))})
+    assert_engines_give([[expected], [None], [None]], view, lake)
+
+
+def test_replacing_does_not_revive_a_copy_of_a_recurring_id(tmp_path: Path) -> None:
+    """The id also counts on another day, which must not hide the change."""
+    lake = IcebergLake(tmp_path)
+    rows = [{"id": 1, "who": "ann", "a": 1, "at": day * DAY} for day in (1, 2, 9)]
+    load(lake, WINDOWED, rows, NOW)
+    file = tmp_path / "new.csv"
+    file.write_text("id,who,a,at\n2,ann,1,1970-01-02T00:00:00Z\n")
+    with pytest.raises(BadInput, match="would activate duplicates"):
+        replace_range(lake, WINDOWED, [file], (DAY, 2 * DAY))
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -1,0 +1,45 @@
+"""Aggregates a block of events once for all aggregations that have the same tiles."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pyarrow as pa
+
+from tondo.features.algebra.compiled import CompiledAggregation
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.tile_updates import TileUpdates, tile_updates
+from tondo.features.definitions.serial import to_canonical_json, to_data
+
+_SAME_PARTIALS = {"mean": "sum", "stddev": "variance"}
+
+
+class SharedTiles:
+    """Computes the same result as ``tile_updates``, in which related aggregations share a list.
+
+    A sum and a mean of the same values have the same tiles, and so do windows with the same hop.
+    """
+
+    def __init__(self, algebra: ViewAlgebra) -> None:
+        keys = [*map(_tile_key, algebra.slots)]
+        slots = dict(zip(keys, algebra.slots, strict=True))
+        self._algebra = ViewAlgebra(algebra.view, {slot.name: slot.spec for slot in slots.values()})
+        indexes = {key: index for index, key in enumerate(slots)}
+        self._indexes = [indexes[key] for key in keys]
+
+    def updates(self, events: pa.Table) -> TileUpdates:
+        """Computes the tile updates for well-formed events."""
+        updates = tile_updates(self._algebra, events)
+        return replace(
+            updates,
+            by_slot=[updates.by_slot[index] for index in self._indexes],
+            waiting=[
+                replace(row, values=tuple(row.values[index] for index in self._indexes))
+                for row in updates.waiting
+            ],
+        )
+
+
+def _tile_key(slot: CompiledAggregation) -> bytes:
+    kind = _SAME_PARTIALS.get(slot.spec.kind, slot.spec.kind)
+    return to_canonical_json(to_data(slot.spec) | {"kind": kind, "window": str(slot.hop)})
