@@ -24,6 +24,7 @@ from tondo.features.durations import DAY
 from tondo.features.errors import DefinitionError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
+from tondo.features.offline.stored_review import count_unmatched_before_images
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.store import Version
 from tondo.features.stream.id_index import IdIndex
@@ -64,6 +65,18 @@ def test_the_window_is_stored_only_if_set() -> None:
     for window in (0, 60, -DAY):
         with pytest.raises(DefinitionError, match="duplicates_within"):
             replace(SOURCE, duplicates_within=window)
+
+
+@pytest.mark.parametrize(("gap", "expected"), [(DAY, 0), (DAY + 1, 1)])
+def test_a_retraction_that_counts_twice_is_reported(gap: int, expected: int) -> None:
+    """Its second copy has no row left to retract."""
+    source = replace(WINDOWED.source, schema={**SOURCE.columns, "was": bool}, before_image="was")
+    rows = [
+        {"id": name, "k": "a", "x": 1.0, "at": 0, "known": time, "was": name == "delete"}
+        for name, time in [("insert", 0), ("delete", 1), ("delete", 1 + gap)]
+    ]
+    tables = [events_table(source, rows)]
+    assert count_unmatched_before_images(lambda _: tables, source, ["k"], ["k"]) == expected
 
 
 def test_the_checkpoint_forgets_old_ids(bench: Bench) -> None:
