@@ -14,6 +14,8 @@
 
 #include "native_states.h"
 
+#include "native_cells.h"
+
 /* Rows that are traversed together: their values stay in the CPU cache, and so does each tree. */
 #define TOGETHER 64
 /* More rows keep no other thread of the process waiting. */
@@ -389,6 +391,7 @@ static PyType_Spec tree_spec = {"tondo.features.native.Trees", sizeof(Trees), 0,
 static PyMethodDef functions[] = {
     {"key", key, METH_VARARGS, "The key in these columns of a row as bytes, or None."},
     {"split", split, METH_VARARGS, "Parts chosen pairs of values and states into two lists."},
+    {"merge_cells", merge_cells, METH_VARARGS, "Merges two tail cells, or returns None."},
     {"merge_states", merge_states, METH_VARARGS, "Merges two dumps into (cell, dump), or None."},
     {"encode_partial", encode_partial, METH_VARARGS, "A small partial as bytes, or None."},
     {"fill", fill, METH_VARARGS, "Writes rows of numbers, bools and None to a float32 matrix."},

@@ -1,6 +1,6 @@
 /* Merges two dumps of an EntityState, settles the result, and packs it, without decoding anything
  * into Python objects. The formats are those of algebra/state.py and algebra/bytes.py, and
- * stream/state_merging.py builds the layout. This file is part of native.c.
+ * algebra/native_layout.py builds the layout. This file is part of native.c.
  *
  * Anything unusual sets `declined`, which leaves the entity to Python: future events, NaN, very large
  * numbers or states, full collections and damaged data. Reads and writes stay within bounds after

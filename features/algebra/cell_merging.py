@@ -7,13 +7,16 @@ events.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Sequence
 from itertools import accumulate
 
 from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.kinds import Partial
-from tondo.features.algebra.state import FORMAT, EntityState, OpenCell, pack_hops
+from tondo.features.algebra.native_layout import native_layout
+from tondo.features.algebra.state import FORMAT, NEVER, EntityState, OpenCell, pack_hops
+from tondo.features.compiled import native
 from tondo.features.values.windows import window_start
 
 
@@ -29,9 +32,24 @@ class CellMerger:
             else window_start(cut, group.window, group.hop)
             for group in slots.groups
         ]
+        self._layout = native_layout(slots)
+        starts = (max(NEVER, start or 0) for start in self._window_starts)
+        self._packed_starts = struct.pack(f"<{len(slots.groups)}q", *starts)
 
     def merge(self, old_cell: bytes, new_cell: bytes) -> bytes:
         """Returns a cell with the events of both. ``new_cell`` must be settled at the cut."""
+        return self._merge_in_c(old_cell, new_cell) or self._merge_in_python(old_cell, new_cell)
+
+    def _merge_in_c(self, old_cell: bytes, new_cell: bytes) -> bytes | None:
+        """Returns None for unusual cells, such as those with NaN or with future events."""
+        if self._layout is None:
+            return None
+        cell: bytes | None = native.merge_cells(
+            self._layout, self._packed_starts, old_cell, new_cell
+        )
+        return cell
+
+    def _merge_in_python(self, old_cell: bytes, new_cell: bytes) -> bytes:
         old, new = OpenCell(self._slots, old_cell), OpenCell(self._slots, new_cell)
         cells = [old, new]
         if old.waiting:  # some of these future-dated events may be due by now

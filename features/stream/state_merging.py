@@ -8,37 +8,19 @@ dumps of their own, and merged as bytes. The results equal those of ``EntityStat
 from __future__ import annotations
 
 import functools
-import struct
 from collections.abc import Mapping, Sequence
 from operator import itemgetter
 
 from tondo.features.algebra.bytes import encode_time
-from tondo.features.algebra.compiled import CompiledAggregation, Slots
+from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.encoders import encode_integer
-from tondo.features.algebra.kinds import IntSum, Partial
+from tondo.features.algebra.kinds import Partial
+from tondo.features.algebra.native_layout import native_layout, pack_slot
 from tondo.features.algebra.state import EntityState
 from tondo.features.batch.tile_updates import TileUpdate, TileUpdates
 from tondo.features.compiled import native
-from tondo.features.language.aggregations import (
-    MAX_DISTINCT_VALUES,
-    MAX_GROUPS,
-    MAX_HISTOGRAM_ENTRIES,
-)
 from tondo.features.stream.first_states import FirstStates, SerializedState
 
-# The kinds and the slot's fields match native_states.h.
-_COUNT, _INT_SUM, _FLOAT_SUM, _VARIANCE, _MINIMUM, _MAXIMUM, _FIRST, _LAST = range(8)
-_SLOT_STRUCT = struct.Struct("=8q")
-_KINDS = {
-    **dict.fromkeys(("count", "distinct", "histogram"), _COUNT),
-    **dict.fromkeys(("sum", "mean"), _FLOAT_SUM),
-    **dict.fromkeys(("variance", "stddev"), _VARIANCE),
-    "min": _MINIMUM,
-    "max": _MAXIMUM,
-    "first": _FIRST,
-    "last": _LAST,
-}
-_MAP_LIMITS = {"distinct": MAX_DISTINCT_VALUES, "histogram": MAX_HISTOGRAM_ENTRIES}
 _MIN_ENTITIES, _MIN_SHARE = 32, 0.2
 """For fewer of a block's entities, encoding the whole block costs more than it saves."""
 
@@ -58,11 +40,11 @@ class StateMerger:
         slots, min_count = self._slots, max(_MIN_ENTITIES, _MIN_SHARE * len(self.updates.keys))
         if len(dumps) < min_count:
             return {}
-        if not hasattr(native, "merge_states") or any(s.spec.kind not in _KINDS for s in slots):
+        layout = native_layout(slots)
+        if layout is None:
             new_keys = [key for key, dump in dumps.items() if dump is None]
             states = self._first_states.by_key if len(new_keys) >= min_count else {}
             return {key: states[key] for key in new_keys if key in states}
-        layout = b"".join(map(_pack_slot, slots, (group for group, _ in slots.places)))
         merge = functools.partial(native.merge_states, layout, len(slots.groups))
         empty_dump, changes = EntityState(slots).dump(), self._dumped_updates
         return {
@@ -105,15 +87,5 @@ class StateMerger:
         return [encode_integer(count) + part for count, part in zip(counts, parts, strict=True)]
 
     def _encode(self, index: int, partials: Sequence[Partial]) -> list[bytes]:
-        slot, encode = _pack_slot(self._slots[index], 0), self._slots.encoders[index]
+        slot, encode = pack_slot(self._slots[index], 0), self._slots.encoders[index]
         return [native.encode_partial(slot, partial) or encode(partial) for partial in partials]
-
-
-def _pack_slot(slot: CompiledAggregation, group_index: int) -> bytes:
-    spec = slot.spec
-    kind = _INT_SUM if isinstance(slot.inner, IntSum) else _KINDS[spec.kind]
-    limit = _MAP_LIMITS.get(spec.kind, 0)
-    limits = (limit, 0) if spec.group is None else (MAX_GROUPS, limit)
-    return _SLOT_STRUCT.pack(
-        group_index, slot.window or 0, slot.hop or 0, slot.can_fail, kind, spec.k or 1, *limits
-    )

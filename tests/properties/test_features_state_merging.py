@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import math
 import random
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.support.features.engines import view
-from tondo.features import col, count, histogram, mean
+from tests.support.features.native_merging import RETRACTABLE, SUPPORTED, random_event
+from tondo.features import col, count, histogram
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.view_test import events_table
@@ -23,39 +22,12 @@ from tondo.features.stream.shared_tiles import SharedTiles
 from tondo.features.stream.state_merging import StateMerger
 
 pytestmark = pytest.mark.skipif(native is None, reason="the C module was not compiled")
-VIEW = view(sequence="seq")
-SUPPORTED = ViewAlgebra(
-    VIEW, {n: a for n, a in VIEW.aggregations.items() if not a.kind.startswith(("top", "approx"))}
-)
-RETRACTABLE = ViewAlgebra(
-    replace(
-        VIEW,
-        source=replace(VIEW.source, before_image="flag"),
-        features={"n": count(), "mean": mean(col("x")).over(12_000), "mean_n": mean(col("n"))},
-    )
-)
 
 
 @pytest.fixture(autouse=True)
 def merge_small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets a block of any size reach the C module."""
     monkeypatch.setattr(state_merging, "_MIN_ENTITIES", 1)
-
-
-def random_event(rng: random.Random, now: int, is_unusual: bool = False) -> dict[str, Any]:
-    """An event with frequent ties and nulls, and numbers at the limits of their encodings."""
-    pick = rng.choice
-    floats = [None, 0.0, -0.0, 0.1, -0.1, 2.0**40, rng.uniform(-9, 9), rng.uniform(-1e6, 1e6)]
-    extremes = [math.nan, math.inf, 1e300, 5e-324, 2.0 ** rng.randrange(50, 260)]
-    return {
-        "a": pick("pqrs"), "b": 0, "x": pick(extremes if is_unusual else floats),
-        "n": pick([None, 0, 1, -1, -64, -65, 127, 128, -128, -129, 2**63 - 1, -(2**63)]),
-        "flag": pick([None, True, False]), "s": pick([None, "", "u", "uv", "é", "😀", "w" * 130]),
-        "vector": pick([None, [], [1.5], [-2.0, None]]), "tags": pick([None, ["a"], ["a", ""]]),
-        "clicks": pick([None, [1], [-1]]), "seq": pick([None, 0, 0, 300]), "id": None,
-        "at": now - pick([0, 0, 0, 1_000, 6_000, 12_000, 40_000, *[-3_000] * is_unusual]),
-        "known": now,
-    }  # fmt: skip
 
 
 def create_merger(algebra: ViewAlgebra, rows: list[dict[str, Any]]) -> StateMerger:
