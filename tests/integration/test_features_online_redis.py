@@ -7,6 +7,7 @@ import secrets
 import time
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from pathlib import Path
 from unittest.mock import patch
@@ -38,6 +39,7 @@ from tests.support.features.online_redis import wait_for
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.refresh_contract import RefreshContract
+from tests.support.features.refresh_kills import check_kills
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
@@ -405,3 +407,7 @@ def test_the_commands_use_it_by_settings(own: RedisServer, tmp_path: Path) -> No
     assert online_finding(platform)[0] == "broken"
     own.start()
     assert "value" in states(platform)
+
+
+def test_values_equal_the_oracle_after_kills(server, tmp_path):
+    check_kills(55, tmp_path, partial(RedisStore, server.url, prefix="kills"))

@@ -28,6 +28,7 @@ from tests.support.features.online_scripts import run_beside, scripts
 from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import ENTITIES, Traffic
 from tests.support.features.refresh_contract import RefreshContract
+from tests.support.features.refresh_kills import check_kills
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
@@ -352,3 +353,7 @@ def test_the_url_setting_selects_the_cluster(cluster, tmp_path):
 def test_a_prefix_with_a_hash_tag_is_rejected(cluster):
     with pytest.raises(BadInput, match="one node"):
         open_store(cluster.url, prefix="{tondo}").views()
+
+
+def test_values_equal_the_oracle_after_kills(cluster, tmp_path):
+    check_kills(52, tmp_path, partial(RedisStore, cluster.url))

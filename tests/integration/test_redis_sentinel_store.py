@@ -13,6 +13,7 @@ from tests.support.features.online_redis import folders_containing, wait_for
 from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import Traffic
 from tests.support.features.refresh_contract import RefreshContract
+from tests.support.features.refresh_kills import check_kills
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.store import Head
@@ -83,3 +84,7 @@ def test_a_wrong_url_has_a_hint(sentinel, query):
     with pytest.raises(Unavailable) as caught:
         RedisStore(f"redis://127.0.0.1:{sentinel.port}{query}").versions(VIEW)
     assert "?sentinel=" in caught.value.hint
+
+
+def test_values_equal_the_oracle_after_kills(sentinel, tmp_path):
+    check_kills(53, tmp_path, partial(RedisStore, sentinel.url, prefix="kills"))

@@ -1,9 +1,11 @@
 """After any sequence of changes and refreshes, online values equal the oracle's."""
 
 from collections import Counter
+from functools import partial
 
 import pytest
 
+from tests.support.features.refresh_kills import check_kills
 from tests.support.features.refresh_scripts import RefreshScript
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.memory import MemoryLake
@@ -35,3 +37,9 @@ def test_refreshes_from_data_files(tmp_path, seed):
 def test_refreshes_that_do_not_fit_in_memory(monkeypatch):
     monkeypatch.setattr(tail_cells, "IN_MEMORY_ROWS", 2)
     assert RefreshScript(40, MemoryLake(), MemoryStore()).run(25)["incremental"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", [50, 51])
+def test_values_equal_the_oracle_after_kills(tmp_path, seed):
+    check_kills(seed, tmp_path, partial(LmdbStore, tmp_path / "online"))

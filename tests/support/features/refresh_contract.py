@@ -6,8 +6,11 @@ import pytest
 
 from tests.support.features.refresh_scripts import ENTITIES, RefreshScript
 from tondo.features.errors import Conflict
+from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.online import event_shuffle, full_load
 from tondo.features.online.store import TailSummary, Version
+from tondo.features.online.tail_parts import SupportsTailParts
 from tondo.features.values.keys import key_bytes
 
 VIEW = "spending@1"
@@ -90,3 +93,11 @@ class RefreshContract:
         for number in (1, 2):
             store.publish(version(number), TailSummary(2, 2, "recipe"))
             assert store.tail_summary(version(number)).has_erasures
+
+    def test_loads_in_tasks_equal_the_oracle(self, store, tmp_path, monkeypatch):
+        """On a server, the tasks write their cells themselves."""
+        monkeypatch.setattr(full_load, "IN_MEMORY_ROWS", 10)
+        monkeypatch.setattr(event_shuffle, "TASK_ROWS", 10)
+        if isinstance(store, SupportsTailParts) and store.accepts_parts(VIEW):
+            monkeypatch.setattr(store, "write_tail", None)
+        assert RefreshScript(5, IcebergLake(tmp_path / "lake"), store).run(6)["incremental"]

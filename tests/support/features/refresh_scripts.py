@@ -15,6 +15,7 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import Duration
 from tondo.features.offline.lake import Condition, source_table_spec
+from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
@@ -56,11 +57,18 @@ def make_view(seed):
         )
     event_id, lateness = rng.choice([None, "id", "id", ("id", "b")]), rng.choice([None, 7_000])
     source = replace(source, duplicates_within=Duration(2_500) if seed % 3 == 2 else None)
-    return views(replace(source, event_id=event_id, lateness=lateness))[seed % 2]
+    view = views(replace(source, event_id=event_id, lateness=lateness))[seed % 2]
+    if seed % 5 < 2:  # cells of such views are merged in C
+        aggregations = view.aggregations.items()
+        features = {n: a for n, a in aggregations if not a.kind.startswith(("top", "approx"))}
+        return replace(view, features=features)
+    return view
 
 
 class RefreshScript:
     """Keeps the table's rows as a plain list, and a copy of that list for each version."""
+
+    steps = STEPS
 
     def __init__(self, seed, lake, store):
         self.rng, self.lake, self.store = random.Random(seed), lake, store
@@ -76,7 +84,7 @@ class RefreshScript:
         """Returns how often each kind of load happened: "incremental", or a full load's reason."""
         self.append([self.event(self.rng.randrange(self.now)) | {"a": a} for a in ENTITIES * 2])
         self.refresh()
-        for name in self.rng.choices(list(STEPS), list(STEPS.values()), k=steps):
+        for name in self.rng.choices(list(self.steps), list(self.steps.values()), k=steps):
             getattr(self, name)()
             if name in ("refresh", "roll_back", "erase", "crash"):  # these write to the store
                 self.check()
@@ -130,12 +138,15 @@ class RefreshScript:
         self.now += self.rng.choice([0, 500, 1_000, 2_500])
         cut = self.now - self.rng.choice([0] * 15 + [3_000])
         outcome = materialize(self.view, self.lake, self.store, cut, now=self.now)
-        rows = [row for row in self.rows if row["known"] < cut]
-        self.rows_by_version[outcome.version] = counting(self.plan.views[0], rows)
+        self.remember(outcome.version)
         keys = {self.key(row) for row in self.rows_by_version[outcome.version]}
         assert outcome.keys == sum(None not in key for key in keys)
         kind = outcome.full_load_reason if outcome.updated_keys is None else "incremental"
         self.outcomes[kind.replace(self.source.table, "T")] += 1
+
+    def remember(self, version):
+        rows = [row for row in self.rows if row["known"] < version.cut]
+        self.rows_by_version[version] = counting(self.plan.views[0], rows)
 
     def roll_back(self):
         self.store.publish(self.store.versions(self.name)[-1])
@@ -155,17 +166,16 @@ class RefreshScript:
         def fail(*args):
             raise Crash
 
-        def fail_while_writing(cells):
+        def fail_while_writing(errors, view, cut, cells):
             yield from cells
             raise Crash
 
-        inspect = self.rng.choice([iter, fail_while_writing])
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(self.store, "publish", fail)
+            if self.rng.choice([False, True]):
+                patch.setattr(CellErrors, "count", fail_while_writing)
             with pytest.raises(Crash):
-                materialize(
-                    self.view, self.lake, self.store, self.now, now=self.now, inspect=inspect
-                )
+                materialize(self.view, self.lake, self.store, self.now, now=self.now)
 
     def key(self, row):
         return tuple(row[name] for name in self.view.entity.keys)

@@ -11,10 +11,11 @@ import pytest
 
 from tests.support.features.materialize import NAME, SOURCE, VIEW
 from tests.support.features.staged_tail import KEYS, events, reference_cells
-from tondo.features import FeatureView, Source, col, count, last, mean
+from tondo.features import FeatureView, Source, col, count, histogram, last, mean
 from tondo.features.algebra.view import valid_events
 from tondo.features.batch.hashing import hash_rows
 from tondo.features.batch.view_test import events_table
+from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.offline.exchange import open_exchange
 from tondo.features.offline.iceberg import IcebergLake
@@ -145,6 +146,35 @@ def test_materialization_reports_progress_and_cleans_up(lake: IcebergLake, tmp_p
     assert stages[-1][0] == "materialize entities"
     assert stages[-1][1] == stages[-1][2] > 3
     assert [*tmp_path.iterdir()] == []
+
+
+@pytest.mark.parametrize("feature", [histogram(col("n")), count().by("n"), mean(col("n") * 2**62)])
+def test_errors_of_all_tasks_are_reported(tmp_path: Path, feature: Any) -> None:
+    source = Source("s", table="lake.s", event_time="at", schema={"k": str, "n": int, "at": "time"})
+    sizes = {"a": 1_001, "b": 1_001, "c": 1_001, "d": 2}
+    rows = [{"k": key, "n": n, "at": 1} for key, size in sizes.items() for n in range(size)]
+    lake, view = IcebergLake(tmp_path), replace(VIEW, source=source, features={"f": feature})
+    lake.create(source_table_spec(source))
+    lake.append(source.table, events_table(source, rows))
+    (remark,) = materialize(view, lake, MemoryStore(), CUT, now=CUT, run=run_like_a_cluster).remarks
+    assert ":f in 3 of 4 entities" in remark
+
+
+def test_tasks_read_columns_that_iceberg_escapes(tmp_path: Path) -> None:
+    schema = {"k": str, "cart.total": float, "at": "time"}
+    source = Source("s", table="lake.s", event_time="at", schema=schema)
+    view = replace(VIEW, source=source, features={"f": mean(col("cart.total"))})
+    rows = events_table(source, [{"k": "a", "cart.total": 1.5, "at": 1}] * 2_000)
+    lake = IcebergLake(tmp_path / "lake")
+    lake.create(source_table_spec(source))
+    snapshot = lake.append(source.table, rows)
+    cells = full_load.cells_before_cut(view, lake, snapshot, CUT, str(tmp_path), run_like_a_cluster)
+    assert list(cells) == reference_cells(view, rows, CUT)
+
+
+def test_duplicate_windows_span_tasks(lake: IcebergLake, tmp_path: Path) -> None:
+    view = replace(VIEW, source=replace(SOURCE, duplicates_within=Duration(20_000)))
+    assert load(view, lake, tmp_path) == expected_cells(view) != expected_cells(VIEW)
 
 
 def test_a_task_names_a_damaged_or_missing_file(tmp_path: Path) -> None:
