@@ -113,6 +113,9 @@ online:
   cache_actors: 0               # cache processes between replicas and store, about 550 MiB each
   shared_cache_s: 300.0         # maximum age across all caches; at most 300
   store: embedded               # embedded, redis or cassandra
+  other_stores: ""              # comma-separated additional stores that views can be in
+  placement: ""                 # views outside the default store, such as clicks=redis,cart=redis
+  concurrent_loads: 2           # scheduled materializations that may run at once
   deadline_s: 2.0               # timeout for requests to the online store
   redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
   redis_prefix: tondo           # prefix for Redis keys

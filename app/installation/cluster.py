@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import logging
 import os
+import threading
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from importlib.util import find_spec
@@ -20,6 +21,7 @@ from tondo.app.installation import entry_point
 from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, prevent_reconnect
 
 NAMESPACE = "tondo"
+_CONNECT_LOCK = threading.Lock()
 LOOPBACK_ONLY_ENV = {
     # Without this, Ray uses the machine's external address even if given 127.0.0.1, and listens on
     # every interface. The variable switches multi-node clusters off; it is named after the systems
@@ -121,6 +123,11 @@ def is_same_process(pid: int, started_at: float) -> bool:
 
 def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
     """Connects to the cluster if not already connected, and returns the ``ray`` module."""
+    with _CONNECT_LOCK:  # ray.init is not thread-safe
+        return _connect(cluster, log_to_driver)
+
+
+def _connect(cluster: Cluster, log_to_driver: bool) -> Any:
     os.environ.update(cluster.environment)
     silence_ray_logs()
     import ray

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from tondo.features.offline.iceberg.publishing import CatalogPublisher
     from tondo.features.offline.maintenance import MaintainedLake
     from tondo.features.online.cassandra import Database
+    from tondo.features.online.placement import PlacedStore, Placement
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
     from tondo.features.stream.kafka import Access
@@ -135,12 +136,30 @@ class Platform:
         lake = IcebergLake(self.lake_location, self.clock)
         return lake.publisher(settings.catalog, settings.catalog_prefix)
 
-    def online(self) -> OnlineStore:
-        """Opens the configured online store: LMDB, Redis or Cassandra."""
+    @property
+    def has_online_store(self) -> bool:
+        """Whether online features may exist. Unlike ``online()``, this never creates a store."""
+        return bool(self.settings.online.servers) or self.home.online.exists()
+
+    def online(self) -> PlacedStore:
+        """Opens the online store, which routes each view to LMDB, Redis or Cassandra."""
+        from tondo.features.online.placement import PlacedStore
+
+        # Even a single store is wrapped, because it may contain redirects for views that moved.
+        stores = {name: self.online_backend(name) for name in self.settings.online.stores}
+        return PlacedStore(stores, self._placement())
+
+    def _placement(self) -> Placement:
+        from tondo.features.online.placement import Placement
+
+        return Placement(self.settings.online.store, self.settings.online.store_by_view)
+
+    def online_backend(self, name: str) -> OnlineStore:
+        """Opens a single store, for health checks. Use ``online()`` to access views."""
         settings = self.settings.online
-        if settings.store == "redis":
+        if name == "redis":
             return redis_store(settings)
-        if settings.store == "cassandra":
+        if name == "cassandra":
             from tondo.features.online.cassandra import CassandraStore
 
             return CassandraStore(cassandra_database(settings), clock=self.clock)
@@ -152,12 +171,12 @@ class Platform:
         """Opens the outage snapshot store, or returns None if the online store is embedded."""
         from tondo.features.online.lmdb import LmdbStore
 
-        return None if self.settings.online.store == "embedded" else LmdbStore(self.home.outage)
+        return LmdbStore(self.home.outage) if self.settings.online.servers else None
 
     def outage_reads(self) -> OnlineReads | None:
         """Returns a reader for outage snapshots, using a local copy if they are remote."""
         is_local = not (self.home.copied.exists() or is_shared(self.home.outage))
-        if self.settings.online.store == "embedded" or is_local:
+        if not self.settings.online.servers or is_local:
             return self.outage_store()
         from tondo.features.online.lmdb import CopiedStore
 
@@ -218,11 +237,17 @@ class Platform:
         return CachedReads(self.store_reads(), tier, self.clock, name="cache actor", life_us=ttl_us)
 
     def store_reads(self) -> OnlineReads:
-        """Returns an online store reader; remote stores get timeouts and a circuit breaker."""
+        """Returns an online store reader; each server gets timeouts and its own circuit breaker."""
+        from tondo.features.online.placement import PlacedReads
+
+        stores = {name: self._backend_reads(name) for name in self.settings.online.stores}
+        return PlacedReads(stores, self._placement())
+
+    def _backend_reads(self, name: str) -> OnlineReads:
         from tondo.features.online.tiers import Breaker, DeadlineReads, GuardedReads
 
-        if self.settings.online.store == "embedded":
-            return self.online()
+        if name == "embedded":
+            return self.online_backend(name)
         settings = self.settings.online
         slow_threshold_us = int(settings.deadline_s * SECOND) // 4
         breaker = Breaker(
@@ -232,8 +257,8 @@ class Platform:
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
-        clients = redis_readers_by_timeout(settings) if settings.store == "redis" else ()
-        return GuardedReads(DeadlineReads(self.online(), clients), breaker)
+        clients = redis_readers_by_timeout(settings) if name == "redis" else ()
+        return GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
 
     def missed_writes_by_data_center(self) -> dict[str, tuple[str, ...]]:
         """Returns the views with missed writes in each Cassandra data center.
@@ -241,11 +266,22 @@ class Platform:
         The result is empty unless multiple data centers are configured.
         """
         settings = self.settings.online
-        if settings.store != "cassandra" or not settings.cassandra_other_data_centres:
+        if "cassandra" not in settings.stores or not settings.cassandra_other_data_centres:
             return {}
         from tondo.features.online.cassandra import CassandraStore
+        from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 
-        return CassandraStore(cassandra_database(settings), clock=self.clock).incomplete_views()
+        store = CassandraStore(cassandra_database(settings), clock=self.clock)
+        # Materializing a view that is in another store would not rewrite its markers here.
+        locate = self.online().locate
+        return {
+            name: tuple(
+                view
+                for view in views
+                if not view.endswith(RESERVATION_SUFFIX) and locate(view).store == "cassandra"
+            )
+            for name, views in store.incomplete_views().items()
+        }
 
     def event_log(self, stream: str, partitions: int) -> EventLog:
         """Opens a stream's event log. The caller must close it if it has a ``close`` method.

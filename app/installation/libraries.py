@@ -32,7 +32,8 @@ def required_extras(settings: Settings) -> frozenset[str]:
 
 def _required_modules(settings: Settings) -> Iterator[tuple[str, str]]:
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
-    for setting, value in stores.items():
+    other_stores = [("online.other_stores", name) for name in settings.online.stores[1:]]
+    for setting, value in (*stores.items(), *other_stores):
         if value in _CLIENT_MODULES:
             yield f"{setting}: {value}", _CLIENT_MODULES[value]
     if settings.state.url:

@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, get_args
 from urllib.parse import quote
 
 import yaml
@@ -63,6 +63,7 @@ _PLACEHOLDER = re.compile("<[a-z]+>")
 """Matches the placeholders in ``configs`` files that the user must fill in."""
 _AbsolutePath = Annotated[str, Field(pattern=r"^(/.*)?$")]
 Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
+_StoreName = Literal["embedded", "redis", "cassandra"]
 
 
 def _bool_to_on_off(value: Any) -> Any:
@@ -82,6 +83,17 @@ def _to_comma_separated(value: Any) -> Any:
     if isinstance(value, list):
         return ",".join(map(str, value))
     return str(value) if type(value) is int else value
+
+
+def _to_pairs(value: Any) -> Any:
+    """Converts a YAML mapping or list to comma-separated ``key=value`` pairs."""
+    if isinstance(value, Mapping):
+        value = [f"{key}={item}" for key, item in value.items()]
+    return _to_comma_separated(value)
+
+
+def _split_commas(text: str) -> list[str]:
+    return [item.strip() for item in text.split(",") if item.strip()]
 
 
 def _has_password(url: str) -> bool:
@@ -322,7 +334,10 @@ class OnlineSettings(_SettingsGroup):
     cache_deadline_s: Seconds
     cache_actors: Annotated[int, Field(ge=0, le=1_000)]
     shared_cache_s: Annotated[float, Field(gt=0, le=300, allow_inf_nan=False)]
-    store: Literal["embedded", "redis", "cassandra"]
+    store: _StoreName
+    other_stores: Annotated[str, BeforeValidator(_to_comma_separated)]
+    placement: Annotated[str, BeforeValidator(_to_pairs)]
+    concurrent_loads: Annotated[int, Field(ge=1)]
     deadline_s: Seconds
     redis_url: Annotated[str, Field(pattern=r"^(redis|rediss|unix)://")]
     redis_prefix: Annotated[str, Field(min_length=1)]
@@ -337,6 +352,36 @@ class OnlineSettings(_SettingsGroup):
     cassandra_user: str
     cassandra_password_file: _AbsolutePath
     cassandra_ca_file: _AbsolutePath
+
+    @property
+    def stores(self) -> tuple[str, ...]:
+        """The names of all stores in use, starting with the default."""
+        return tuple(dict.fromkeys((self.store, *_split_commas(self.other_stores))))
+
+    @property
+    def servers(self) -> tuple[str, ...]:
+        """The names of the stores in use that are not embedded."""
+        return tuple(name for name in self.stores if name != "embedded")
+
+    @property
+    def store_by_view(self) -> dict[str, str]:
+        """The parsed ``placement``."""
+        pairs = (pair.partition("=") for pair in _split_commas(self.placement))
+        return {view.strip(): store.strip() for view, _, store in pairs}
+
+    @model_validator(mode="after")
+    def _validate_placement(self) -> OnlineSettings:
+        store_by_view = self.store_by_view
+        if len(store_by_view) < len(_split_commas(self.placement)):
+            raise ValueError("placement lists a view twice")
+        if not all((*store_by_view, *store_by_view.values())):
+            raise ValueError("placement must consist of view=store pairs, such as clicks=redis")
+        for store in (*self.stores, *store_by_view.values()):
+            if store not in get_args(_StoreName):
+                raise ValueError(f"unknown store {store!r}: use embedded, redis or cassandra")
+            if store not in self.stores:
+                raise ValueError(f"placement uses {store}: add it to other_stores")
+        return self
 
     @model_validator(mode="after")
     def _reject_inline_password(self) -> OnlineSettings:
@@ -450,6 +495,8 @@ def single_node_settings(settings: Settings) -> list[str]:
     """Returns the names of the settings that restrict the platform to a single node."""
     stores = {"online.store": settings.online.store, "stream.log": settings.stream.log}
     embedded_stores = [name for name, value in stores.items() if value == "embedded"]
+    if "embedded" in settings.online.stores[1:]:
+        embedded_stores.append("online.other_stores")
     has_separate_disks = bool(settings.storage.url) and not is_shared(settings.home)
     has_local_checkpoints = settings.stream.checkpoint_dir or has_separate_disks
     return embedded_stores if has_local_checkpoints else [*embedded_stores, "stream.checkpoint_dir"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -21,7 +22,8 @@ def progress(title: str, *, in_logs: bool = False) -> Iterator[ProgressCallback]
     Without a terminal, the callback is silent unless ``in_logs`` is set. In that case it logs each
     new step, with periodic updates during long steps.
     """
-    if not sys.stderr.isatty():
+    # Bars from several threads would overwrite each other.
+    if not sys.stderr.isatty() or threading.current_thread() is not threading.main_thread():
         yield ProgressLogger(title) if in_logs else ignore_progress
         return
     from rich.console import Console

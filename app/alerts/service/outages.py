@@ -107,10 +107,9 @@ class OutageDetector:
 
     def _check_store(self) -> str:
         """Returns the online store's error, if any. An embedded store needs no check."""
-        if self.platform.settings.online.store == "embedded":
-            return ""
         try:
-            self.platform.online().versions("no view has this name")
+            for name in self.platform.settings.online.servers:
+                self.platform.online_backend(name).versions("no view has this name")
         except FeatureError as error:
             return error.what
         return ""

@@ -26,7 +26,7 @@ class MaterializationRunner(Protocol):
     """Starts and tracks materialization jobs."""
 
     def start(self, view: str) -> bool:
-        """Starts materializing a view. Returns False if another job is still running."""
+        """Starts materializing a view. Returns False if it must wait for another job."""
 
     def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's last job, or None if it is still running."""

@@ -182,7 +182,7 @@ def _describe_external_data(settings: Settings) -> Iterator[str]:
     """Describes the data on external servers, which a backup does not include."""
     if settings.state.url:
         yield "resources, model versions and tables (stored in PostgreSQL and at storage.url)"
-    if settings.online.store != "embedded":
-        yield f"online features (stored in {settings.online.store})"
+    for store in settings.online.servers:
+        yield f"online features (stored in {store})"
     if settings.stream.log != "embedded":
         yield f"events (stored in {settings.stream.log})"

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping, Sequence
+from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -13,6 +16,7 @@ from tondo.app.client.session import current_client, parse_pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import skipped_column_warnings
+from tondo.app.errors import TondoError
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
@@ -22,6 +26,7 @@ from tondo.app.terminal.output import (
     print_note,
     show_result,
 )
+from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption, with_file_format_options
 
 if TYPE_CHECKING:
@@ -83,7 +88,7 @@ def ingest(
 
 @app.command()
 def materialize(
-    view: Annotated[str, typer.Argument(help="The view to materialize.")],
+    views: Annotated[list[str], typer.Argument(help="The views to materialize.")],
     until: Annotated[
         str | None,
         typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
@@ -91,15 +96,59 @@ def materialize(
     full: Annotated[
         bool, typer.Option("--full", help="Rebuild from the entire history, not just the new rows.")
     ] = False,
+    concurrency: Annotated[
+        int, typer.Option(min=1, help="The maximum number of views to load at once.")
+    ] = 2,
     output: OutputOption = Output.table,
 ) -> None:
-    """Load a view's history into the online store.
+    """Load the history of views into the online store.
 
     Creates a new online version, updating only the entities with new rows where possible. Also
     loads any earlier definitions of the view that deployed models were trained on. Pass
     view@fingerprint to load a single definition.
+
+    With several views, the JSON output is a list, and a view that fails does not stop the others.
     """
-    result = current_client().materialize(view, until, full=full)
+    if len(views) == 1:
+        result = current_client().materialize(views[0], until, full=full)
+        _print_materialize_notes(result)
+        show_result(result, output, lambda: _format_materialize_result(result))
+    else:
+        _materialize_several(list(dict.fromkeys(views)), until, full, concurrency, output)
+    suggest_next_command()
+
+
+def _materialize_several(
+    views: Sequence[str], until: str | None, full: bool, concurrency: int, output: Output
+) -> None:
+    from tondo.app.data.service.concurrent_loads import load_concurrently
+
+    # Import in this thread: other threads could see a partly initialized module.
+    import_module("tondo.app.data.operations.features")
+    load, loads = partial(current_client().materialize, until=until, full=full), {}
+    with progress("materialize") as on_progress:
+        for view, future in load_concurrently(views, load, concurrency):
+            loads[view] = future
+            on_progress("views", len(loads), len(views))
+    errors = {view: error for view in views if (error := loads[view].exception()) is not None}
+    results = [loads[view].result() for view in views if view not in errors]
+    for result in results:
+        _print_materialize_notes(result)
+    show_result(results, output, lambda: "\n".join(map(_format_materialize_result, results)))
+    if errors:
+        _raise_load_errors(errors, len(views))
+
+
+def _raise_load_errors(errors: Mapping[str, BaseException], view_count: int) -> None:
+    for view, error in errors.items():
+        print_note(f"{view} failed: {error if isinstance(error, TondoError) else repr(error)}")
+    raise TondoError(
+        f"{len(errors)} of {format_count(view_count, 'view')} failed: {', '.join(errors)}",
+        "Fix the errors above, then materialize those views again.",
+    ) from BaseExceptionGroup("failed loads", list(errors.values()))
+
+
+def _print_materialize_notes(result: MaterializeResult) -> None:
     for remark in result.get("remarks", ()):
         print_note(remark)
     for version in (result, *result.get("kept", ())):
@@ -116,8 +165,6 @@ def materialize(
                 "files that became available after the cutoff; the next materialization will "
                 "include them"
             )
-    show_result(result, output, lambda: _format_materialize_result(result))
-    suggest_next_command()
 
 
 @app.command()

@@ -112,8 +112,7 @@ def referenced_snapshots(platform: Platform) -> frozenset[int]:
     snapshots = {
         snapshot for path in folders for snapshot in load_training_set(path).snapshots.values()
     }
-    settings = platform.settings.online
-    if settings.store != "embedded" or platform.home.online.exists():
+    if platform.has_online_store:
         store = platform.online()
         versions = (version for view in store.views() for version in store.versions(view))
         snapshots |= {version.snapshot for version in versions}

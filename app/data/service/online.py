@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import shutil
+import threading
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
@@ -18,6 +19,7 @@ from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.old_data import stale_data_warnings
+from tondo.app.data.service.placement import guard_move, unknown_placed_views
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
@@ -57,6 +59,10 @@ if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
 
 _WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
+_LOCAL_STREAMS_LOCK = threading.Lock()
+"""Concurrent loads take turns with local stream processors: a checkpoint has a single user."""
+_RAY_SETUP_LOCK = threading.Lock()
+"""Ray Data has circular imports, which fail if several threads run them at once."""
 
 
 def materialize_with_older_versions(
@@ -94,6 +100,8 @@ def materialize_with_older_versions(
     ]
     warnings += expired_view_warnings(platform, main_view, cutoff)
     warnings += view_constant_remarks(main_view, platform.lake())
+    if any(unknown_placed_views(platform)):  # without names: they may belong to another project
+        warnings.append("online.placement lists a view that does not exist. Run: tondo doctor")
     if older_results:
         result["kept"] = list(older_results)
     if warnings:
@@ -135,8 +143,12 @@ def materialize(
     missing from both the tail and the head. See ``MaterializedVersion`` for the result's fields.
     Raises Conflict if another process is materializing the view.
     """
-    with materialization_lock(platform, view, "materialize") as scratch:
-        return _materialize(platform, view, cut, advance, scratch, full)
+    store = platform.online()
+    with (
+        materialization_lock(platform, view, "materialize") as scratch,
+        guard_move(platform, store, view_id(view)),
+    ):
+        return _materialize(platform, store, view, cut, advance, scratch, full)
 
 
 @contextmanager
@@ -165,22 +177,19 @@ def materialization_lock(platform: Platform, view: FeatureView, purpose: str) ->
 
 def _materialize(
     platform: Platform,
+    store: OnlineStore,
     view: FeatureView,
     cutoff: int,
     on_progress: ProgressCallback,
     scratch: Path,
     full: bool,
 ) -> MaterializeResult:
-    store = platform.online()
     previous_versions = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
     sources = _input_sources(view.source)
     if cluster is None:
-        for processor, end_offset in (
-            each for source in sources for each in _local_processors(platform, source)
-        ):
-            processor.catch_up(end_offset, 0)
-            processor.land()
+        for source in sources:
+            _flush_stream_locally(platform, source)
         start_heads = partial(_start_heads_locally, platform, view.source)
     else:
         watermarks = [_flush_stream(cluster, source) for source in sources]
@@ -228,9 +237,10 @@ def _materialize(
 def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> StageRunner:
     """Returns a runner that executes materialization tasks on the cluster."""
     connect(cluster)
-    from tondo.features.on_ray.runner import RayRunner
+    with _RAY_SETUP_LOCK:
+        from tondo.features.on_ray.runner import RayRunner
 
-    return RayRunner(f"materialize:{view.name}", on_progress)
+        return RayRunner(f"materialize:{view.name}", on_progress)
 
 
 def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
@@ -282,7 +292,7 @@ def read_online_features(
     """Reads one row's online features. Falls back to the lake for historical timestamps."""
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
-    reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
+    reader = FeatureReader(read_plan, platform.online().reads, cache_us=0, clock=platform.clock)
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served_row,) = reader.read([full_row], [timestamp])
@@ -395,7 +405,9 @@ def _start_heads_on_cluster(cluster: Cluster, view: FeatureView, version: Versio
     )
 
 
-def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[StreamProcessor, int]]:
+def _local_processors(
+    platform: Platform, source: Source
+) -> Generator[tuple[StreamProcessor, int], None, None]:
     """Yields a source's in-process stream processors, or nothing if its stream has no state."""
     if source.stream is None:
         return
@@ -405,8 +417,16 @@ def _local_processors(platform: Platform, source: Source) -> Iterator[tuple[Stre
 
 
 def _start_heads_locally(platform: Platform, source: Source, version: Version) -> None:
-    for processor, _ in _local_processors(platform, source):
-        processor.start_head(version)
+    with _LOCAL_STREAMS_LOCK, closing(_local_processors(platform, source)) as processors:
+        for processor, _ in processors:
+            processor.start_head(version)
+
+
+def _flush_stream_locally(platform: Platform, source: Source) -> None:
+    with _LOCAL_STREAMS_LOCK, closing(_local_processors(platform, source)) as processors:
+        for processor, end_offset in processors:
+            processor.catch_up(end_offset, 0)
+            processor.land()
 
 
 def _row_count(result: Mapping[str, Any] | int) -> int:

@@ -24,6 +24,7 @@ from tondo.app.cluster.service.ports import (
     is_port_free,
     required_ports,
 )
+from tondo.app.data.service.placement import placement_problems
 from tondo.app.diagnostics.results.status import DoctorFinding
 from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
@@ -201,15 +202,28 @@ def _haproxy(platform: Platform) -> Iterator[CheckOutcome]:
 
 
 def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
+    for kind in platform.settings.online.stores:
+        try:
+            yield _probe_online_store(platform, kind)
+        except TondoError as error:
+            yield CheckOutcome("online store", BROKEN, error.what, error.hint)
+
+
+def _placement(platform: Platform) -> Iterator[CheckOutcome]:
+    for problem in placement_problems(platform):
+        state = BROKEN if problem.is_broken else NOTICE
+        yield CheckOutcome("placement", state, problem.message, problem.hint)
+
+
+def _probe_online_store(platform: Platform, kind: str) -> CheckOutcome:
     probe_version = Version("doctor@0", 1, 0)
     with tempfile.TemporaryDirectory(dir=platform.home.root) as folder:
         temp_settings = platform.settings.model_copy(update={"home": Path(folder)})
-        store = Platform(temp_settings).online()
+        store = Platform(temp_settings).online_backend(kind)
         store.write_tail(probe_version, [(b"k", b"v")])
         store.drop(probe_version)
-    kind = platform.settings.online.store
     backend = "the local disk" if kind == "embedded" else kind
-    yield CheckOutcome("online store", OK, f"writes to {backend}")
+    return CheckOutcome("online store", OK, f"writes to {backend}")
 
 
 def _shared_cache(platform: Platform) -> Iterator[CheckOutcome]:
@@ -313,5 +327,5 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_alerts, _keys, _ray_token),
+    *(_placement, _alerts, _keys, _ray_token),
 )

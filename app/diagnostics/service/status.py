@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.catalog.served_models import deployed_models, services_by_family
 from tondo.app.cluster.service.processes import cluster_processes, total_private_memory
+from tondo.app.data.service.placement import placement_problems
 from tondo.app.deployments.policy.serving_health import not_serving_reason
 from tondo.app.diagnostics.results.status import ProcessStatus
 from tondo.app.diagnostics.service.next_step import views_to_materialize
@@ -91,6 +92,7 @@ def status(platform: Platform) -> list[StatusRow]:
         stored_resources = catalog.list()
     library = platform.library()
     view_rows = _unmaterialized_view_rows(platform, library, stored_resources)
+    view_rows += _placement_rows(platform)
     deployments = [each for each in stored_resources if each.resource.kind == "Deployment"]
     snapshot = (
         _query_with_timeout(platform.home, platform.settings, cluster)
@@ -409,6 +411,14 @@ def _unmaterialized_view_rows(
         StatusRow(address, "online", "-", f"tondo features materialize {view}", address)
         for view, address in addresses.items()
     ]
+
+
+def _placement_rows(platform: Platform) -> Iterator[StatusRow]:
+    """Yields a row for each view that has yet to move, and for the first unreachable one."""
+    for problem in placement_problems(platform) if platform.settings.online.stores[1:] else ():
+        if problem.view:
+            address, state = f"FeatureView/{problem.view}", "-" if problem.is_broken else "online"
+            yield StatusRow(address, "online", state, f"{problem.message}. {problem.hint}", address)
 
 
 def _format_reference(deployment: StoredResource) -> str:

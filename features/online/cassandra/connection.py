@@ -140,7 +140,7 @@ class Database:
         self.data_centres = DataCenters(
             options.data_centre, options.other_data_centres, options.writes_fail_over
         )
-        self._options = options
+        self.options = options
         self._timeout_s = options.deadline_s / len(self.data_centres.all)
         self._keyspace = schema.validate_keyspace(options.keyspace)
         self._auth = None
@@ -310,7 +310,7 @@ class Database:
         """Opens a session. Fails fast if another attempt has failed since ``started_at``."""
         if self._failed_at > started_at:
             raise Unavailable("Cassandra cannot be reached", _CHECK_NODES_HINT)
-        options = self._options
+        options = self.options
         cluster = Cluster(
             list(options.contact_points),
             port=options.port,

@@ -102,12 +102,16 @@ class ViewLedger:
                 "Materialize the view again.",
             )
         pending_tails = tuple(part for part in self.building if part != tail)
-        incomplete_tails = (
-            *self.lacking,
-            *((name, tail.name) for name in sorted(incomplete_data_centers)),
-        )
-        ledger = replace(self, building=pending_tails, lacking=incomplete_tails)
+        ledger = self.with_missed_writes(tail, incomplete_data_centers)
+        ledger = replace(ledger, building=pending_tails)
         return ledger.with_entries(update.commit(self.entries, file), now)
+
+    def with_missed_writes(self, tail: VersionPart, data_centers: Collection[str]) -> ViewLedger:
+        """Returns a copy in which ``data_centers`` lack part of ``tail``, if it is in progress."""
+        if tail not in self.building:
+            return self
+        pairs = ((name, tail.name) for name in sorted(data_centers))
+        return replace(self, lacking=tuple(dict.fromkeys((*self.lacking, *pairs))))
 
     def with_failed_tail(self, tail: VersionPart, now: int) -> ViewLedger:
         """Returns a copy with the in-progress ``tail`` marked as garbage."""
@@ -126,7 +130,7 @@ class ViewLedger:
             for n, name in _referenced_parts(self.entries)
             if (n, name) not in live_parts
         )
-        names = {name for _, name in live_parts}
+        names = {name for _, name in live_parts} | {part.name for part in self.building}
         return replace(
             self,
             entries=entries,

@@ -81,20 +81,25 @@ class PartStore:
         count, acked_by = 0, frozenset(self._database.data_centres.all)
         # The highest write timestamp wins, so each layer gets a lower one than the next.
         for timestamp, layer in enumerate(merged_layers, tail.since - len(merged_layers)):
-            for chunk in batch_cells(self._scan_layer(view, layer), _CHUNK_BYTES, _CHUNK_CELLS):
+            for chunk in chunk_cells(self._scan_layer(view, layer)):
                 count += len(chunk)
                 self._add_to_manifest(tail.name, list(chunk))
                 acked_by &= self._write_cells(view, tail, chunk, timestamp)
         max_key: bytes | None = None
-        for index, chunk in enumerate(batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)):
+        for index, chunk in enumerate(chunk_cells(cells)):
             out_of_order_keys = [] if max_key is None else [key for key in chunk if key <= max_key]
             count += len(chunk) - self._count_existing(view, tail, out_of_order_keys)
             max_key = max(chunk) if max_key is None else max(max_key, *chunk)
-            sealed_cells = {key: seal_cell(key, cell) for key, cell in chunk.items()}
-            cells_by_entity = {partition_key(key): cell for key, cell in sealed_cells.items()}
-            self._add_to_manifest(tail.name, list(cells_by_entity))
-            acked_by &= self._write_cells(view, tail, cells_by_entity, tail.since + index)
-        return count, _require_complete_copy(acked_by)
+            acked_by &= self.write_chunk(view, tail, chunk, tail.since + index)
+        return count, require_complete_copy(acked_by)
+
+    def write_chunk(
+        self, view: str, tail: VersionPart, chunk: Mapping[bytes, bytes], timestamp: int
+    ) -> frozenset[str]:
+        """Adds cells to a tail, and returns the data centers that acknowledged all of them."""
+        cells_by_entity = {partition_key(key): seal_cell(key, cell) for key, cell in chunk.items()}
+        self._add_to_manifest(tail.name, list(cells_by_entity))
+        return self._write_cells(view, tail, cells_by_entity, timestamp)
 
     def fill_head(
         self, view: str, head: VersionPart, cells: Mapping[bytes, bytes], position: StoredPosition
@@ -111,10 +116,10 @@ class PartStore:
         all_cells = self.backlog.with_pending(head.name, new_cells)
         timestamp = head_timestamp(head.name, position)
         acked_by = frozenset(self._database.data_centres.all)
-        for chunk in batch_cells(all_cells.items(), _CHUNK_BYTES, _CHUNK_CELLS):
+        for chunk in chunk_cells(all_cells.items()):
             self._add_new_to_manifest(head.name, list(chunk))
             acked_by &= self._write_cells(view, head, chunk, timestamp)
-        return all_cells, _require_complete_copy(acked_by)
+        return all_cells, require_complete_copy(acked_by)
 
     def read(
         self, data_centre: str, places: Mapping[bytes, Sequence[PartKey]]
@@ -213,7 +218,13 @@ class PartStore:
         return sum(bool(key_rows) for key_rows in self._database.execute_many(_CELL_EXISTS, rows))
 
 
-def _require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
+def chunk_cells(cells: Iterable[Cell]) -> Iterator[dict[bytes, bytes]]:
+    """Splits cells into chunks whose keys fit into one manifest row."""
+    return batch_cells(cells, _CHUNK_BYTES, _CHUNK_CELLS)
+
+
+def require_complete_copy(acked_by: frozenset[str]) -> frozenset[str]:
+    """Returns the data centers with a complete copy. Raises Unavailable if there are none."""
     if not acked_by:
         raise Unavailable(
             "incomplete write: every data center was down for part of the operation",

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
@@ -23,7 +23,8 @@ from tondo.features.online.cassandra.cells import (
 from tondo.features.online.cassandra.connection import Database, first_success
 from tondo.features.online.cassandra.ledger import VersionPart, ViewLedger, version_parts
 from tondo.features.online.cassandra.ledgers import Ledgers
-from tondo.features.online.cassandra.parts import PartKey, PartStore
+from tondo.features.online.cassandra.part_writer import CassandraPartWriter
+from tondo.features.online.cassandra.parts import PartKey, PartStore, require_complete_copy
 from tondo.features.online.cassandra.positions import Positions
 from tondo.features.online.catalog import VersionEntry
 from tondo.features.online.sealing import unseal_cell
@@ -37,6 +38,7 @@ from tondo.features.online.store import (
     Version,
 )
 from tondo.features.online.tail_layers import TailUpdate
+from tondo.features.online.tail_parts import PartWriter, TailPart
 from tondo.features.system.clock import Clock
 
 GRACE_PERIOD_S = 600.0
@@ -81,6 +83,25 @@ class CassandraStore(OnlineStore):
         """
         return self._write_layer(TailUpdate(version, cells))
 
+    def accepts_parts(self, view: str) -> bool:
+        """Returns True: any process can connect to Cassandra."""
+        return True
+
+    def write_tail_parts(
+        self, version: Version, write_parts: Callable[[PartWriter], Sequence[TailPart]]
+    ) -> int:
+        """Writes a tail from several processes; see ``SupportsTailParts``."""
+
+        def write_cells(tail: VersionPart) -> tuple[int, frozenset[str]]:
+            parts = write_parts(CassandraPartWriter(self._database.options, version.view, tail))
+            lacking = self._ledgers.now(version.view).lacking
+            acked_by = frozenset(
+                name for name in self._database.data_centres.all if (name, tail.name) not in lacking
+            )
+            return sum(part.cells for part in parts), require_complete_copy(acked_by)
+
+        return self._build_layer(TailUpdate(version, ()), write_cells)
+
     def update_tail(self, version: Version, base: Version, cells: Iterable[Cell]) -> None:
         update = TailUpdate.plan(self._ledgers.now(version.view).entries, version, base, cells)
         if update.is_empty:
@@ -105,12 +126,20 @@ class CassandraStore(OnlineStore):
         return entry.summary
 
     def _write_layer(self, update: TailUpdate) -> int:
+        view = update.version.view
+        return self._build_layer(
+            update, lambda tail: self._parts.write_tail(view, tail, update.cells, update.merged)
+        )
+
+    def _build_layer(
+        self, update: TailUpdate, write_cells: Callable[[VersionPart], tuple[int, frozenset[str]]]
+    ) -> int:
         view, ledgers = update.version.view, self._ledgers
         now = self._clock.now()
         tail = VersionPart(update.version.number, new_tail_name(now), now)
         ledgers.change(view, lambda ledger: ledger.with_new_tail(tail))
         try:
-            count, acked_by = self._parts.write_tail(view, tail, update.cells, update.merged)
+            count, acked_by = write_cells(tail)
             incomplete_data_centers = set(self._database.data_centres.all) - acked_by
             ledgers.change(
                 view,

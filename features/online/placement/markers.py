@@ -1,0 +1,115 @@
+"""Markers record in the stores themselves where a view is, so that all processes agree.
+
+A marker is a published version without cells. Every store can therefore write one atomically, and
+a read of a view that has moved returns the marker without an extra round trip.
+
+* A *redirect* says that another store owns the view.
+* A *claim* distinguishes a view that was moved into a store from a leftover of the time when that
+  store was the default.
+* A *reservation* assigns an unpublished version number to a store. It has its own view id, so that
+  it does not replace the current version.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from tondo.features.online.store import OnlineReads, OnlineStore, Version
+
+STORE_NAMES = ("embedded", "redis", "cassandra")
+"""Markers refer to a store by its index here, so the order must not change."""
+RESERVATION_SUFFIX = "#move"
+_CLAIM_NUMBER = 2_000_000_000
+_FIRST_REDIRECT_NUMBER = _CLAIM_NUMBER + 1
+# With these cuts, reads never select the version behind a redirect, or a claim behind a version.
+_REDIRECT_CUT, _CLAIM_CUT = -(1 << 62), 1 << 62
+
+
+class Destination(NamedTuple):
+    """A store's name, and the number of the version that moves there (0 if none does)."""
+
+    store: str
+    number: int = 0
+
+
+class ViewCopy(NamedTuple):
+    """A view's published versions and markers in one store."""
+
+    versions: tuple[Version, ...]
+    redirect: Destination | None
+    is_claimed: bool
+
+
+def read_copy(store: OnlineReads, view: str) -> ViewCopy:
+    """Reads a view's versions and markers atomically."""
+    versions = store.versions(view)
+    redirects = (
+        Destination(STORE_NAMES[version.number - _FIRST_REDIRECT_NUMBER], version.snapshot)
+        for version in versions
+        if version.number >= _FIRST_REDIRECT_NUMBER
+    )
+    return ViewCopy(
+        tuple(version for version in versions if version.number < _CLAIM_NUMBER),
+        next(redirects, None),
+        any(version.number == _CLAIM_NUMBER for version in versions),
+    )
+
+
+def claim(store: OnlineStore, view: str) -> None:
+    """Marks a view as placed in this store. Takes effect once the store has no redirect."""
+    _publish(store, Version(view, _CLAIM_NUMBER, _CLAIM_CUT))
+
+
+def redirect(store: OnlineStore, view: str, destination: Destination) -> None:
+    """Atomically stops serving a view from this store."""
+    number = _FIRST_REDIRECT_NUMBER + STORE_NAMES.index(destination.store)
+    _publish(store, Version(view, number, _REDIRECT_CUT, snapshot=destination.number))
+
+
+def remove_redirects(store: OnlineStore, view: str) -> None:
+    """Removes the redirects from a store that has become the view's owner."""
+    for version in store.versions(view)[1:]:
+        if version.number >= _FIRST_REDIRECT_NUMBER:
+            store.drop(version)
+
+
+def vacate(store: OnlineStore, view: str, owner: str) -> None:
+    """Replaces a view's versions, including that of a failed move, with a redirect to ``owner``."""
+    redirect(store, view, Destination(owner))
+    _drop_previous(store, view)
+    reservation = read_reservation(store, view)
+    if reservation is not None:
+        discard_attempts(store, view, reservation.number)
+    # Cassandra deletes dropped cells during a later drop, after their grace period.
+    store.drop(Version(view, 0, 0))
+
+
+def read_reservation(store: OnlineReads, view: str) -> Destination | None:
+    """Returns a view's latest reservation in this store, if any."""
+    versions = store.versions(view + RESERVATION_SUFFIX)
+    return Destination(STORE_NAMES[versions[0].cut], versions[0].number) if versions else None
+
+
+def reserve(store: OnlineStore, view: str, destination: Destination) -> None:
+    """Records where a new version will be written."""
+    name = view + RESERVATION_SUFFIX
+    _publish(store, Version(name, destination.number, STORE_NAMES.index(destination.store)))
+    _drop_previous(store, name)
+
+
+def discard_attempts(store: OnlineStore, view: str, number: int) -> None:
+    """Removes the unpublished versions with this number, which any new tail replaces."""
+    placeholder = Version(view, number, _REDIRECT_CUT)
+    store.write_tail(placeholder, ())
+    store.drop(placeholder)
+
+
+def _publish(store: OnlineStore, marker: Version) -> None:
+    if marker not in store.versions(marker.view):
+        store.write_tail(marker, ())
+    store.publish(marker)  # also removes heads that were written after their version was dropped
+
+
+def _drop_previous(store: OnlineStore, view: str) -> None:
+    for version in store.versions(view)[1:]:
+        store.drop(version)
