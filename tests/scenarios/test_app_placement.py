@@ -3,6 +3,7 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import httpx
 import pytest
 
 from tests.servers.redis import redis_server
@@ -40,16 +41,23 @@ def read_counts(client):
     return [provenance[f"{view}__n"]["value"] for view in ("hot", "cold")]
 
 
-def send_and_read(platform, stop):
+def send_event(client, card, event_id):
+    event = {"id": event_id, "card": card, "at": EVENT_TIME}
+    try:
+        return client.post("/v1/sources/taps/events", json=event).is_success
+    except httpx.ReadTimeout:
+        return False
+
+
+def send_and_read(platform, stop, restarting):
     """Checks that no count is missing, decreases or runs ahead. Returns the number of events."""
     total, previous_counts, is_accepted = 1, [1, 1], True
     with platform.client() as client:
         while not stop.wait(0.05) or not is_accepted:
             total += is_accepted
-            event = {"id": str(total), "card": "a", "at": EVENT_TIME}
-            response = client.post("/v1/sources/taps/events", json=event)
-            is_accepted = response.is_success
-            assert is_accepted or response.status_code == 503, response.text  # during a restart
+            was_restarting = restarting.is_set()  # a restart pauses intake, but a move must not
+            is_accepted = send_event(client, "a", str(total))
+            assert is_accepted or was_restarting or restarting.is_set()
             counts = read_counts(client)
             assert None not in counts
             assert all(a <= b <= total for a, b in zip(previous_counts, counts, strict=True))
@@ -75,21 +83,28 @@ def test_a_streamed_view_moves_under_load(tmp_path):
         "TONDO_HTTP_API": "off",
     }
     with redis_server(tmp_path) as redis, installed(tmp_path, **variables) as platform:
+        stop, restarting = threading.Event(), threading.Event()
+
+        def wait_for_stream():
+            wait_until(lambda: platform.pids("StreamWorker"), 180, "the worker is running")
+            with platform.client() as client:
+                wait_until(lambda: send_event(client, "b", "probe"), 180, "events are accepted")
 
         def restart(store):
+            restarting.set()
             stores = f"other_stores: redis, redis_url: '{redis.url}'"
             config.write_text(f"online: {{{stores}, placement: hot={store}}}")
             assert "online.placement" in platform.tondo("restart")
-            wait_until(lambda: platform.pids("StreamWorker"), 180, "the worker is back")
+            wait_for_stream()
+            restarting.clear()
 
         platform.tondo("apply", str(project), "--yes")
         platform.tondo("features", "ingest", "taps", "taps.csv")
         platform.tondo("features", "materialize", "hot", "cold")
         platform.tondo("up")
-        wait_until(lambda: platform.pids("StreamWorker"), 180, "the worker has started")
-        stop = threading.Event()
+        wait_for_stream()
         with ThreadPoolExecutor() as threads:
-            traffic = threads.submit(send_and_read, platform, stop)
+            traffic = threads.submit(send_and_read, platform, stop, restarting)
             try:
                 restart("redis")
                 status = platform.run(platform.python, "-m", "tondo", "status").stdout
@@ -105,6 +120,7 @@ def test_a_streamed_view_moves_under_load(tmp_path):
                 assert max(job["start_time"] for job in jobs) < min(job["end_time"] for job in jobs)
                 redis.process.kill()
             finally:
+                restarting.clear()
                 stop.set()
         total = traffic.result()
         assert total > 100
