@@ -88,7 +88,7 @@ def ingest(
 
 @app.command()
 def materialize(
-    views: Annotated[list[str], typer.Argument(help="The views to materialize.")],
+    view: Annotated[list[str], typer.Argument(help="The views to materialize.")],
     until: Annotated[
         str | None,
         typer.Option(metavar="TIME", help="Only load rows that were available before this time."),
@@ -109,12 +109,12 @@ def materialize(
 
     With several views, the JSON output is a list, and a view that fails does not stop the others.
     """
-    if len(views) == 1:
-        result = current_client().materialize(views[0], until, full=full)
+    if len(view) == 1:
+        result = current_client().materialize(view[0], until, full=full)
         _print_materialize_notes(result)
         show_result(result, output, lambda: _format_materialize_result(result))
     else:
-        _materialize_several(list(dict.fromkeys(views)), until, full, concurrency, output)
+        _materialize_several(list(dict.fromkeys(view)), until, full, concurrency, output)
     suggest_next_command()
 
 
