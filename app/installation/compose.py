@@ -642,6 +642,14 @@ def open_kafka_log(
     )
 
 
+def locate_online_redis(settings: OnlineSettings) -> tuple[str, Callable[[], str] | None]:
+    """Returns a plain URL for the online Redis and, with Sentinel, a lookup of the primary's."""
+    from tondo.features.online.redis import RedisOptions, Sentinels
+
+    options = RedisOptions(settings.redis_url, password_file=settings.redis_password_file)
+    return options.client_url(), Sentinels(options).primary_url if options.sentinel_name else None
+
+
 def open_redis_log(
     settings: StreamSettings, stream: str, partitions: int, clock: Clock
 ) -> EventLog:

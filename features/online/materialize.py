@@ -26,8 +26,9 @@ from tondo.features.online.incremental import (
     IncrementalLoad,
     tail_recipe,
 )
+from tondo.features.online.placement import PlacedStore
 from tondo.features.online.store import OnlineStore, TailSummary, Version
-from tondo.features.online.view_ids import view_id
+from tondo.features.online.view_ids import view_id as view_id
 from tondo.features.system.progress import ProgressCallback
 
 StartHeadsCallback = Callable[[Version], None]
@@ -92,6 +93,9 @@ def materialize(
     snapshot = open_event_table(source, lake).latest()
     versions = store.versions(view_id(view))
     version_number = max((v.number for v in versions), default=0) + 1
+    move_reason = ""
+    if isinstance(store, PlacedStore):
+        version_number, move_reason = store.begin_load(view_id(view))
     partition_count = 0 if source.stream is None else source.partitions
     version = Version(view_id(view), version_number, cut, partition_count, snapshot)
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
@@ -100,8 +104,8 @@ def materialize(
         # Count before reading, so that the next load notices an erasure that runs in between.
         source_rows = snapshot_rows(lake, source.table, snapshot) if source.at is None else 0
         run = run or thread_runner(progress, job="materialize")
-        updated_keys, full_load_reason = None, ""
-        if versions and not full:
+        updated_keys, full_load_reason = None, move_reason
+        if versions and not (full or move_reason):
             load = IncrementalLoad(view, lake, store, versions[0], version)
             try:
                 with nested_scratch_dir(scratch) as folder:

@@ -26,6 +26,7 @@ from tests.support.features.online_promises import (
 )
 from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tests.support.features.refresh_contract import RefreshContract
+from tests.support.features.refresh_kills import check_kills
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.cells import StoredPosition, new_tail_name
@@ -392,3 +393,16 @@ def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
         assert one(store, b"c").heads == (b"head", None)
         assert (one(store, secret).tail, one(store, b"b").tail) == (None, None)
         assert store.views() == (VIEW,)
+
+
+def test_values_equal_the_oracle_after_kills(
+    cassandra: CassandraNode, database: Database, tmp_path: Path
+) -> None:
+    address = options(cassandra)
+    emptied(database)
+    check_kills(
+        56,
+        tmp_path,
+        lambda: CassandraStore(database, clock=SystemClock()),
+        lambda: CassandraStore(Database(address), clock=SystemClock()),
+    )

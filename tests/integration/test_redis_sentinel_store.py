@@ -1,5 +1,6 @@
 """The online store behind a real Redis Sentinel."""
 
+import asyncio
 import secrets
 from functools import partial
 
@@ -14,9 +15,11 @@ from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import Traffic
 from tests.support.features.refresh_contract import RefreshContract
 from tests.support.features.refresh_kills import check_kills
+from tondo.app.llm.service.ledger import redis_ledger_config
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
 from tondo.features.online.store import Head
+from tondo.genai_gateway.money.redis import RedisLedger
 
 pytestmark = pytest.mark.redis
 
@@ -39,7 +42,10 @@ class TestSentinel(OnlineStorePromises, RefreshContract, RedisPartsContract):
 @pytest.mark.parametrize("is_planned", [False, True])
 def test_failover_under_load_loses_nothing(tmp_path, is_planned):
     """After a planned failover, the old primary keeps accepting commands for some seconds."""
-    with redis_sentinel(tmp_path, down_after_ms=2_000) as sentinel:
+    with redis_sentinel(tmp_path, down_after_ms=2_000) as sentinel, asyncio.Runner() as runner:
+        platform = installation(tmp_path / "home", store="redis", redis_url=sentinel.url)
+        ledger = RedisLedger(redis_ledger_config(platform.settings))
+        assert runner.run(ledger.balances()) == []
         with Traffic(partial(RedisStore, sentinel.url)).running() as traffic:
             if is_planned:
                 with redis.Redis(port=sentinel.port) as client:
@@ -49,6 +55,8 @@ def test_failover_under_load_loses_nothing(tmp_path, is_planned):
             wait_for(lambda: sentinel.primary_port() != sentinel.nodes[0].port)
         assert traffic.errors
         assert not any(isinstance(error, DamagedData) for error in traffic.errors)
+        assert runner.run(ledger.balances()) == []
+        runner.run(ledger.close())
 
 
 def test_a_write_fails_while_a_replica_that_could_be_promoted_lags(tmp_path):

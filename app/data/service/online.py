@@ -40,7 +40,6 @@ from tondo.features.offline.staged_join import StageRunner
 from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
-from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.materialize import entity_events, view_id
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.memory import MemoryStore
@@ -197,7 +196,6 @@ def _materialize(
         if cutoff <= platform.clock.now():
             cutoff = min(cutoff, watermark)
         start_heads = partial(_start_heads_on_cluster, cluster, view)
-    errors = CellErrors(view, cutoff)
     report = materialize_view(
         view,
         platform.lake(),
@@ -208,7 +206,6 @@ def _materialize(
         progress=on_progress,
         run=None if cluster is None else _ray_runner(cluster, view, on_progress),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
-        inspect=errors.count,
         full=full,
     )
     version = report.version
@@ -225,8 +222,8 @@ def _materialize(
         result["updatedKeys"] = report.updated_keys
     if report.full_load_reason:
         result["fullLoadReason"] = report.full_load_reason
-    if warnings := errors.remarks(is_incremental=report.updated_keys is not None):
-        result["remarks"] = warnings
+    if report.remarks:
+        result["remarks"] = list(report.remarks)
     if later_versions:
         result["earlierThan"] = later_versions[0]
     if report.left_out:

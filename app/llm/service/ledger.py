@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from tondo.app.backup.service.standby import open_primary_platform
 from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import NAMESPACE, connect
-from tondo.app.installation.compose import Platform
+from tondo.app.installation.compose import Platform, locate_online_redis
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.other_nodes import home_placement
 from tondo.genai_gateway.errors import GatewayError
@@ -33,7 +33,10 @@ def redis_ledger_config(settings: Settings) -> RedisLedgerConfig | None:
 
     if stream.log == "redis":
         return RedisLedgerConfig(stream.redis_url, online.redis_prefix, stream.redis_password_file)
-    return RedisLedgerConfig(online.redis_url, online.redis_prefix, online.redis_password_file)
+    url, find_primary = locate_online_redis(online)
+    return RedisLedgerConfig(
+        url, online.redis_prefix, online.redis_password_file, find_primary=find_primary
+    )
 
 
 def start_ledger(platform: Platform) -> None:

@@ -1,5 +1,6 @@
 """Refresh scripts in which a real process is killed at a random point of a materialization."""
 
+import itertools
 import multiprocessing
 import os
 import signal
@@ -38,22 +39,20 @@ def materialize_until_killed(arguments):
 
 
 class KillScript(RefreshScript):
-    """``open_store`` connects to the same store in any process."""
+    """``open_store`` connects to the store here, and ``open_in_child`` in another process."""
 
-    def __init__(self, seed, lake, open_store):
+    def __init__(self, seed, lake, open_store, open_in_child):
         super().__init__(seed, lake, open_store())
-        self.open_store = open_store
+        self.open_store, self.open_in_child = open_store, open_in_child
+        self.phases = itertools.cycle(PHASES)
         self.steps = self.steps | {"crash": 10}
 
     def crash(self):
         self.load()
         self.now += 1_000
-        full, phase, steps = (
-            self.rng.random() < 0.3,
-            self.rng.choice(PHASES),
-            self.rng.randrange(120),
-        )
-        arguments = (self.view, self.lake, self.open_store, self.now, full, phase, steps)
+        full, phase = self.rng.random() < 0.3, next(self.phases)
+        steps = self.rng.randrange(self.rng.choice([30, 200]))
+        arguments = (self.view, self.lake, self.open_in_child, self.now, full, phase, steps)
         context = multiprocessing.get_context("forkserver")
         context.set_forkserver_preload([__name__])
         process = context.Process(
@@ -71,7 +70,7 @@ class KillScript(RefreshScript):
             self.outcomes["killed after publishing" if is_published else "killed before"] += 1
 
 
-def check_kills(seed, folder, open_store):
+def check_kills(seed, folder, open_store, open_in_child=None):
     lake = IcebergLake(folder / "lake")
-    outcomes = KillScript(seed, lake, open_store).run(60)
+    outcomes = KillScript(seed, lake, open_store, open_in_child or open_store).run(70)
     assert {"incremental", "killed before", "killed after publishing"} <= set(outcomes)
