@@ -143,7 +143,7 @@ models:
   trusted_keys: ""              # comma-separated keys of installations whose exports are accepted
 
 bench:
-  feast_python: ""              # an interpreter with feast[duckdb]
+  feast_python: ""              # an interpreter with feast[duckdb,redis]
   litellm_python: ""            # an interpreter with litellm[proxy]
   mlflow_python: ""             # an interpreter with mlflow
   mlserver_python: ""           # an interpreter with mlserver-xgboost
