@@ -133,7 +133,7 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
     import ray
 
     from tondo.features.on_ray import join_on_ray
-    from tondo.features.on_ray.runner import RayRunner
+    from tondo.features.on_ray.task_runner import TaskRunner
 
     plan, now = plan_for_task("latest"), SystemClock().now()
     store = LmdbStore(data.folder / f"on-{workers}")
@@ -144,7 +144,7 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
         ),
         "materialize": partial(
             materialize, plan.views[0].view, data.lake, store, now, now=now,
-            run=RayRunner("materialize"), scratch=data.folder,
+            run=TaskRunner("materialize"), scratch=data.folder,
         ),
     }  # fmt: skip
     values = {}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -44,7 +45,7 @@ from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.on_ray import ingest_on_ray, join_on_ray
-from tondo.features.on_ray.runner import RayRunner
+from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.online import event_shuffle, full_load
 from tondo.features.testing import ManualClock
 
@@ -247,7 +248,25 @@ def test_a_full_load_reads_the_lake_in_tasks(
     lake.create(source_table_spec(source))
     snapshot = lake.append(source.table, [rows.slice(0, 1_000), rows.slice(1_000)])
     cells = full_load.cells_before_cut(
-        online.VIEW, lake, snapshot, cut, str(tmp_path), RayRunner("load")
+        online.VIEW, lake, snapshot, cut, str(tmp_path), TaskRunner("load")
     )
     assert list(cells) == reference_cells(online.VIEW, valid_events(rows, source), cut)
     assert list(tmp_path.glob("cells-*")), "tasks computed the cells"
+
+
+@pytest.mark.thorough
+def test_tasks_survive_a_lost_worker_and_raise_plain_errors(tmp_path: Path) -> None:
+    def square(number: int) -> int:
+        if number == 3 and not (tmp_path / "died").exists():
+            (tmp_path / "died").touch()
+            os._exit(1)
+        if number < 0:
+            raise BadInput("negative", "Use a positive number.")
+        return number**2
+
+    run = TaskRunner("squares")
+    assert run("stage", square, range(40)) == [number**2 for number in range(40)]
+    assert run("stage", square, []) == []
+    with pytest.raises(BadInput) as error:
+        run("stage", square, [1, -1, 2])
+    assert type(error.value) is BadInput

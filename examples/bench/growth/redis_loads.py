@@ -82,9 +82,9 @@ def _load_on_ray(lake: IcebergLake, address: str, folder: Path) -> tuple[float, 
     start_local_ray(_RAY_CPUS)
     import ray
 
-    from tondo.features.on_ray.runner import RayRunner
+    from tondo.features.on_ray.task_runner import TaskRunner
 
-    store, runner = _open_store(address), RayRunner("materialize")
+    store, runner = _open_store(address), TaskRunner("materialize")
     for _ in range(2):  # the first load starts the workers and imports modules
         caller_start, tasks_start = time.process_time(), total_worker_time().cpu
         materialize(FULL_VIEW, lake, store, CUT, now=CUT, run=runner, scratch=folder, full=True)
