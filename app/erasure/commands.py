@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import load_library, parse_pairs, platform
-from tondo.app.errors import usage
+from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
@@ -30,8 +31,13 @@ app = typer.Typer()
 def erase(
     entity: Annotated[str, typer.Argument(help="The entity name, such as carrier.")],
     key: Annotated[
-        list[str], typer.Option(metavar="K=V", help="A key column and value; repeat per column.")
-    ],
+        list[str] | None,
+        typer.Option(metavar="K=V", help="A key column and value; repeat per column."),
+    ] = None,
+    keys: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="A table with the key columns; up to 100,000 keys."),
+    ] = None,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     across_projects: Annotated[
         bool, typer.Option("--across-projects", help="Erase in all projects using the entity.")
@@ -61,15 +67,26 @@ def erase(
     from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
     from tondo.app.erasure.service.job import parse_subject
+    from tondo.app.erasure.service.key_file import read_key_file
     from tondo.app.erasure.service.scope import compute_scope
     from tondo.app.installation.audit_log.entries import DRY_RUN
 
-    include, exclude = include or [], exclude or []
+    key, include, exclude = key or [], include or [], exclude or []
+    if bool(key) == (keys is not None):
+        with usage():
+            raise BadInput(
+                "pass either --key or --keys",
+                "Use --key COLUMN=VALUE for one key, or --keys FILE for many.",
+            )
     with audit_failures(platform()):  # without the name, which may be a misplaced key
         definitions = load_library(project)
         with usage():
             name = platform().resolve_name("Entity", entity)
-            subject = parse_subject(definitions, name, parse_pairs(key, "--key"))
+            subject = (
+                parse_subject(definitions, name, parse_pairs(key, "--key"))
+                if keys is None
+                else read_key_file(definitions.entity(name), keys)
+            )
     with audit_failures(platform(), name), usage():
         scope = compute_scope(platform(), definitions, subject, include, exclude)
         plan = scope.data()
@@ -78,6 +95,7 @@ def erase(
         show_result(plan, output, lambda: _format_plan(plan))
         return
     options = {"--key": key, "--include": include, "--exclude": exclude}
+    options["--keys"] = [] if keys is None else [str(keys)]
     options["--project"] = [] if project is None else [str(project)]
     args = [word for flag, values in options.items() for value in values for word in (flag, value)]
     command = ["tondo", "features", "erase", entity, *args, "--across-projects", *["--yes"] * yes]
@@ -87,7 +105,8 @@ def erase(
     if plan["materializeAgain"]:
         print_note(_format_materialize_warning(plan["materializeAgain"]))
     if not yes:
-        confirm(f"Erase {name} {', '.join(key)} permanently?")
+        description = ", ".join(key) or f"keys from {keys} ({len(subject.keys):,})"
+        confirm(f"Erase {name} {description} permanently?")
     with progress(f"erase {name}") as report_progress:
         result = erase_everywhere(
             platform(),
@@ -141,6 +160,8 @@ def _format_result(result: ErasureResult) -> str:
         if key_search["done"]
         else f"byte-level search skipped: {key_search['why']}"
     )
+    if skipped_count := key_search.get("skippedKeys"):
+        search_summary += f"; keys that are too short to search for: {skipped_count}"
     lines = align_columns([["PLACE", "NAME", "ROWS", "HOW"], *cells])
     lines += [search_summary, *(f"LEFT: {leftover}" for leftover in result["left"])]
     for row in result.get("backups", ()):

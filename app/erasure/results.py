@@ -48,12 +48,16 @@ class ErasureRecheck(TypedDict):
 
 
 class CompletedKeySearch(TypedDict):
-    """The result of a byte-level search for the key. ``found`` counts possibly matching files."""
+    """The result of a byte-level search for the keys.
+
+    ``found`` counts possibly matching files, and ``skippedKeys`` the keys that were too short.
+    """
 
     done: Literal[True]
     files: int
     bytes: int
     found: int
+    skippedKeys: NotRequired[int]
 
 
 class SkippedKeySearch(TypedDict):
@@ -66,12 +70,14 @@ class SkippedKeySearch(TypedDict):
 class ErasureHeader(TypedDict):
     """An erasure's ID, entity, user and start time.
 
+    ``key`` is one hash of all keys, and ``keys`` is their number.
     ``staleVersions`` lists the online versions in which a join may have stored the key.
     """
 
     erasure: str
     entity: str
     key: str
+    keys: NotRequired[int]
     by: str
     at: str
     projects: NotRequired[list[str]]

@@ -1,13 +1,16 @@
-"""Finds the table rows that belong to one entity key."""
+"""Finds the table rows that belong to a set of entity keys."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import reduce
+from itertools import product
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -15,27 +18,36 @@ from tondo.features.definitions.sources import Entity
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
 
+Key = tuple[Any, ...]
+
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """Matches the table rows that belong to one entity key.
+    """Matches the table rows that belong to a set of entity keys.
 
-    ``values`` are the key parts in their declared types (times in UTC µs). ``columns`` has one
+    Each key is a tuple of parts in their declared types (times in UTC µs). ``columns`` has one
     tuple of column names for each role that the entity has in a table. A list or map matches if any
     element is the key. Numbers never match in ``text_only`` columns. ``known_rows`` are rows of the
     entity that lack its key; any row that equals one of them also matches.
     """
 
     entity: Entity
-    values: tuple[Any, ...]
+    keys: frozenset[Key]
     columns: tuple[tuple[str, ...], ...]
     text_only: frozenset[str] = frozenset()
     known_rows: tuple[pa.Table, ...] = field(default=(), compare=False)
+    # Lookup tables, which copies share because they depend only on the keys.
+    _cache: dict[object, Any] = field(default_factory=dict, compare=False, repr=False)
 
     @classmethod
     def from_key(cls, entity: Entity, values: Sequence[Any]) -> Subject:
         """Creates a subject that matches on the entity's key columns."""
-        return cls(entity, tuple(values), (entity.keys,))
+        return cls.from_keys(entity, [values])
+
+    @classmethod
+    def from_keys(cls, entity: Entity, keys: Iterable[Sequence[Any]]) -> Subject:
+        """Creates a subject that matches any of the keys in the entity's key columns."""
+        return cls(entity, frozenset(map(tuple, keys)), (entity.keys,))
 
     def with_key_columns(self, columns: Iterable[tuple[str, ...]]) -> Subject:
         """Returns a copy that matches only on these columns."""
@@ -46,7 +58,7 @@ class Subject:
 
         ``features`` maps each column to whether its numeric values can match.
         """
-        if len(self.values) > 1:
+        if len(self.entity.keys) > 1:
             return self
         string_columns = frozenset(name for name, is_number in features.items() if not is_number)
         return replace(
@@ -60,22 +72,27 @@ class Subject:
     @property
     def is_exact_as_float(self) -> bool:
         """Whether every numeric key part can be stored losslessly as a float."""
-        floats = map(_as_float, self.values)
+        floats = (_as_float(part) for key in self.keys for part in key)
         return all(number is None or abs(number) < 2**53 for number in floats)
 
     @property
-    def key(self) -> bytes:
-        """The key in the stores' binary encoding."""
-        key = key_bytes(self.values)
-        assert key is not None, "an entity key must not contain nulls"
-        return key
+    def encoded_keys(self) -> list[bytes]:
+        """The keys in the stores' binary encoding, sorted."""
+        encoded_keys = sorted(filter(None, map(key_bytes, self.keys)))
+        assert len(encoded_keys) == len(self.keys), "an entity key must not contain nulls"
+        return encoded_keys
 
-    def cast_key(self, arrow_types: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
-        """Casts the key to the given Arrow types (e.g. "7" to 7), or returns None on failure."""
-        values = tuple(map(_convert_key_part, self.values, self.entity.types, arrow_types))
-        return None if None in values else values
+    def cast_keys(self, arrow_types: Sequence[pa.DataType]) -> frozenset[Key]:
+        """Casts the keys to Arrow types (e.g. "7" to 7), omitting those that cannot be cast."""
+        types = tuple(arrow_types)
+        if types == tuple(map(to_arrow, self.entity.types)):
+            return self.keys
+        if types not in self._cache:
+            keys = (tuple(map(_convert_key_part, k, self.entity.types, types)) for k in self.keys)
+            self._cache[types] = frozenset(key for key in keys if None not in key)
+        return frozenset(self._cache[types])
 
-    def keys_by_columns(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
+    def keys_by_columns(self, schema: pa.Schema) -> dict[tuple[str, ...], frozenset[Key]]:
         """Returns the key values for each set of key columns, cast to the schema's types."""
         available_keys = (names for names in self.columns if set(names) <= set(schema.names))
         numeric_columns = {
@@ -83,9 +100,9 @@ class Subject:
         }
         available_keys = (names for names in available_keys if numeric_columns.isdisjoint(names))
         keys = {
-            names: self.cast_key([schema.field(n).type for n in names]) for names in available_keys
+            names: self.cast_keys([schema.field(n).type for n in names]) for names in available_keys
         }
-        return {names: values for names, values in keys.items() if values is not None}
+        return {names: values for names, values in keys.items() if values}
 
     def required_columns(self, schema: pa.Schema) -> list[str]:
         """Returns the columns in ``schema`` that are needed to match rows."""
@@ -104,30 +121,62 @@ class Subject:
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
         """Whether a row of Python values belongs to this entity; key parts may be strings."""
-        return any(
-            all(
-                _cell_matches(row.get(name), value)
-                for name, value in zip(names, self.values, strict=True)
-            )
-            for names in self.columns
+        return any(self._has_key(names, map(row.get, names)) for names in self.columns)
+
+    def _has_key(self, names: Sequence[str], cells: Iterable[Any]) -> bool:
+        parts = (
+            self._matching_parts(index, cell, name in self.text_only)
+            for index, (name, cell) in enumerate(zip(names, cells, strict=True))
         )
+        return not self.keys.isdisjoint(product(*parts))
+
+    def _matching_parts(self, index: int, cell: Any, is_text_only: bool) -> Sequence[Any]:
+        """Returns the key parts that a cell matches, even if it is stored as a different type."""
+        if isinstance(cell, dict):
+            cell = list(cell.items())
+        if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
+            return [p for each in cell for p in self._matching_parts(index, each, is_text_only)]
+        if cell is None or (is_text_only and not isinstance(cell, str)):
+            return ()
+        if type(cell).__name__ == self.entity.types[index]:
+            return (cell,)
+        convert = _as_float if isinstance(cell, float) else str
+        if (index, convert) not in self._cache:
+            parts = defaultdict[Any, list[Any]](list)
+            for part in {key[index] for key in self.keys}:
+                parts[convert(part)].append(part)
+            self._cache[index, convert] = parts
+        return list(self._cache[index, convert].get(str(cell) if convert is str else cell, ()))
 
     def _known_rows_for(self, schema: pa.Schema) -> list[pa.Table]:
         return [rows for rows in self.known_rows if set(rows.column_names) <= set(schema.names)]
 
-    def _key_mask(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
-        masks = []
-        for name, value in zip(names, values, strict=True):
-            column = rows.column(name)
-            if is_compound(column.type):
-                matches = (
-                    _cell_matches(cell, value, name in self.text_only)
-                    for cell in column.to_pylist()
-                )
-                masks.append(pa.array(matches, pa.bool_()))
-            else:
-                masks.append(pc.equal(column, pa.scalar(value, column.type)))
-        return pc.fill_null(reduce(pc.and_, masks), False)
+    def _key_mask(self, rows: pa.Table, names: Sequence[str], keys: frozenset[Key]) -> Any:
+        columns = [rows.column(name) for name in names]
+        types = tuple(column.type for column in columns)
+        mask = np.ones(rows.num_rows, dtype=bool)
+        for index, column in enumerate(columns):
+            if not is_compound(column.type):
+                if (index, types) not in self._cache:
+                    parts = {key[index] for key in keys}
+                    # Unlike ==, is_in distinguishes the two zeros.
+                    zeros = [0.0, -0.0] if pa.types.is_floating(column.type) and 0 in parts else []
+                    self._cache[index, types] = pa.array([*parts, *zeros], column.type)
+                mask &= _is_in(column, self._cache[index, types]).to_numpy()
+        if len(names) > 1 or is_compound(types[0]):  # all parts must come from the same key
+            candidates = (column.filter(pa.array(mask)) for column in columns)
+            cells = [
+                (c.cast(pa.int64()) if pa.types.is_timestamp(c.type) else c).to_pylist()
+                for c in candidates
+            ]
+            mask[mask.nonzero()] = [self._has_key(names, row) for row in zip(*cells, strict=True)]
+        return pa.array(mask)
+
+
+def _is_in(column: Any, values: pa.Array) -> Any:
+    if len(column) < len(values):  # hashing the smaller side is faster
+        values = values.filter(pc.is_in(values, column.combine_chunks()))
+    return pc.is_in(column, values)
 
 
 def match_known_rows(rows: pa.Table, known_rows: pa.Table) -> Any:
@@ -177,14 +226,3 @@ def _convert_key_part(value: Any, dtype: DType, arrow_type: pa.DataType) -> Any:
         if pa.types.is_integer(arrow_type) and str(int(value)) == str(value):
             return pa.scalar(int(value), arrow_type).as_py()
     return None
-
-
-def _cell_matches(cell: Any, value: Any, is_text_only: bool = False) -> bool:
-    """Whether a cell matches a key part, even if it is stored as a different type."""
-    if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
-        return any(_cell_matches(element, value, is_text_only) for element in cell)
-    if is_text_only and not isinstance(cell, str):
-        return False
-    if isinstance(cell, float):
-        return cell == _as_float(value)
-    return cell is not None and (cell == value or str(cell) == str(value))

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
 from typing import Any
+
+from tondo.app.erasure.policy.pattern_search import PatternSet
 
 
 class KeyMatch(IntEnum):
@@ -18,49 +21,47 @@ class KeyMatch(IntEnum):
 
 
 class KeyMatcher:
-    """Searches bytes for any encoding of a key, ignoring matches inside known longer keys."""
+    """Searches bytes for any encoding of the keys, ignoring matches inside known longer keys."""
 
     def __init__(self, encodings: Sequence[bytes], longer_keys: Iterable[bytes] = ()) -> None:
         self._longer_keys = set(longer_keys)
-        self._spans = {
-            encoding: {
-                (longer_key.find(encoding), len(longer_key))
-                for longer_key in self._longer_keys
-                if encoding in longer_key
-            }
-            for encoding in encodings
-        }
+        self.patterns = PatternSet(encodings)
+        self._spans = defaultdict[bytes, set[tuple[int, int]]](set)
+        for longer_key in self._longer_keys:
+            for offset, encoding in self.patterns.find(longer_key):
+                self._spans[encoding].add((offset, len(longer_key)))
 
     def match(self, data: Any, *, is_value: bool = False) -> KeyMatch:
         """Searches ``data`` for the key. Set ``is_value`` for a decoded value, not a raw file."""
         result = KeyMatch.NONE
-        for match in self._iter_matches(data, is_value):
+        for _, match in self.iter_matches(data, is_value=is_value):
             result = max(result, match)
             if result is KeyMatch.KEY:
                 break
         return result
 
-    def _iter_matches(self, data: Any, is_value: bool) -> Iterator[KeyMatch]:
-        for encoding, spans in self._spans.items():
-            start = data.find(encoding, 0)
-            while start >= 0:
-                candidates = ((start - offset, start - offset + size) for offset, size in spans)
-                longer_key_spans = [
-                    (a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer_keys
-                ]
-                # In a file, the key and the start of the next value can spell a longer key.
-                if any(is_value or _is_delimited(data, *span) for span in longer_key_spans):
-                    yield KeyMatch.OTHER
-                else:
-                    end = start + len(encoding)
-                    is_inside_word = (
-                        data[max(start - 1, 0) : start].isalnum() or data[end : end + 1].isalnum()
-                    )
-                    is_ambiguous = (longer_key_spans or is_inside_word) and not _is_delimited(
-                        data, start, end
-                    )
-                    yield KeyMatch.UNSURE if is_ambiguous else KeyMatch.KEY
-                start = data.find(encoding, start + 1)
+    def iter_matches(
+        self, data: Any, *, is_value: bool = False
+    ) -> Iterator[tuple[bytes, KeyMatch]]:
+        """Yields the encoding and the kind of match for each occurrence in ``data``."""
+        for start, encoding in self.patterns.find(data):
+            spans = self._spans.get(encoding, ())
+            candidates = ((start - offset, start - offset + size) for offset, size in spans)
+            longer_key_spans = [
+                (a, b) for a, b in candidates if a >= 0 and data[a:b] in self._longer_keys
+            ]
+            # In a file, the key and the start of the next value can spell a longer key.
+            if any(is_value or _is_delimited(data, *span) for span in longer_key_spans):
+                yield encoding, KeyMatch.OTHER
+                continue
+            end = start + len(encoding)
+            is_inside_word = (
+                data[max(start - 1, 0) : start].isalnum() or data[end : end + 1].isalnum()
+            )
+            is_ambiguous = (longer_key_spans or is_inside_word) and not _is_delimited(
+                data, start, end
+            )
+            yield encoding, KeyMatch.UNSURE if is_ambiguous else KeyMatch.KEY
 
 
 def _is_delimited(data: Any, start: int, end: int) -> bool:

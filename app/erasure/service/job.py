@@ -261,7 +261,10 @@ def _run_cleaning_pass(
 
 def _mask_key(path: Path, subject: Subject) -> Path:
     """Masks the key in path segments such as ``card=c7``, since the proof must not contain it."""
-    values = "|".join(re.escape(str(value)) for value in subject.values)
+    texts = {str(part) for key in subject.keys for part in key if str(part) in str(path)}
+    if not texts:
+        return path
+    values = "|".join(map(re.escape, sorted(texts, key=len, reverse=True)))
     return Path(*(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in path.parts))
 
 
@@ -277,7 +280,7 @@ def _search_home(
     scope: ErasureScope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
     """Searches the home for the key. Returns a summary and messages for any new matches."""
-    patterns = KeyPatterns.from_key(scope.subject.values, scope.subject.key)
+    patterns = KeyPatterns.from_keys(scope.subject.keys)
     if not patterns:
         reason = (
             f"the key must include a string of at least {MIN_PATTERN_BYTES} bytes "
@@ -286,7 +289,7 @@ def _search_home(
         return {"done": False, "why": reason}, []
     root, excluded_paths = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
     result = search(root, patterns, partial(on_progress, "search"), excluded_paths)
-    if (result.found or result.unsure) and (containing_keys := longer_keys(scope)):
+    if (result.found or result.unsure) and (containing_keys := longer_keys(scope, patterns.texts)):
         result = search(
             root,
             replace(patterns, longer=containing_keys),
@@ -311,6 +314,7 @@ def _search_home(
         "files": result.files,
         "bytes": result.bytes,
         "found": match_count,
+        "skippedKeys": len(scope.subject.keys) - len(patterns),
     }, leftovers
 
 
@@ -336,6 +340,7 @@ def _new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedEra
         "erasure": f"{started_at:%Y%m%d-%H%M%S}-{secrets.token_hex(3)}",
         "entity": subject.entity.name,
         "key": hashed_key,
+        "keys": len(subject.keys),
         "by": whoami(),
         "at": started_at.isoformat(),
         "state": "begun",

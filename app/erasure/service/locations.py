@@ -20,6 +20,7 @@ import pyarrow.compute as pc
 
 from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabled
 from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.copies import SERVED_FEATURES_FILE
 from tondo.app.erasure.service.keyless_rows import keyless_rows
@@ -58,6 +59,7 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 KeyLookup = Callable[[str], frozenset[bytes]]
 _PREDICTION_COLUMNS = ("family", "version", "service", "entities", "request")
+_MAX_CHECKPOINT_PATTERNS = 32
 _NOTHING_REMOVED = "nothing to remove"
 _OTHER_CELLS_REMOVED = "cells of others removed, which had the key as a value"
 
@@ -409,18 +411,20 @@ def _owning_projects(verdict: KeyVerdict) -> tuple[str, ...]:
 
 def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> RowMatcher:
     """Returns a matcher that selects the entity's rows by key or by event log offset."""
+    offsets_by_partition = [
+        (partition, pa.array(sorted(offsets), pa.int64()))
+        for stream_events in events
+        for partition, offsets in stream_events.offsets.items()
+    ]
 
     def match_rows(rows: pa.Table) -> Any:
         mask = subject.row_mask(rows)
         if VALUE_COLUMN in rows.column_names:
             mask = pc.or_(mask, match_dead_letters(subject, rows))
-        for stream_events in events:
-            for partition, offsets in stream_events.offsets.items():
-                in_partition = pc.equal(rows.column(PARTITION_COLUMN), partition)
-                at_offset = pc.is_in(
-                    rows.column(OFFSET_COLUMN), pa.array(sorted(offsets), pa.int64())
-                )
-                mask = pc.or_(mask, pc.fill_null(pc.and_(in_partition, at_offset), False))
+        for partition, offsets in offsets_by_partition:
+            in_partition = pc.equal(rows.column(PARTITION_COLUMN), partition)
+            at_offset = pc.is_in(rows.column(OFFSET_COLUMN), offsets)
+            mask = pc.or_(mask, pc.fill_null(pc.and_(in_partition, at_offset), False))
         return mask
 
     return match_rows
@@ -429,7 +433,7 @@ def _row_matcher(subject: Subject, events: list[SubjectEvents]) -> RowMatcher:
 def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) -> RowMatcher:
     """Returns a matcher for predictions whose request or features contain the entity's key."""
     scope = survey.scope
-    needle = orjson.dumps(scope.subject.values[0]).decode().strip('"')
+    patterns = PatternSet(orjson.dumps(key[0]).strip(b'"') or b'""' for key in scope.subject.keys)
 
     def mentions_subject(row: Mapping[str, Any]) -> bool:
         values = orjson.loads(row["request"] or "{}") | orjson.loads(row["entities"] or "{}")
@@ -442,9 +446,7 @@ def _prediction_matcher(survey: Survey, table: str, feature_subject: Subject) ->
 
     def match_rows(rows: pa.Table) -> Any:
         columns = [rows.column("entities"), rows.column("request")]
-        candidates = pc.or_(
-            *(pc.fill_null(pc.match_substring(column, needle), False) for column in columns)
-        )
+        candidates = pc.or_(*map(patterns.row_mask, columns))
         results = map(mentions_subject, rows.filter(candidates).to_pylist())
         mask = pa.array(
             [is_candidate and next(results) for is_candidate in candidates.to_pylist()], pa.bool_()
@@ -485,6 +487,8 @@ def erase_from_checkpoint(
         return key in get_keys(key_space)
 
     search_patterns = [*get_keys(""), *ids]
+    if len(search_patterns) > _MAX_CHECKPOINT_PATTERNS:
+        search_patterns = [b""]  # always matches: replacing the file is cheaper than searching it
     return erase_cells(path, should_erase, search_patterns), snapshots.erase(
         should_erase, search_patterns
     )

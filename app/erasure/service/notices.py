@@ -16,7 +16,9 @@ def notify_projects(scope: ErasureScope, erasure_id: str) -> None:
     if not scope.crosses_projects:
         return
     platform, actor = scope.platform, whoami()
-    description = f"erasure {erasure_id} of one {scope.subject.entity.name}"
+    count = len(scope.subject.keys)
+    quantity = "one" if count == 1 else f"{count:,} keys of"
+    description = f"erasure {erasure_id} of {quantity} {scope.subject.entity.name}"
     for project in sorted(scope.inventory.current_projects.intersection(scope.projects)):
         with platform.catalog() as catalog:
             events = catalog.events("Project", project)

@@ -17,12 +17,13 @@ _SALT_BYTES = 32
 
 
 def key_hash(folder: Path, subject: Subject) -> str:
-    """Hashes the entity name and key with scrypt, using a secret per-installation salt."""
+    """Hashes the entity name and all keys with scrypt, using a secret per-installation salt."""
     path = folder / "salt"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
         write_private_file(path, secrets.token_hex(_SALT_BYTES))
-    salt, payload = bytes.fromhex(path.read_text()), subject.entity.name.encode() + subject.key
+    salt = bytes.fromhex(path.read_text())
+    payload = b"".join([subject.entity.name.encode(), *subject.encoded_keys])
     return f"scrypt:{hashlib.scrypt(payload, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
 

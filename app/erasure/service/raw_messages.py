@@ -5,15 +5,19 @@ from __future__ import annotations
 import json
 import re
 from base64 import b64encode
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import lru_cache
+from itertools import product
 from typing import Any
 from uuid import UUID
 
 import pyarrow as pa
 
 from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
-from tondo.features.definitions.subject import Subject
+from tondo.app.erasure.policy.pattern_search import PatternSet
+from tondo.features.definitions.subject import Key, Subject
 from tondo.features.stream.message_letters import (
     BINARY_COLUMNS,
     MESSAGE_FIELD,
@@ -37,10 +41,7 @@ def match_dead_letters(subject: Subject, dead_letters: pa.Table) -> pa.Array:
 
 
 def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
-    # A numeric key could match any amount, so search only dead letters whose key is unknown.
-    is_numeric = all(str(part).lstrip("-").isdecimal() for part in subject.values)
-    has_key = all(dead_letter.get(name) is not None for names in subject.columns for name in names)
-    if not subject.columns or (is_numeric and has_key):
+    if not subject.columns:
         return False
     parts = [
         form
@@ -48,7 +49,51 @@ def _contains_key(subject: Subject, dead_letter: Mapping[str, Any]) -> bool:
         if dead_letter.get(name)
         for form in _unescape_layers(dead_letter[name])
     ]
-    return all(any(_contains_value(data, value) for data in parts) for value in subject.values)
+    values = (finder.find(parts) for finder in _create_finders(subject.keys))
+    keys = subject.keys.intersection(product(*values))
+    # A numeric key could match any amount, so it counts only if the dead letter's key is unknown.
+    has_key = all(dead_letter.get(name) is not None for names in subject.columns for name in names)
+    return any(not (has_key and _is_numeric(key)) for key in keys)
+
+
+def _is_numeric(key: Key) -> bool:
+    return all(str(part).lstrip("-").isdecimal() for part in key)
+
+
+class _ValueFinder:
+    """Finds the values of one key column in raw messages, in text and binary encodings."""
+
+    def __init__(self, values: Iterable[Any]) -> None:
+        self._by_text, self._by_uuid, self._by_binary = (
+            defaultdict[bytes, set[Any]](set) for _ in range(3)
+        )
+        for value in values:
+            for encoding in _text_encodings(str(value)):
+                self._by_text[encoding].add(value)
+            for encoding in _binary_encodings(value):
+                self._by_binary[encoding].add(value)
+            with suppress(ValueError):
+                uuid = UUID(str(value)).bytes
+                self._by_uuid[uuid].add(value)
+                self._by_uuid[b64encode(uuid)].add(value)
+        self._text_matcher = KeyMatcher(list(self._by_text))
+        self._uuids, self._binaries = PatternSet(self._by_uuid), PatternSet(self._by_binary)
+
+    def find(self, parts: Sequence[bytes]) -> set[Any]:
+        """Returns the values that occur in any part of a message."""
+        values = set[Any]()
+        for data in parts:
+            matches = self._text_matcher.iter_matches(data)
+            values.update(*(self._by_text[e] for e, match in matches if match is KeyMatch.KEY))
+            values.update(*(self._by_uuid[e] for _, e in self._uuids.find(data)))
+            if _is_binary(data):
+                values.update(*(self._by_binary[e] for _, e in self._binaries.find(data)))
+        return values
+
+
+@lru_cache(maxsize=1)
+def _create_finders(keys: frozenset[Key]) -> list[_ValueFinder]:
+    return [_ValueFinder(set(values)) for values in zip(*keys, strict=True)]
 
 
 def _unescape_layers(data: bytes) -> Iterator[bytes]:
@@ -67,25 +112,19 @@ def _encode_utf8(text: str) -> bytes:
     return text.encode(errors="replace")
 
 
-def _contains_value(data: bytes, value: Any) -> bool:
-    text = str(value)
+def _text_encodings(text: str) -> list[bytes]:
     encodings = [text.encode(), text.encode().decode("latin-1").encode()]  # second form: headers
     if max(text, default="") <= "\xff":
         encodings.append(text.encode("latin-1"))
-    with suppress(ValueError):
-        if UUID(text).bytes in data or b64encode(UUID(text).bytes) in data:
-            return True
-    if KeyMatcher(encodings).match(data) is KeyMatch.KEY:
-        return True
-    if not _is_binary(data):
-        return False
-    if isinstance(value, int):  # Avro and Protobuf integer encodings
-        return (
-            _encode_varint(value << 1 ^ value >> 63) in data
-            or _encode_varint(value % 2**64) in data
-        )
-    utf8_bytes = text.encode()
-    return any(_encode_varint(factor * len(utf8_bytes)) + utf8_bytes in data for factor in (1, 2))
+    return encodings
+
+
+def _binary_encodings(value: Any) -> list[bytes]:
+    """Returns a value's Avro and Protobuf encodings."""
+    if isinstance(value, int):
+        return [_encode_varint(value << 1 ^ value >> 63), _encode_varint(value % 2**64)]
+    utf8_bytes = str(value).encode()
+    return [_encode_varint(factor * len(utf8_bytes)) + utf8_bytes for factor in (1, 2)]
 
 
 def _is_binary(data: bytes) -> bool:

@@ -9,19 +9,20 @@ import os
 import sqlite3
 import zipfile
 import zlib
-from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import closing
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import orjson
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
+from tondo.features.values.keys import key_bytes
 
+_MIN_MAPPED_BYTES = 64 << 20
 MIN_PATTERN_BYTES = 12
 """The minimum search string length in bytes. Shorter strings can match by chance."""
 
@@ -53,17 +54,20 @@ class KeyPatterns:
     longer: frozenset[str] = frozenset()
 
     @classmethod
-    def from_key(cls, values: Sequence[Any], key: bytes) -> KeyPatterns:
-        """Builds the search patterns for a key. The result is empty if the key is too short."""
-        key_strings = tuple(
-            v for v in values if isinstance(v, str) and len(v.encode()) >= MIN_PATTERN_BYTES
+    def from_keys(cls, keys: Iterable[Sequence[Any]]) -> KeyPatterns:
+        """Builds one search pattern for each key that is long enough."""
+        long_keys = [
+            key
+            for key in keys
+            if any(isinstance(v, str) and len(v.encode()) >= MIN_PATTERN_BYTES for v in key)
+        ]
+        return cls(
+            tuple(key[0] for key in long_keys if len(key) == 1),
+            tuple(filter(None, (key_bytes(key) for key in long_keys if len(key) > 1))),
         )
-        if len(values) == 1 or not key_strings:
-            return cls(key_strings)
-        return cls((), (key,))
 
-    def __bool__(self) -> bool:
-        return bool(self.texts or self.raw)
+    def __len__(self) -> int:
+        return len(self.texts) + len(self.raw)
 
 
 def search(
@@ -74,7 +78,8 @@ def search(
 ) -> KeySearchResult:
     """Searches the names and contents of all files below a folder, except ``spared`` paths."""
     key_strings = needles.texts
-    files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
+    entries = (Path(folder, name) for folder, _, names in os.walk(root) for name in names)
+    files = (p for p in entries if p.is_file() and not p.is_symlink())
     paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
     matches, possible_matches, unreadable_files, size = [], [], [], 0
     encodings = list(
@@ -86,16 +91,12 @@ def search(
         encodings, (encoding for text in needles.longer for encoding in _encodings(text))
     )
     for index, path in enumerate(paths):
-        name, masked_name = _mask_path(path.relative_to(root), key_strings)
+        name, masked_name = _mask_path(path.relative_to(root), matcher)
         progress(index, len(paths))
         try:
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
-            match = (
-                match
-                if match is KeyMatch.KEY
-                else max(match, _match_file(path, matcher, key_strings))
-            )
+            match = match if match is KeyMatch.KEY else max(match, _match_file(path, matcher))
             if match is KeyMatch.KEY or (match and needles.raw):  # raw keys are length-prefixed
                 matches.append(masked_name)
             elif match is KeyMatch.UNSURE:
@@ -116,11 +117,12 @@ def search(
     )
 
 
-def _mask_path(path: Path, key_strings: Sequence[str]) -> tuple[str, str]:
+def _mask_path(path: Path, matcher: KeyMatcher) -> tuple[str, str]:
     """Returns a pair: the path as a string, and a copy with the search strings masked."""
     name = masked_name = str(path)
-    for text in key_strings:
-        masked_name = masked_name.replace(text, "<key>")
+    patterns = {pattern for _, pattern in matcher.patterns.find(os.fsencode(name))}
+    for pattern in sorted(patterns, key=len, reverse=True):
+        masked_name = masked_name.replace(os.fsdecode(pattern), "<key>")
     return name, masked_name
 
 
@@ -131,21 +133,25 @@ def _encodings(text: str) -> list[bytes]:
     return [utf8_bytes, orjson.dumps(text)[1:-1], json.dumps(text)[1:-1].encode(), escaped_bytes]
 
 
-def _match_file(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> KeyMatch:
-    if not path.stat().st_size:
-        return KeyMatch.NONE
-    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+def _match_file(path: Path, matcher: KeyMatcher) -> KeyMatch:
+    # Small files are read, because a mapped file that another process truncates causes a crash.
+    with (
+        path.open("rb") as file,
+        nullcontext(file.read())
+        if path.stat().st_size < _MIN_MAPPED_BYTES
+        else mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data,
+    ):
         magic, raw_match = data[:4], matcher.match(data)
         if magic == b"PAR1":
             # Compression cuts longer keys into pieces, which can look like the key.
-            return _match_parquet(path, matcher, key_strings) or raw_match
+            return _match_parquet(path, matcher) or raw_match
         unpack = _READERS_BY_MAGIC.get(magic) or _READERS_BY_MAGIC.get(magic[:2])
         if unpack is None or raw_match is KeyMatch.KEY:
             return raw_match
         return max([raw_match, *map(matcher.match, unpack(path, data))])
 
 
-def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) -> KeyMatch:
+def _match_parquet(path: Path, matcher: KeyMatcher) -> KeyMatch:
     """Searches the decoded values of a Parquet file, and its column names and metadata."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
         values = {
@@ -153,8 +159,7 @@ def _match_parquet(path: Path, matcher: KeyMatcher, key_strings: Sequence[str]) 
             for batch in file.iter_batches()
             for column in batch.columns
             for leaf in _leaf_arrays(column)
-            for text in key_strings
-            for value in leaf.filter(pc.match_substring(leaf, text)).unique().to_pylist()
+            for value in leaf.filter(matcher.patterns.row_mask(leaf)).unique().to_pylist()
         }
         metadata = file.metadata.metadata or {}
         values.update(file.schema.names, metadata, metadata.values())

@@ -7,15 +7,15 @@ those pairs.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
+from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.feature_values import cell_key_columns
 from tondo.app.erasure.service.inventory import KeyColumns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
@@ -26,6 +26,7 @@ from tondo.features.algebra.view import event_ids
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.subject import Subject, is_compound
 from tondo.features.definitions.views import FeatureView
+from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import open_external
@@ -63,7 +64,7 @@ class Survey:
     """The data found for an entity. This is the input to every erasure step.
 
     Attributes:
-        rows: The entity's source rows, by table.
+        rows: The key columns of the entity's source rows, by table.
         changed: The tables that contain such rows.
         undecided: Locations where the key occurs but may belong to another entity.
         unread: Messages about logs of deleted streams that could not be opened.
@@ -87,7 +88,7 @@ class Survey:
         if view_id not in self._keys:
             inventory = self.scope.inventory
             versions = inventory.view_versions(view_id)
-            keys = set[bytes]() if versions else {self.scope.subject.key}
+            keys = set[bytes]() if versions else {*self.scope.subject.encoded_keys}
             for view in versions or chain(*inventory.views.values()):
                 for columns in self.scope.lineage.view_key_columns(view.item):
                     keys.update(self._matching_keys(view.item.entity, columns))
@@ -110,12 +111,23 @@ class Survey:
     def _matching_keys(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
         """Yields the encoded keys of ``entity`` whose ``columns`` match the subject's key."""
         types = dict(zip(entity.keys, entity.types, strict=True))
-        values = self.scope.subject.cast_key([to_arrow(types[name]) for name in columns])
-        if values is not None:
-            key_values = dict(zip(columns, values, strict=True))
-            for row in ({},) if len(columns) == len(entity.keys) else chain(*self.rows.values()):
-                if (key := _encode_row_key(entity, {**row, **key_values})) is not None:
-                    yield key
+        subject, arrow_types = self.scope.subject, [to_arrow(types[name]) for name in columns]
+        rows: Iterable[Mapping[str, Any]]
+        if len(columns) == len(entity.keys):
+            rows = (dict(zip(columns, key, strict=True)) for key in subject.cast_keys(arrow_types))
+        else:
+            rows = self._complete_keys(columns)
+        yield from filter(None, (_encode_row_key(entity, row) for row in rows))
+
+    def _complete_keys(self, columns: Sequence[str]) -> Iterator[Mapping[str, Any]]:
+        """Yields the subject's rows that may hold the other parts of a larger key."""
+        subject = self.scope.subject.with_key_columns([tuple(columns)])
+        for table, rows in self.rows.items():
+            for role in {tuple(columns), *self.scope.lineage.table(table).erased}:
+                renamed_rows = (
+                    {**row, **dict(zip(columns, map(row.get, role), strict=True))} for row in rows
+                )
+                yield from filter(subject.is_in, renamed_rows)
 
 
 def survey_scope(scope: ErasureScope) -> Survey:
@@ -142,14 +154,18 @@ def _lake_rows(scope: ErasureScope, undecided_tables: set[str]) -> Iterator[tupl
     if not scope.platform.has_lake:
         return
     lake = scope.platform.lake()
+    views = chain(*scope.inventory.views.values())
+    entity_columns = {name for view in views for name in view.item.entity.keys}
 
     def scan_table(table: str, columns: Sequence[KeyColumns]) -> Iterator[pa.Table]:
         subject = scope.subject.with_key_columns(columns)
-        for conditions in _key_filters(subject, lake.describe(table).schema):
+        schema = lake.describe(table).schema
+        names = [name for name in schema.names if name in {*entity_columns, *chain(*columns)}]
+        for conditions in _key_filters(subject, schema):
             for snapshot in covering_snapshots(lake.history(table).snapshots):
-                rows = lake.scan(table, where=conditions, snapshot=snapshot)
-                if (rows := rows.filter(subject.row_mask(rows))).num_rows:
-                    yield rows
+                for batch in LakeEvents(lake, table).pieces(snapshot, names, conditions):
+                    if (rows := batch.filter(subject.row_mask(batch))).num_rows:
+                        yield rows
 
     for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         verdict = scope.lineage.table(table)
@@ -181,12 +197,12 @@ def external_rows(
                 undecided_tables.add(source.table)
 
 
-def longer_keys(scope: ErasureScope) -> frozenset[str]:
-    """Returns the other keys that contain this key as a substring, such as c77 for c7."""
-    key, *other_parts = scope.subject.values
-    if other_parts or not scope.platform.has_lake:
+def longer_keys(scope: ErasureScope, texts: Sequence[str]) -> frozenset[str]:
+    """Returns the other keys that contain one of ``texts``, such as c77 for c7."""
+    if len(scope.subject.entity.keys) > 1 or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
+    patterns = PatternSet(text.encode() for text in texts)
     for table in (
         n for n in lake.tables() if n.removesuffix(DEAD_LETTERS_SUFFIX) in scope.lineage.tables
     ):
@@ -198,8 +214,8 @@ def longer_keys(scope: ErasureScope) -> frozenset[str]:
         for name in string_columns.intersection(chain(*scope.lineage.table(table).erased)):
             for snapshot in covering_snapshots(lake.history(table).snapshots):
                 column = lake.scan(table, columns=[name], snapshot=snapshot).column(name)
-                keys.update(column.filter(pc.match_substring(column, key)).unique().to_pylist())
-    return frozenset(keys - {key})
+                keys.update(column.filter(patterns.row_mask(column)).unique().to_pylist())
+    return frozenset(keys.difference(texts))
 
 
 def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
@@ -208,18 +224,23 @@ def _scan_external(source: Source, subject: Subject) -> Iterator[pa.Table]:
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
     for conditions in _key_filters(subject, schema):
         events = open_external(source)
-        rows = events.scan(events.latest(), schema.names, conditions)
-        if (rows := rows.filter(subject.row_mask(rows))).num_rows:
-            yield rows
+        batches = events.pieces(events.latest(), schema.names, conditions)
+        matches = [batch.filter(subject.row_mask(batch)) for batch in batches]
+        if any(rows.num_rows for rows in matches):
+            yield pa.concat_tables(matches)
 
 
 def _key_filters(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
     """Yields a filter for each set of the subject's key columns in ``schema``.
 
-    Filters on list columns cannot be pushed down, so the caller must also filter the result.
+    Lists and batches of keys are not pushed down, so the caller must also filter the result.
     """
-    for names, values in subject.keys_by_columns(schema).items():
-        parts = zip(names, values, strict=True)
+    keys_by_columns = subject.keys_by_columns(schema)
+    if keys_by_columns and len(subject.keys) > 1:
+        yield []
+        return
+    for names, (key,) in keys_by_columns.items():
+        parts = zip(names, key, strict=True)
         yield [Condition(n, "==", v) for n, v in parts if not is_compound(schema.field(n).type)]
 
 
@@ -235,11 +256,13 @@ def covering_snapshots(snapshots: Sequence[Snapshot]) -> Iterator[int]:
 
 
 def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
-    """Converts rows to the event log format: scalars only, with timestamps in microseconds."""
+    """Returns the distinct rows in the event log format: only scalars, with times in UTC µs."""
     names = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
     columns = [rows.column(name) for name in names]
     arrays = [c.cast(pa.int64()) if pa.types.is_timestamp(c.type) else c for c in columns]
-    return list(pa.table(arrays, names=names).to_pylist())
+    if not names:
+        return [{}]
+    return list(pa.table(arrays, names=names).group_by(names).aggregate([]).to_pylist())
 
 
 def _encode_row_key(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
@@ -251,6 +274,8 @@ def _encode_row_key(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
 
 
 def _matches_type(value: Any, dtype: DType) -> bool:
+    if dtype == "str":
+        return isinstance(value, str)
     arrow_type = pa.int64() if dtype == "time" else to_arrow(dtype)
     try:
         return bool(pa.scalar(value, arrow_type).is_valid)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
+from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.model_files import uploaded_project
@@ -20,6 +21,8 @@ from tondo.features.definitions.subject import Subject
 from tondo.features.reading.files import DataFile, data_file, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import MultiFileTable
+
+_WORD_CHARACTER = re.compile(rb"[\w.]")
 
 
 def uploaded_files_with_key(scope: ErasureScope) -> Iterator[Path]:
@@ -75,8 +78,14 @@ def _may_have_key(file: DataFile, subject: Subject) -> bool:
     if file.compression or file.kind not in ("csv", "json"):
         return True
     content = file.path.read_bytes()
-    patterns = (re.escape(str(value).encode()) for value in subject.values)
-    return all(re.search(rb"(?<![\w.])%b(?![\w.])" % pattern, content) for pattern in patterns)
+    keys = [{str(part).encode() for part in key} for key in subject.keys]
+    words = {
+        word
+        for start, word in PatternSet(chain(*keys)).find(content)
+        if not (start and _WORD_CHARACTER.match(content, start - 1))
+        and not _WORD_CHARACTER.match(content, start + len(word))
+    }
+    return any(parts <= words for parts in keys)
 
 
 def _normalize_name(name: str) -> str:
