@@ -6,6 +6,7 @@ import gc
 import logging
 import sys
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -32,6 +33,7 @@ Body = bytes | dict[str, Any]
 """A JSON body, as bytes or already parsed."""
 Traffic = dict[str, tuple[int, int, dict[int, int]]]
 """Maps each model to its failure count, degraded response count and latency histogram."""
+_ERASURE_POLL_INTERVAL_S = 0.5
 _ESTIMATED_ROW_BYTES = 128
 """The approximate size of a row as JSON."""
 
@@ -43,7 +45,8 @@ class Replica:
     """A serving replica: a predictor with its models, log, metrics, and HTTP and gRPC servers.
 
     The caller that owns the event loop must start the gRPC server. ``door`` is an optional ASGI
-    wrapper around ``app``.
+    wrapper around ``app``. ``refresh_erasures`` applies pending erasures; its argument is true if
+    it must see the very latest.
     """
 
     predictor: Predictor
@@ -55,6 +58,7 @@ class Replica:
     rpc: RpcServer | None = None
     door: App | None = None
     inputs: InputCounts = field(default_factory=InputCounts)
+    refresh_erasures: Callable[[bool], None] | None = None
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
 
     @property
@@ -67,7 +71,23 @@ class Replica:
         tables.warm_up_arrow()
         self.log.start()
         self._stop_metrics = self.metrics.start()
+        if (refresh := self.refresh_erasures) is not None:
+            refresh(False)
+            threading.Thread(
+                target=self._follow_erasures, args=(refresh,), name="tondo:erasures", daemon=True
+            ).start()
         self.catch_up()
+
+    def _follow_erasures(self, refresh: Callable[[bool], None]) -> None:
+        is_failing = False
+        while not self._stop_metrics.wait(_ERASURE_POLL_INTERVAL_S):
+            try:
+                refresh(False)
+                is_failing = False
+            except Exception as error:
+                if not is_failing:
+                    _log.error("could not apply the pending erasures", exc_info=error)
+                is_failing = True
 
     def catch_up(self) -> None:
         """Applies the saved desired state if it is newer than the current state.
@@ -149,7 +169,9 @@ class Replica:
         }
 
     def flush(self) -> LogCounts:
-        """Flushes the prediction log, audit entries and metrics."""
+        """Applies pending erasures, then flushes the prediction log, audit entries and metrics."""
+        if self.refresh_erasures is not None:
+            self.refresh_erasures(True)
         self.metrics.flush()
         counts = self.log.flush()
         self._flush_refusals()

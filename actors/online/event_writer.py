@@ -52,6 +52,15 @@ def actor_class() -> type:
         def settled(self, source: str) -> Any:
             return self._writer.settled(source)
 
+        def erase(self, *arguments: Any) -> Any:
+            return self._writer.erase(*arguments)
+
+        def sync_erasures(self) -> Any:
+            return self._writer.sync_erasures()
+
+        def wait_for_erasure(self) -> Any:
+            return self._writer.wait_for_erasure()
+
         def node(self) -> Any:
             return self._writer.node()
 

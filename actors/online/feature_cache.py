@@ -49,6 +49,11 @@ class FeatureCache:
         """Returns a view's online versions."""
         return self._opened().versions(view)
 
+    def clear(self) -> None:
+        """Discards all cached cells."""
+        with self._lock:
+            self._reads = None
+
     def stats(self) -> dict[str, int]:
         """Returns the process ID and the number of entity lookups so far."""
         return {"pid": os.getpid(), "asked": self._lookup_count}

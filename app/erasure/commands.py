@@ -1,4 +1,4 @@
-"""The ``tondo features erase`` command."""
+"""The ``tondo features erase`` and ``tondo features erasures`` commands."""
 
 from __future__ import annotations
 
@@ -11,18 +11,20 @@ import typer
 from tondo.app.client.session import load_library, parse_pairs, platform
 from tondo.app.errors import BadInput, usage
 from tondo.app.terminal.output import (
+    Columns,
     Output,
     OutputOption,
     align_columns,
     confirm,
     print_note,
+    show_list,
     show_result,
 )
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import ProjectOption
 
 if TYPE_CHECKING:
-    from tondo.app.erasure.results import ErasurePlan, ErasureResult
+    from tondo.app.erasure.results import ErasurePlan, ErasureResult, ErasureStatus
 
 app = typer.Typer()
 
@@ -55,19 +57,25 @@ def erase(
         list[str] | None,
         typer.Option(metavar="PLACE", help="Skip a location that --dry-run lists as undecided."),
     ] = None,
+    no_wait: Annotated[
+        bool,
+        typer.Option("--no-wait", help="Return once the keys are hidden; erase in the background."),
+    ] = False,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Erase all data about one entity and write a proof.
+    """Erase all data about one or more entities and write a proof.
 
     Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    Other entities with the same key are not affected. On a running platform, predictions continue
-    while all other work is paused.
+    Other entities with the same key are not affected. On a running platform, the keys are hidden
+    within seconds, while predictions and event intake continue.
     """
     from tondo.app.erasure.service.audit import audit_failures, record_attempt
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
+    from tondo.app.erasure.service.erasing import open_runtime
     from tondo.app.erasure.service.job import parse_subject
     from tondo.app.erasure.service.key_file import read_key_file
+    from tondo.app.erasure.service.requests import accept_request
     from tondo.app.erasure.service.scope import compute_scope
     from tondo.app.installation.audit_log.entries import DRY_RUN
 
@@ -99,6 +107,7 @@ def erase(
     options["--project"] = [] if project is None else [str(project)]
     args = [word for flag, values in options.items() for value in values for word in (flag, value)]
     command = ["tondo", "features", "erase", entity, *args, "--across-projects", *["--yes"] * yes]
+    command += ["--no-wait"] * no_wait
     scope.check(across_projects, f"Run: {shlex.join(command)}")
     if any(scope.projects):
         print_note(f"This affects {scope.named()}.")
@@ -107,6 +116,24 @@ def erase(
     if not yes:
         description = ", ".join(key) or f"keys from {keys} ({len(subject.keys):,})"
         confirm(f"Erase {name} {description} permanently?")
+    if no_wait:
+        with audit_failures(platform(), name):
+            proof = accept_request(
+                scope,
+                across_projects=across_projects,
+                include=include,
+                exclude=exclude,
+                project_dir=project,
+            )
+        runtime = open_runtime(platform())
+        runtime.sync()
+        next_step = (
+            "to see its state, run: tondo features erasures"
+            if runtime.is_live
+            else "it runs after tondo up, or with: tondo features erasures --resume"
+        )
+        show_result(proof, output, lambda: f"erasure {proof['erasure']} accepted; {next_step}")
+        return
     with progress(f"erase {name}") as report_progress:
         result = erase_everywhere(
             platform(),
@@ -116,9 +143,40 @@ def erase(
             across_projects=across_projects,
             include=include,
             exclude=exclude,
+            project_dir=project,
         )
     show_result(result, output, lambda: _format_result(result))
     if not result["complete"]:
+        raise typer.Exit(1)
+
+
+@app.command()
+def erasures(
+    resume: Annotated[
+        bool, typer.Option("--resume", help="Finish the pending erasures first.")
+    ] = False,
+    output: OutputOption = Output.table,
+) -> None:
+    """List erasures and their states, newest first."""
+    from tondo.app.erasure.service.erasing import process_requests
+    from tondo.app.erasure.service.requests import list_erasures
+    from tondo.app.installation.pending_erasures import read_pending
+
+    resumed_ids = set(read_pending(platform().home).requests if resume else ())
+    if resume:
+        with progress("erase") as report_progress:
+            process_requests(platform(), report_progress)
+    columns: Columns[ErasureStatus] = {
+        "ERASURE": lambda row: row["erasure"],
+        "ENTITY": lambda row: row["entity"],
+        "KEYS": lambda row: f"{row['keys']:,}",
+        "BY": lambda row: row["by"],
+        "STATE": lambda row: row["state"],
+        "PROBLEMS": lambda row: "; ".join(row["problems"]),
+    }
+    rows = list_erasures(platform().home)
+    show_list(rows, columns, output, none="No erasures yet.")
+    if any(row["state"] != "done" for row in rows if row["erasure"] in resumed_ids):
         raise typer.Exit(1)
 
 
@@ -131,6 +189,8 @@ def _format_plan(plan: ErasurePlan) -> str:
         lines.append(f"prediction logs to search: {', '.join(plan['predictionLogs'])}")
     if plan["trainingSets"]:
         lines.append(f"training sets: {', '.join(plan['trainingSets'])}")
+    if plan["otherViews"]:
+        lines.append(f"views to rebuild if they count the events: {', '.join(plan['otherViews'])}")
     if plan["undecided"]:
         lines.append(f"undecided (use --include or --exclude): {', '.join(plan['undecided'])}")
     if plan["materializeAgain"]:
@@ -143,8 +203,7 @@ def _format_plan(plan: ErasurePlan) -> str:
 def _format_materialize_warning(views: list[str]) -> str:
     return (
         f"In {', '.join(views)}, other entities' features may contain the key. "
-        "Those entities lose their history online, so their values are wrong until you "
-        "materialize again."
+        "Those entities are served as errors until the erasure has rebuilt their view."
     )
 
 
@@ -172,9 +231,10 @@ def _format_result(result: ErasureResult) -> str:
         for name in result.get("related", ())
     ]
     lines += [
-        f"to restore other entities' online features, run: tondo features materialize {v}"
+        f"to correct other entities' online features, run: tondo features materialize {v}"
         for v in result.get("materializeAgain", ())
     ]
+    lines += [f"rebuilt without the erased events: {v}" for v in result.get("rebuiltViews", ())]
     lines += [f"remains: {retention_note}" for retention_note in result.get("remains", ())]
     lines += [f"outside: {external_note}" for external_note in result["outside"]]
     return "\n".join([*lines, f"{result['rows']:,} rows, events and cells erased; {proof_label}"])

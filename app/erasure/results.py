@@ -11,7 +11,8 @@ from tondo.app.backup.results import ErasedBackup
 class ErasurePlan(TypedDict):
     """The data that an erasure would affect.
 
-    ``undecided`` lists locations where the key may identify a different entity.
+    ``undecided`` lists locations where the key may identify a different entity. Other entities'
+    features may count the erased events in ``otherViews``, and hold a key in ``materializeAgain``.
     """
 
     entity: str
@@ -22,6 +23,7 @@ class ErasurePlan(TypedDict):
     predictionLogs: list[str]
     trainingSets: list[str]
     materializeAgain: list[str]
+    otherViews: list[str]
 
 
 class ErasedPlace(TypedDict):
@@ -92,7 +94,11 @@ class UnfinishedErasure(ErasureHeader):
 
 
 class ErasureFindings(TypedDict):
-    """The outcome of an erasure. If it is not ``complete``, ``left`` lists the remaining data."""
+    """The outcome of an erasure. If it is not ``complete``, ``left`` lists the remaining data.
+
+    ``materializeAgain`` lists the affected views that are not among the ``rebuiltViews``. ``batch``
+    lists the erasures that were processed together, and therefore share these findings.
+    """
 
     state: Literal["incomplete", "done"]
     complete: bool
@@ -106,6 +112,8 @@ class ErasureFindings(TypedDict):
     outside: list[str]
     remains: NotRequired[list[str]]
     materializeAgain: NotRequired[list[str]]
+    rebuiltViews: NotRequired[list[str]]
+    batch: NotRequired[list[str]]
     backups: NotRequired[list[ErasedBackup]]
 
 
@@ -117,6 +125,18 @@ class ErasureResult(ErasureProof):
     """The proof of an erasure; ``nothingToDo`` is true if this run found no data."""
 
     nothingToDo: NotRequired[bool]  # removed before the proof is stored
+
+
+class ErasureStatus(TypedDict):
+    """The state of an erasure. One that is ``pending`` or ``failed`` continues automatically."""
+
+    erasure: str
+    entity: str
+    keys: int
+    by: str
+    at: str
+    state: Literal["pending", "failed", "begun", "incomplete", "done"]
+    problems: list[str]
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure

@@ -101,9 +101,13 @@ class PartitionAppend(TypedDict):
 
 
 class AppendedEvents(TypedDict):
-    """An acknowledgment that events were durably written to a stream's log."""
+    """An acknowledgment that events were durably written to a stream's log.
+
+    ``dropped`` counts further events that were not, because their entity is being erased.
+    """
 
     stream: str
     events: int
     partitions: list[PartitionAppend]
+    dropped: NotRequired[int]
     remarks: NotRequired[list[str]]

@@ -102,6 +102,11 @@ class CellCache:
         """Returns the entry even if it has expired, or None if it is not cached."""
         return self._entries.get(key)
 
+    def clear(self) -> None:
+        """Removes all entries, including expired ones."""
+        with self._lock:
+            self._entries = {}
+
     def record_version(self, view: int, version: Version) -> None:
         """Records a view's current version; call it before the view's first ``put``."""
         self._current_versions[view] = version.number, version.cut

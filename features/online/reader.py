@@ -14,6 +14,7 @@ from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
 from tondo.features.online.cache import CachedEntity, CellCache
+from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.outage import FallbackPolicy
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
 from tondo.features.online.store import EntityCells, OnlineReads
@@ -71,6 +72,8 @@ class FeatureReader:
         self._clock = clock
         self._is_replay = plan.clock == "replay"
         self._cache = CellCache(cache_us)
+        self._mask: ErasureMask = {}
+        self._key_names = [view.view.entity.keys for view in plan.views]
         self._max_staleness = plan.max_staleness
         self._views = [ViewReader(view) for view in plan.views]
         indexes: dict[str, int] = {}
@@ -88,6 +91,13 @@ class FeatureReader:
         self._batch_reader: BatchFeatureReader | None = None
         with suppress(KeyError):
             self._batch_reader = BatchFeatureReader(plan, self._views)
+
+    def set_mask(self, mask: ErasureMask) -> None:
+        """Sets what to hide for erasures. Cells are masked before they are cached."""
+        mask = {view.id: mask[view.id] for view in self._views if view.id in mask}
+        if mask != self._mask:
+            self._mask = mask
+            self._cache.clear()
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
@@ -197,7 +207,12 @@ class FeatureReader:
                     lookups_by_time.setdefault(query_time, []).append((i, view_index, key))
             entries.append(row_entries)
         for query_time, lookups in lookups_by_time.items():
+            mask = self._mask
             self._fetch(lookups, query_time, clock_times, entries)
+            while mask is not self._mask:  # the cells may predate an erasure that just finished
+                mask = self._mask
+                self._cache.clear()
+                self._fetch(lookups, query_time, clock_times, entries)
         return entries
 
     def _fetch(
@@ -256,16 +271,36 @@ class FeatureReader:
         if result is None:
             return None
         try:
-            entry = self._views[view_index].decode(result, now)
+            entry: CachedEntity | None = self._views[view_index].decode(result, now)
         except DamagedData:
             return None
-        if result.version is not None:
+        if self._mask:
+            entry = self._apply_mask(view_index, key, entry)
+        if entry is not None and result.version is not None:
             if not self._is_replay:
                 self._cache.record_version(view_index, result.version)
             self._cache.put(
                 (view_index, key), entry, entry.through + self._freshness_limits[view_index]
             )
         return entry
+
+    def _apply_mask(
+        self, view_index: int, key: bytes, entry: CachedEntity | None
+    ) -> CachedEntity | None:
+        mask = self._mask.get(self._views[view_index].id)
+        if mask is None or entry is None:
+            return entry
+        return mask.apply(self._key_names[view_index], key, entry)
+
+    def _mask_values(
+        self, view: ViewReader, entry: CachedEntity, values: Sequence[ValueAndState]
+    ) -> list[ValueAndState]:
+        """Replaces an entity's values with errors if they contain a key that is being erased."""
+        mask = self._mask.get(view.id)
+        if mask is None or not mask.reveals_key(view.names, values):
+            return list(values)
+        entry.memo = None
+        return view.unknown
 
     def _fallback_entry(
         self, view_index: int, key: bytes, query_time: int
@@ -279,6 +314,7 @@ class FeatureReader:
         stored_entry = outage.read_snapshot_entry(
             self._snapshot, self._views[view_index], key, query_time
         )
+        stored_entry = self._apply_mask(view_index, key, stored_entry)
         if stored_entry is None:
             return entry, TIER_EXPIRED_CACHE
         cached_entry = self._cache.any((view_index, key))
@@ -322,7 +358,9 @@ class FeatureReader:
                 continue
             positions[view.role] = entry.position
             if origin is TIER_SNAPSHOT:
-                values += outage.snapshot_values(view, entry, effective_time)
+                values += self._mask_values(
+                    view, entry, outage.snapshot_values(view, entry, effective_time)
+                )
                 tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.through)
                 snapshot_mask |= 1 << view_index
                 continue
@@ -363,9 +401,10 @@ class FeatureReader:
         if query_time <= entry.floor or not entry.is_published:
             return view.unknown
         try:
-            return view.values(entry, query_time)
+            values = view.values(entry, query_time)
         except DamagedData:
             return view.unknown
+        return self._mask_values(view, entry, values) if self._mask else values
 
     def _effective_query_time(self, query_time: int, entries: RowEntries) -> int:
         """Returns the query time, advanced past the newest head event if necessary."""

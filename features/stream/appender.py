@@ -9,13 +9,13 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO
 
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.stream import segment
-from tondo.features.stream.log import MIN_TIMESTAMP
+from tondo.features.stream.log import MIN_TIMESTAMP, AppendHold
 from tondo.features.stream.rows import PackedRow
 from tondo.features.stream.segment import HEADER_BYTES, SegmentPosition
 from tondo.features.system.files import storage, sync_folder, write_file
@@ -192,33 +192,42 @@ def _write_all(fd: int, data: bytes, position: int) -> None:
         view, position = view[bytes_written:], position + bytes_written
 
 
-def erase_events(folder: Path, offsets: Collection[int]) -> int:
+def erase_events(folder: Path, offsets: Collection[int], hold: AppendHold = nullcontext) -> int:
     """Erases events from a partition and returns the number newly erased.
 
     A crash can leave only some segments rewritten. Repeating the call finishes the job.
     """
-    with lock_partition(folder) as segments:
+    with hold(), lock_partition(folder) as segments:
         for partial_file in folder.glob("*.part"):
             partial_file.unlink()
-        erased_count = sum(_erase_from_segment(path, offsets) for path in segments)
+    with storage(folder):
+        # Only the last segment can still grow, and its existing records never move.
+        *full_segments, last_segment = segments
+        count = sum(_write_tombstones(p, _build_tombstones(p, offsets)) for p in full_segments)
+        if tombstones := _build_tombstones(last_segment, offsets):
+            with hold(), lock_partition(folder):
+                count += _write_tombstones(last_segment, tombstones)
         sync_folder(folder)
-        return erased_count
+    return count
 
 
-def _erase_from_segment(path: Path, offsets: Collection[int]) -> int:
+def _build_tombstones(path: Path, offsets: Collection[int]) -> list[tuple[int, bytes]]:
     with path.open("rb") as file:
         base_offset, end = segment.first_offset(path), segment.read_durable_end(file.fileno(), path)
         if not any(base_offset <= offset < end.offset for offset in offsets):
-            return 0
+            return []
         start = SegmentPosition(base_offset, HEADER_BYTES, MIN_TIMESTAMP)
-        tombstones = [
+        return [
             segment.build_tombstone(record)
             for record in segment.iter_records(file.fileno(), path, start, end.position)
             if record.offset in offsets and not record.is_erased
         ]
-        if tombstones:
-            data = bytearray(file.read())
-            for position, tombstone in tombstones:
-                data[position : position + len(tombstone)] = tombstone
-            write_file(path, data)
+
+
+def _write_tombstones(path: Path, tombstones: Sequence[tuple[int, bytes]]) -> int:
+    if tombstones:
+        data = bytearray(path.read_bytes())
+        for position, tombstone in tombstones:
+            data[position : position + len(tombstone)] = tombstone
+        write_file(path, data)
     return len(tombstones)

@@ -9,12 +9,14 @@ from __future__ import annotations
 import threading
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 from tondo.features.errors import DamagedData
 from tondo.features.stream.appender import PartitionAppender, erase_events, prepare_partition
 from tondo.features.stream.log import (
+    AppendHold,
     Event,
     EventLog,
     check_partition,
@@ -64,11 +66,13 @@ class EmbeddedLog(EventLog):
     def read(self, partition: int, offset: int, limit: int) -> list[Event]:
         return self._get_partition(partition).read(offset, limit)
 
-    def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
+    def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         partition_offsets = [
             (self._get_partition(index), event_offsets) for index, event_offsets in offsets.items()
         ]
-        return sum(partition.erase(event_offsets) for partition, event_offsets in partition_offsets)
+        return sum(
+            partition.erase(event_offsets, hold) for partition, event_offsets in partition_offsets
+        )
 
     def remains(self) -> tuple[str, ...]:
         """Returns an empty tuple, because erasure rewrites the files and leaves no copies."""
@@ -113,10 +117,10 @@ class _Partition:
                 self._appender = PartitionAppender(self._folder, self._segment_bytes)
             return self._appender.append(rows, clock.now())
 
-    def erase(self, offsets: Collection[int]) -> int:
+    def erase(self, offsets: Collection[int], hold: AppendHold) -> int:
         with self._append_lock:
             self.close()  # the appender writes to a file that may be replaced
-            return erase_events(self._folder, frozenset(offsets))
+            return erase_events(self._folder, frozenset(offsets), hold)
 
     def read(self, offset: int, limit: int) -> list[Event]:
         with self._read_lock:

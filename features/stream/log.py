@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Protocol
@@ -13,6 +14,8 @@ MIN_TIMESTAMP = -(1 << 63)
 """A sentinel timestamp that sorts before every real ``appended_at``."""
 ERASED_ROW: Mapping[str, Any] = MappingProxyType({})
 """The placeholder row for an erased event. It cannot be appended."""
+AppendHold = Callable[[], AbstractContextManager[object]]
+"""Closes a log's writers, and keeps them from reopening it until the context exits."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +66,7 @@ class EventLog(Protocol):
         """
         ...
 
-    def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
+    def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         """Permanently erases the given events' rows and returns the number newly erased.
 
         ``offsets`` maps partitions to event offsets. An erased event retains its offset and
@@ -71,9 +74,9 @@ class EventLog(Protocol):
         unchanged. No copies survive, even in files left by a crash, except as reported by
         ``remains``.
 
-        The call is idempotent and requires exclusive access to the log. Raises Conflict if another
-        process appends, and Unavailable if the storage fails or cannot erase data. Retry the call
-        to complete the erasure.
+        Others may append during most of the work, but not inside ``hold``. The call is idempotent.
+        Raises Conflict if another process appends inside ``hold``, and Unavailable if the storage
+        fails or cannot erase data. Retry the call to complete the erasure.
         """
         ...
 

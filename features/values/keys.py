@@ -26,6 +26,23 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
     return b"".join(parts)
 
 
+def decode_key(key: bytes) -> list[str | int]:
+    """Returns the parts that ``key_bytes`` encoded."""
+    parts: list[str | int] = []
+    while key:
+        if key.startswith(b"s"):
+            end = 5 + int.from_bytes(key[1:5], "big")
+            parts.append(key[5:end].decode())
+        elif key.startswith(b"b"):
+            end = 2
+            parts.append(bool(key[1]))
+        else:
+            end = 9
+            parts.append(int.from_bytes(key[1:end], "big") - _SIGN_BIT)
+        key = key[end:]
+    return parts
+
+
 def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | None]:
     """Returns a function that extracts and encodes a row's key from the given columns."""
     if native is not None:

@@ -12,11 +12,12 @@ import re
 import threading
 import zlib
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 import orjson
 
+from tondo.features.definitions.subject import Subject
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.models.model import RespondingVersion
 from tondo.serving.prediction_logs.records import (
@@ -24,6 +25,7 @@ from tondo.serving.prediction_logs.records import (
     build_batch_origin,
     pack_batch,
     pack_entry,
+    pack_selected_rows,
 )
 from tondo.serving.prediction_logs.spool import SpoolSink
 
@@ -69,6 +71,7 @@ class BufferedLog:
     ``rate`` is the fraction of entities to log; sampling is deterministic by entity key.
     ``capacity`` is in rows of about 1 KB, and the default covers two seconds of peak traffic.
     During shutdown, ``writes_through`` flushes each record before its response is sent.
+    ``excluded`` lists, by table, the entities that are being erased and must not be logged.
     """
 
     def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
@@ -85,6 +88,7 @@ class BufferedLog:
         self._written_rows = self._failed_rows = self._reported_rejections = 0
         self._thread: threading.Thread | None = None
         self.writes_through = False
+        self.excluded: Mapping[str, Sequence[Subject]] = {}
 
     def record(self, entry: PredictionEntry) -> None:
         """Buffers a prediction, or counts it as dropped if the buffer is full."""
@@ -92,7 +96,13 @@ class BufferedLog:
             return
         rows = len(entry.rows)
         try:
-            record = _PackedEntry(entry.version, entry.plan, rows, pack_entry(entry))
+            if self.excluded and len(indexes := self._loggable_rows(entry)) < rows:
+                if not indexes:
+                    return
+                rows, packed = len(indexes), pack_selected_rows(entry, indexes)
+            else:
+                packed = pack_entry(entry)
+            record = _PackedEntry(entry.version, entry.plan, rows, packed)
         except Exception as error:
             self._count_dropped(rows, error)
             return
@@ -133,6 +143,10 @@ class BufferedLog:
         if self._thread is not None:
             self._thread.join()
         return self.flush()
+
+    def _loggable_rows(self, entry: PredictionEntry) -> list[int]:
+        subjects = self.excluded.get(table_name(entry.version.family), ())
+        return [i for i, row in enumerate(entry.rows) if not any(s.is_in(row) for s in subjects)]
 
     def _buffered_rows(self) -> int:
         return self._accepted_rows - self._written_rows - self._failed_rows

@@ -128,6 +128,11 @@ def pack_entry(entry: PredictionEntry) -> bytes:
     )
 
 
+def pack_selected_rows(entry: PredictionEntry, indexes: Iterable[int]) -> bytes:
+    """Serializes some of an entry's rows, keeping their row numbers."""
+    return b"".join(_pack_record(entry, index, 1) for index in indexes)
+
+
 def pack_batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
     """Concatenates a header and serialized records into a batch."""
     return b"".join((_get_packer().pack(astuple(origin)), *records))
@@ -156,8 +161,8 @@ def _chunk_records(stream: Iterable[Any]) -> Iterator[list[Any]]:
         yield records
 
 
-def _pack_record(entry: PredictionEntry, start: int) -> bytes:
-    scored_batch, chunk = entry.scored, slice(start, start + _MAX_RECORD_ROWS)
+def _pack_record(entry: PredictionEntry, start: int, count: int = _MAX_RECORD_ROWS) -> bytes:
+    scored_batch, chunk = entry.scored, slice(start, start + count)
     features = scored_batch.served[chunk]
     encoded_features = (
         _encode_entity_groups(features)

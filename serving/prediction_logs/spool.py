@@ -12,7 +12,7 @@ import fcntl
 import hashlib
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -21,6 +21,7 @@ from uuid import uuid4
 import orjson
 import pyarrow as pa
 
+from tondo.features.durations import MINUTE
 from tondo.features.system.files import atomic_write
 from tondo.serving.prediction_logs.records import read_batch
 
@@ -141,6 +142,16 @@ class SpoolCommitter:
             (directory / name).unlink(missing_ok=True)
         (directory / _MANIFEST_FILE).unlink()
         return rows
+
+
+def is_abandoned(path: Path, now: int) -> bool:
+    """Whether a spool file will never be committed, given the current time (UTC µs)."""
+    with suppress(FileNotFoundError):
+        is_unfinished = (
+            path.name.startswith(".") and path.stat().st_mtime_ns // 1_000 < now - MINUTE
+        )
+        return is_unfinished or path.suffix == _UNREADABLE_SUFFIX
+    return False
 
 
 def _read_batch_file(path: Path) -> pa.Table | None:

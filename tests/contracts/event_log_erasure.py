@@ -6,6 +6,8 @@ A module of tests imports all of it beside those of ``event_log``, whose fixture
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from typing import Any
 
 import pytest
@@ -56,6 +58,23 @@ def test_partitions_are_erased_together(log: EventLog) -> None:
     assert [log.end(partition) for partition in range(3)] == [2, 0, 3]
     with pytest.raises(NotFound):
         log.erase({3: [0]})
+
+
+def test_events_appended_before_the_hold_survive(lasting: Place) -> None:
+    """Another writer may append during an erasure, up to the moment when it is held."""
+    with lasting() as make:
+        with closing(make(1, ManualClock(START))) as writer:
+            ends = [writer.append(0, numbered(0, 1, 2))]
+
+        @contextmanager
+        def hold() -> Iterator[None]:
+            with closing(make(1, ManualClock(START))) as writer:
+                ends.append(writer.append(0, numbered(ends[-1])))
+            yield
+
+        assert make(1, ManualClock(START)).erase({0: [1]}, hold) == 1
+        events = make(1, ManualClock(START)).read(0, 0, 99)
+        assert [event.row.get("number") for event in events] == [0, None, 2, 3, *range(4, ends[-1])]
 
 
 def test_an_erased_log_opened_again(lasting: Place) -> None:

@@ -112,20 +112,20 @@ test_reads_anywhere_agree = _few(
 def test_a_log_that_grows_is_not_erased_from(
     own: EventLog, open_log: OpenLog, name: str, copying: tuple[type, str]
 ) -> None:
-    """Whoever appends while events are copied is not lost: the erasure gives up."""
+    """Whoever appends even during the last copy is not lost: the erasure gives up."""
     erasure, method = copying
     copy = getattr(erasure, method)
 
     def and_grows(*given: Any) -> None:
         copy(*given)
         with closing(open_log(name, 1, ManualClock())) as other:
-            other.append(0, numbered(10))
+            other.append(0, numbered(other.end(0)))
 
     with patch.object(erasure, method, and_grows), pytest.raises(Conflict, match="append"):
         own.erase({0: [1]})
-    assert [event.row["number"] for event in own.read(0, 0, 99)] == list(range(11))
+    assert [event.row["number"] for event in own.read(0, 0, 99)] == list(range(12))
     assert own.erase({0: [1]}) == 1
-    assert len([event for event in own.read(0, 0, 99) if not event.erased]) == 10
+    assert len([event for event in own.read(0, 0, 99) if not event.erased]) == 11
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze"])

@@ -75,23 +75,19 @@ def test_a_killed_replica_fails_no_request(
 
 @pytest.mark.parametrize(
     "how",
-    ["restart", *(pytest.param(how, marks=pytest.mark.release) for how in ("erase", "again"))],
+    ["restart", pytest.param("again", marks=pytest.mark.release)],
 )
 def test_a_restart_replaces_all_processes_and_fails_no_request(
     platform: Installation, served: int, bodies: Sequence[Body], how: str
 ) -> None:
-    """Only Ray keeps running. An erasure ends with a restart; one that was killed is repeated."""
+    """Only Ray keeps running. A restart that was killed is repeated."""
     names = (REPLICA, CONTROL, WRITER, STREAM_WORKER)
     before = {name: platform.pids(name) for name in names}
-    *others, erased = bodies
-    with Traffic(platform, others, connections=6, pause_s=0.01) as traffic:
+    with Traffic(platform, bodies, connections=6, pause_s=0.01) as traffic:
         traffic.goes_on(200)
         if how == "again":
             kill_a_restart(platform, before[CONTROL])
-        if how == "erase":
-            erase(platform, erased["entities"]["customer_id"])
-        else:
-            assert "restarted" in platform.tondo("restart")
+        assert "restarted" in platform.tondo("restart")
         traffic.goes_on(300)
         for name in names:
             count = len(before[name])
@@ -105,15 +101,6 @@ def test_a_restart_replaces_all_processes_and_fails_no_request(
     assert traffic.failures == {}
     assert traffic.versions == {served}
     assert not set().union(*before.values()) & set().union(*map(platform.pids, names))
-
-
-def erase(platform: Installation, customer: str) -> None:
-    """Erases a customer, and checks that no feature values are left."""
-    key = {"customer_id": customer}
-    assert all(platform.api.get("buying:*", key)["values"].values())
-    proof = platform.data("features", "erase", "customer", f"--key=customer_id={customer}", "--yes")
-    assert (proof["complete"], proof["left"], proof["rows"] > 0) == (True, [], True)
-    assert not any(platform.api.get("buying:*", key)["values"].values())
 
 
 def kill_a_restart(platform: Installation, control: set[int]) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.audit.service.replica_refusals import send_refusals
+from tondo.app.cluster.service.replica_erasures import ReplicaErasures
 from tondo.app.installation.actor_names import EVENT_WRITER_NAME
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
@@ -22,6 +23,7 @@ from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
+from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
@@ -94,6 +96,15 @@ class ReplicaLoader:
         default_factory=weakref.WeakValueDictionary
     )
     _lock: threading.Lock = field(default_factory=threading.Lock)
+    _mask: ErasureMask = field(default_factory=dict)
+    _all_readers: weakref.WeakSet[FeatureReader] = field(default_factory=weakref.WeakSet)
+
+    def set_mask(self, mask: ErasureMask) -> None:
+        """Sets what all current and future readers hide for erasures."""
+        with self._lock:
+            self._mask = mask
+            for reader in self._all_readers:
+                reader.set_mask(mask)
 
     def model(self, desired: DesiredModel) -> LoadedModel:
         """Loads, verifies and warms up a model. Raises NotFound or DamagedData."""
@@ -153,6 +164,8 @@ class ReplicaLoader:
             reader = self._readers.get(plan_id)
             if reader is None:
                 reader = self._readers[plan_id] = self._create_reader(plan)
+                reader.set_mask(self._mask)
+                self._all_readers.add(reader)
             return OnlineFeatures(self._shapes[plan_id][1], reader)
 
     def _create_reader(self, plan: ServicePlan) -> FeatureReader:
@@ -257,6 +270,9 @@ def create_replica(
         # gRPC requests have no path to route by, so the shared replicas serve all models.
         rpc=None if pool else _create_rpc_server(settings, app.handler),
         door=entry_app,
+        refresh_erasures=ReplicaErasures(
+            home, loader.set_mask, prediction_log, loader.outage
+        ).refresh,
     )
     return replica
 

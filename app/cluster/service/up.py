@@ -57,7 +57,6 @@ from tondo.features.system.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
 
 StartHook = Callable[[Platform, Cluster], None]
-MaintenanceTask = Callable[[Callable[[], None]], None]
 NOTHING_TO_DO = "nothing to do"
 _log = logging.getLogger("tondo.up")
 _STEP_COUNT = 4
@@ -112,36 +111,24 @@ def up(
         return f"up in {time.monotonic() - start_time:.1f} s: {_describe_endpoints(cluster)}"
 
 
-def restart(
-    platform: Platform,
-    report: ProgressCallback,
-    also: StartHook,
-    work: MaintenanceTask | None = None,
-) -> str:
+def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> str:
     """Replaces every process except Ray's without interrupting predictions; returns a summary.
 
-    ``work``, if given, runs while the platform's actors are stopped, and receives a function that
-    replaces the predictors. ``also`` is called last. Raises Unavailable if the platform is down,
-    and Conflict if this release needs a different Ray version.
+    ``also`` is called last. Raises Unavailable if the platform is down, and Conflict if this
+    release needs a different Ray version.
     """
     cluster = platform.cluster()
     if cluster is None:
         raise Unavailable("the platform is not running", "Start it: tondo up")
     with lifecycle_lock(platform, "tondo restart"):
         ray = _reconnect(cluster)
-        changes = ""
-        if work is None:
-            platform, cluster, changes = _reload_settings(platform, cluster)
-        from tondo.app.cluster.service.loop.on_ray import deploy_serving, prepare_restart
+        platform, cluster, changes = _reload_settings(platform, cluster)
+        from tondo.app.cluster.service.loop.on_ray import prepare_restart
 
-        with _audit(platform, "restart", is_sensitive=work is not None):  # an erasure
+        with _audit(platform, "restart"):
             prepare_restart(ray, platform)
-            try:
-                if work is not None:
-                    work(partial(deploy_serving, platform, cluster))
-            finally:
-                _bring_up(platform, cluster, report)
-                also(platform, cluster)
+            _bring_up(platform, cluster, report)
+            also(platform, cluster)
     return f"restarted: predictions at {cluster.http}{changes}"
 
 
@@ -288,13 +275,9 @@ def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCal
     report_progress("done", _STEP_COUNT, _STEP_COUNT)
 
 
-def _audit(
-    platform: Platform, action: str, *, is_sensitive: bool = False
-) -> AbstractContextManager[object]:
+def _audit(platform: Platform, action: str) -> AbstractContextManager[object]:
     settings = format_overrides(platform.settings)
-    return audit_attempt(
-        platform, PLATFORM_KIND, "settings", action, settings, is_sensitive=is_sensitive
-    )
+    return audit_attempt(platform, PLATFORM_KIND, "settings", action, settings)
 
 
 def _migrate_stores(platform: Platform) -> None:

@@ -1,19 +1,44 @@
-"""Erases an entity from a running or stopped installation and from its backups."""
+"""Erases entities from a running or stopped installation and from its backups."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+import math
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
 
+from tondo.app.backup.results import ErasedBackup
 from tondo.app.backup.service.rewriting import erase_in_backups, has_remaining_data
+from tondo.app.backup.service.standby import StandbyReplicator, is_standby_enabled
 from tondo.app.cluster.service import up
-from tondo.app.cluster.service.starting import serve_all
-from tondo.app.erasure.results import ErasureResult
+from tondo.app.erasure.results import (
+    ErasureFindings,
+    ErasureHeader,
+    ErasureProof,
+    ErasureRecord,
+    ErasureResult,
+)
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import audit_failures, record_attempt
-from tondo.app.erasure.service.proof import write_proof
+from tondo.app.erasure.service.on_ray import ClusterErasureRuntime
+from tondo.app.erasure.service.proof import key_hash, read_proof, write_proof
+from tondo.app.erasure.service.requests import accept_request, select_batch
+from tondo.app.erasure.service.runtime import ErasureRuntime, retry
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
+from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.audit_log.entries import FAILED
+from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import (
+    RESUME_HINT,
+    ErasureRequest,
+    edit_pending,
+    read_pending,
+    runner_lock,
+)
+from tondo.app.projects.service.applying import preview_library
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.progress import ProgressCallback
@@ -28,44 +53,174 @@ def erase(
     across_projects: bool = False,
     include: Collection[str] = (),
     exclude: Collection[str] = (),
+    project_dir: Path | None = None,
 ) -> ErasureResult:
-    """Erases an entity without interrupting predictions. See ``job.erase`` for details."""
+    """Erases entities and waits for the proof. See ``job.erase`` for the options.
+
+    ``project_dir`` is the folder that ``library`` came from, unless it is the applied one.
+    """
     with audit_failures(platform, subject.entity.name):
         scope = compute_scope(platform, library, subject, include, exclude)
         scope.check(across_projects)
-        return _erase_scope(scope, report)
+        if platform.cluster() is None and not read_pending(platform.home).requests:
+            return _erase_directly(scope, report)
+        erasure_id = accept_request(
+            scope,
+            across_projects=across_projects,
+            include=include,
+            exclude=exclude,
+            project_dir=project_dir,
+        )["erasure"]
+        process_requests(platform, report, erasure_id)
+        proof = read_proof(platform.home.erasures, erasure_id)
+        if proof["state"] == "begun":
+            raise Conflict(f"erasure {erasure_id} was requested again", RESUME_HINT)
+        has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
+        return {**proof, "nothingToDo": proof["complete"] and not has_rows}
 
 
-def _erase_scope(scope: ErasureScope, report_progress: ProgressCallback) -> ErasureResult:
+def open_runtime(platform: Platform) -> ErasureRuntime:
+    """Returns the runtime for a running or a stopped platform."""
+    cluster = platform.cluster()
+    return ErasureRuntime() if cluster is None else ClusterErasureRuntime(platform, cluster)
+
+
+def process_requests(
+    platform: Platform, on_progress: ProgressCallback, erasure_id: str | None = None
+) -> None:
+    """Processes all pending requests, or only the batch that includes ``erasure_id``.
+
+    Waits for any other process that is doing so. A failed batch stays pending, and its error is
+    raised after the other batches have been tried.
+    """
+    home, errors = platform.home, dict[str, Exception]()
+    with ExitStack() as stack:
+        on_progress("waiting for other erasures", 0, 0)
+        retry(lambda: stack.enter_context(runner_lock(home)), Conflict, math.inf)
+        runtime = open_runtime(platform)
+        if not runtime.is_live:
+            stack.enter_context(up.lifecycle_lock(platform, "tondo features erase"))
+            with edit_pending(home) as pending:
+                pending.paused_workers = pending.paused_topics = ()
+        runtime.resume()  # a killed process may have left streams paused
+        while requests := [r for r in read_pending(home).requests.values() if r.id not in errors]:
+            if (first := next((r for r in requests if erasure_id in (None, r.id)), None)) is None:
+                break
+            batch = select_batch(first, requests)
+            try:
+                _process_batch(platform, runtime, batch, on_progress)
+            except Exception as error:
+                _record_failure(platform, batch, error)
+                errors |= {request.id: error for request in batch}
+    if errors:
+        raise next(iter(errors.values()))
+
+
+def _process_batch(
+    platform: Platform,
+    runtime: ErasureRuntime,
+    batch: Sequence[ErasureRequest],
+    on_progress: ProgressCallback,
+) -> None:
+    home, first, ids = platform.home, batch[0], [request.id for request in batch]
+    with edit_pending(home) as pending:
+        pending.requests |= {name: replace(pending.requests[name], error="") for name in ids}
+    subject = Subject.from_keys(first.subject.entity, (key for each in batch for key in each.keys))
+    proofs = [_load_proof(platform, request) for request in batch]
+    if stale_versions := {name for proof in proofs for name in proof.get("staleVersions", ())}:
+        proofs[0]["staleVersions"] = sorted(stale_versions)
+    with ExitStack() as stack:
+        audit = partial(audit_attempt, platform, PLATFORM_KIND, is_sensitive=True)
+        attempts = [stack.enter_context(audit(name, "erase", subject.entity.name)) for name in ids]
+        project_dir = first.project_dir
+        library = (
+            preview_library(platform, Path(project_dir)) if project_dir else platform.library()
+        )
+        # The requester's project was checked when the request was accepted.
+        scope = compute_scope(
+            replace(platform, project=""), library, subject, first.include, first.exclude
+        )
+        scope.check(first.across_projects, "Repeat the erasure with --across-projects.")
+        scope = replace(scope, runtime=runtime)
+        runtime.sync()
+        runs = sorted({run for request in batch for run in request.runs})
+        findings = job.erase_and_verify(scope, proofs[0], on_progress, runs)
+        _add_backup_results(findings, _erase_in_backups(scope, ids, on_progress))
+        if len(batch) > 1:
+            findings["batch"] = ids
+        with edit_pending(home) as pending:
+            for proof in proofs:
+                header: ErasureHeader = proof
+                if "staleVersions" in proofs[0]:
+                    header["staleVersions"] = proofs[0]["staleVersions"]
+                finished_proof: ErasureProof = {**header, **findings}
+                write_proof(home.erasures, finished_proof)
+                del pending.requests[proof["erasure"]]
+        for attempt in () if findings["complete"] else attempts:
+            attempt.outcome, attempt.reason = FAILED, "data remains; see the proof"
+    runtime.sync()
+    if not runtime.is_live and is_standby_enabled(platform.settings):
+        StandbyReplicator(platform).update()  # the last copy has the requests
+
+
+def _load_proof(platform: Platform, request: ErasureRequest) -> ErasureRecord:
+    folder, subject = platform.home.erasures, request.subject
+    try:
+        return read_proof(folder, request.id)
+    except FileNotFoundError:  # after a failover, the requests can be newer than the proofs
+        proof = job.new_proof(platform.clock, subject, key_hash(folder, subject))
+        proof["erasure"] = request.id
+        return proof
+
+
+def _record_failure(platform: Platform, batch: Sequence[ErasureRequest], error: Exception) -> None:
+    message = f"{error.what}. {error.hint}" if isinstance(error, TondoError) else repr(error)
+    with edit_pending(platform.home) as pending:
+        for name in pending.requests.keys() & {request.id for request in batch}:
+            request = pending.requests[name]
+            pending.requests[name] = replace(
+                request,
+                error=message,
+                failures=request.failures + 1,
+                failed_at=platform.clock.now(),
+            )
+
+
+def _erase_directly(scope: ErasureScope, on_progress: ProgressCallback) -> ErasureResult:
+    """Erases from a stopped platform, where the keys need not be stored in order to hide them."""
     platform = scope.platform
-    proofs: list[ErasureResult] = []
-
-    def clean_locations(restart_replicas: Callable[[], None] | None = None) -> None:
-        proofs.append(job.clean(scope, report_progress, restart_replicas))
-
-    if platform.cluster() is None:
-        with up.lifecycle_lock(platform, "tondo features erase"):
-            job.start_erasure(scope)
-            clean_locations()
-    else:
-        job.start_erasure(scope)  # it needs the control plane, which the restart stops
-        up.restart(platform, report_progress, serve_all, clean_locations)
-    job.finish_erasure(scope, proofs[0])
-    backup_results = erase_in_backups(
-        platform, lambda home: job.clean(scope.at(home), report_progress), report_progress
-    )
-    if not backup_results:
-        return proofs[0]
-    nothing_to_do = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backup_results)
-    proof: ErasureResult = {**proofs[0], "backups": backup_results}
-    if leftovers := [
-        f"backup {row['backup']} was not fully erased"
-        for row in backup_results
-        if has_remaining_data(row)
-    ]:
-        nothing_to_do = False
-        if proof["complete"]:  # otherwise, the failure is already in the audit log
-            record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
-        proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *leftovers]}
+    with up.lifecycle_lock(platform, "tondo features erase"):
+        job.start_erasure(scope)
+        proof = job.clean(scope, on_progress)
+    job.finish_erasure(scope, proof)
+    if not (backup_results := _erase_in_backups(scope, [proof["erasure"]], on_progress)):
+        return proof
+    nothing_to_do = proof.pop("nothingToDo") and not any(row["rows"] for row in backup_results)
+    was_complete = proof["complete"]
+    _add_backup_results(proof, backup_results)
+    if was_complete and not proof["complete"]:  # otherwise, any failure is already in the audit log
+        record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
     write_proof(platform.home.erasures, proof)
-    return {**proof, "nothingToDo": nothing_to_do}
+    return {**proof, "nothingToDo": nothing_to_do and proof["complete"]}
+
+
+def _erase_in_backups(
+    scope: ErasureScope, erasure_ids: Sequence[str], on_progress: ProgressCallback
+) -> list[ErasedBackup]:
+    def clean(backup: Platform) -> ErasureResult:
+        # A backup that was taken while a request was pending has its keys.
+        with edit_pending(backup.home) as pending:
+            requests = [pending.requests.pop(n) for n in erasure_ids if n in pending.requests]
+            pending.paused_workers = pending.paused_topics = ()
+        proof = job.clean(scope.at(backup), on_progress)
+        return {**proof, "rows": proof["rows"] + sum(len(each.keys) for each in requests)}
+
+    return erase_in_backups(scope.platform, clean, on_progress)
+
+
+def _add_backup_results(findings: ErasureFindings, results: list[ErasedBackup]) -> None:
+    if results:
+        findings["backups"] = results
+    for row in filter(has_remaining_data, results):
+        findings["state"], findings["complete"] = "incomplete", False
+        findings["left"].append(f"backup {row['backup']} was not fully erased")

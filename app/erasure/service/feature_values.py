@@ -80,7 +80,8 @@ def _source_key_columns(lineage: KeyLineage, source: Source) -> KeyBearingColumn
     )
 
 
-def _view_key_features(lineage: KeyLineage, view: FeatureView) -> KeyBearingColumns:
+def view_key_features(lineage: KeyLineage, view: FeatureView) -> KeyBearingColumns:
+    """Returns the features of a view that may contain the key."""
     columns, features = _source_key_columns(lineage, view.source), KeyBearingColumns()
     for name, aggregation in view.aggregations.items():
         if (
@@ -103,7 +104,7 @@ def _output_key_features(
     refs = {
         f"{role}:{name}": is_number
         for role, view in roles
-        for name, is_number in _view_key_features(lineage, view).items()
+        for name, is_number in view_key_features(lineage, view).items()
     }
     for _ in request_views if refs else ():  # request views can read each other, in any order
         for view in request_views:

@@ -1,11 +1,11 @@
-"""Erases one entity: cleans every location in scope twice, then searches files for the key."""
+"""Erases entities: cleans every location in scope twice, then searches files for the key."""
 
 from __future__ import annotations
 
 import re
 import secrets
 import shlex
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
@@ -23,7 +23,7 @@ from tondo.app.erasure.results import (
     SkippedKeySearch,
     UnfinishedErasure,
 )
-from tondo.app.erasure.service import locations
+from tondo.app.erasure.service import locations, stale_views
 from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
 from tondo.app.erasure.service.former_homes import check_former_homes
@@ -32,7 +32,8 @@ from tondo.app.erasure.service.notices import notify_projects
 from tondo.app.erasure.service.packages import packages_with_key
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
-from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, search
+from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, KeySearchResult, search
+from tondo.app.erasure.service.stale_views import RebuildReport
 from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
 from tondo.app.erasure.service.uploaded_projects import uploaded_files_with_key
 from tondo.app.errors import BadInput
@@ -40,6 +41,7 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.runs.service.run_folder import is_run_active
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
 from tondo.features.system.clock import Clock
@@ -51,9 +53,9 @@ _OUT_OF_SCOPE_NOTES = (
     "disk blocks of removed files: not overwritten until the file system reuses them",
     "models: their weights still reflect the erased rows; packages and runs contain feature "
     "rows without entity keys",
-    "features of other entities that include the erased events: unchanged until their views are "
-    "materialized again",
 )
+_MAX_PASSES = 4
+"""Passes repeat while they find data, such as the output of jobs that were already running."""
 _UPLOAD_HINT = (
     ". The control API received or created this file, possibly for another project, and deletes "
     "it after a day. Wait until then or remove it, then erase again"
@@ -124,19 +126,16 @@ def finish_erasure(scope: ErasureScope, proof: ErasureResult) -> None:
 def clean(
     scope: ErasureScope,
     on_progress: ProgressCallback,
-    restart_replicas: Callable[[], None] | None = None,
 ) -> ErasureResult:
     """Cleans every location in a scope, then writes and returns the proof.
 
     The proof's ``complete`` is False if data could not be cleaned or may belong to another entity.
-    No other process may write during the call. If processes are still serving requests,
-    ``restart_replicas`` must restart them to clear the entity from memory. After a failure, call
-    this function again to resume.
+    After a failure, call this function again to resume.
     """
     previous_proof, pending_proof = _load_proofs(scope)
     audit_fields = PLATFORM_KIND, pending_proof["erasure"], "erase", scope.subject.entity.name
     with audit_attempt(scope.platform, *audit_fields, is_sensitive=True) as attempt:
-        findings = _erase_and_verify(scope, pending_proof, on_progress, restart_replicas)
+        findings = erase_and_verify(scope, pending_proof, on_progress)
         header: ErasureHeader = pending_proof
         proof: ErasureProof = {**header, **findings}
         nothing_to_do = not proof["rows"] and proof["complete"]
@@ -148,21 +147,31 @@ def clean(
     return {**proof, "nothingToDo": nothing_to_do}
 
 
-def _erase_and_verify(
+def erase_and_verify(
     scope: ErasureScope,
     pending_proof: ErasureRecord,
     on_progress: ProgressCallback,
-    restart_replicas: Callable[[], None] | None,
+    runs: Collection[str] = (),
 ) -> ErasureFindings:
-    """Cleans every location, verifies the result, and returns the findings for the proof."""
-    record_versions = partial(_record_stale_versions, pending_proof)
-    first_pass, _ = _run_cleaning_pass(scope, on_progress, record_versions)
-    if restart_replicas is not None:
-        restart_replicas()
-        first_pass += [
-            result for result in _run_cleaning_pass(scope, on_progress)[0] if result.rows
-        ]
-    second_pass, survey = _run_cleaning_pass(scope, on_progress)
+    """Cleans every location, verifies the result, and returns the findings for the proof.
+
+    ``runs`` are the training runs that may have read the entity's rows before they were hidden.
+    """
+    record_versions, views = partial(_record_stale_versions, pending_proof), RebuildReport()
+    first_pass, survey = _run_cleaning_pass(scope, on_progress, record_versions)
+    changed_tables, second_pass = survey.changed, list[LocationResult]()
+    for _ in range(_MAX_PASSES - 1):
+        first_pass += [result for result in second_pass if result.rows]
+        stale_views.rebuild_stale_views(survey, views, on_progress)
+        active_runs = [run for run in runs if is_run_active(scope.platform.home.training / run)]
+        second_pass, survey = _run_cleaning_pass(scope, on_progress)
+        if not any(result.rows for result in second_pass):
+            break
+    stale_views.forget_rebuilt_views(scope)
+    if scope.runtime.is_live and views.rebuilt:  # stale values were served until now
+        scope.runtime.sync()
+        for table in changed_tables.intersection(scope.platform.tables()):
+            locations.mark_replaced(scope.platform, table)
     stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
@@ -177,6 +186,14 @@ def _erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
+        *(
+            f"run {run} may have read the entity's rows: erase again when it has finished"
+            for run in active_runs
+        ),
+        *(
+            f"view {name} could not be rebuilt: materialize it, then erase again"
+            for name in sorted(views.failed)
+        ),
         *dict.fromkeys(stale_versions.values()),
         *packages_with_key(scope),
         *(
@@ -201,8 +218,16 @@ def _erase_and_verify(
         "undecided": sorted(undecided_locations),
         "related": scope.related(),
         "outside": list(_OUT_OF_SCOPE_NOTES),
-        "remains": [*locations.describe_retained_data(scope), *erased_copies],
-        "materializeAgain": locations.views_to_materialize(first_pass),
+        "remains": [
+            *locations.describe_retained_data(scope),
+            *erased_copies,
+            *(
+                f"online view {name} is no longer used, and still counts the erased events"
+                for name in sorted(views.unused)
+            ),
+        ],
+        "materializeAgain": sorted(views.skipped | views.failed),
+        "rebuiltViews": sorted(views.rebuilt),
     }
 
 
@@ -235,27 +260,40 @@ def _run_cleaning_pass(
     Tables and logs come last, because derived data is found through them. An interrupted run
     therefore leaves everything that the next one needs.
     """
-    steps: list[tuple[str, Callable[[Survey], Iterator[LocationResult]]]] = [
-        ("prediction spool", locations.spool),
-        ("training sets", locations.erase_from_training_sets),
-        ("training runs", locations.erase_from_runs),
-        ("training steps", locations.remove_step_outputs),
-        ("statistics", locations.remove_statistics),
-        ("online store", locations.erase_from_online_store),
-        ("outage snapshots", locations.erase_from_outage_snapshots),
-        ("shared cache", locations.clear_shared_cache),
-        ("exchange", locations.remove_exchange_files),
-        ("checkpoints", locations.erase_from_checkpoints),
-        ("copy of the home", locations.refresh_standby),
-        ("lake tables", locations.erase_from_tables),
-        ("event logs", locations.erase_from_event_logs),
-    ]
-    on_progress("looking", 0, len(steps) + 1)
+    steps = {
+        "prediction spool": locations.spool,
+        "prediction logs": locations.erase_from_prediction_logs,
+        "training sets": locations.erase_from_training_sets,
+        "training runs": locations.erase_from_runs,
+        "training steps": locations.remove_step_outputs,
+        "statistics": locations.remove_statistics,
+    }
+    paused_steps = {
+        "online store": locations.erase_from_online_store,
+        "outage snapshots": locations.erase_from_outage_snapshots,
+        "shared cache": locations.clear_shared_cache,
+        "exchange": locations.remove_exchange_files,
+        "checkpoints": locations.erase_from_checkpoints,
+        "copy of the home": locations.refresh_standby,
+        "lake tables": locations.erase_from_tables,
+        "event logs": locations.erase_from_event_logs,
+    }
+    total = len(steps) + len(paused_steps) + 1
+    on_progress("looking", 0, total)
     survey, results = survey_scope(scope), list[LocationResult]()
-    before_cleaning(survey)
-    for number, (title, step) in enumerate(steps, 1):
-        on_progress(title, number, len(steps) + 1)
+    for number, (title, step) in enumerate(steps.items(), 1):
+        on_progress(title, number, total)
         results += step(survey)
+    views = stale_views.active_views(scope.platform).values() if scope.runtime.is_live else ()
+    with scope.runtime.pause(
+        [events.source for events in survey.events],
+        [view for view in views if scope.lineage.reads_entity(view.source)],
+    ):
+        before_cleaning(survey)
+        stale_views.record_stale_views(survey)
+        for number, (title, step) in enumerate(paused_steps.items(), len(steps) + 1):
+            on_progress(title, number, total)
+            results += step(survey)
     return results, survey
 
 
@@ -288,14 +326,18 @@ def _search_home(
         )
         return {"done": False, "why": reason}, []
     root, excluded_paths = scope.platform.home.root, {*unrelated_paths(scope), *reported_paths}
-    result = search(root, patterns, partial(on_progress, "search"), excluded_paths)
+    excluded_paths.add(scope.platform.home.pending_erasures)  # cleaned when the proof is written
+
+    def search_for(patterns: KeyPatterns) -> KeySearchResult:
+        if not scope.runtime.is_live:
+            return search(root, patterns, partial(on_progress, "search"), excluded_paths)
+        on_progress("search", 0, 0)
+        action = partial(search, root, patterns, lambda *_: None, excluded_paths, is_live=True)
+        return scope.runtime.run_isolated(action)
+
+    result = search_for(patterns)
     if (result.found or result.unsure) and (containing_keys := longer_keys(scope, patterns.texts)):
-        result = search(
-            root,
-            replace(patterns, longer=containing_keys),
-            partial(on_progress, "search"),
-            excluded_paths,
-        )
+        result = search_for(replace(patterns, longer=containing_keys))
     uploads_dir = scope.platform.home.work.relative_to(root)
     leftovers = [
         f"{name}: still contains the "
@@ -318,6 +360,20 @@ def _search_home(
     }, leftovers
 
 
+def reopen_proof(scope: ErasureScope) -> UnfinishedErasure:
+    """Returns an unfinished proof, which keeps the ID of any incomplete erasure of these keys."""
+    _, proof = _load_proofs(scope)
+    header = new_proof(scope.platform.clock, scope.subject, proof["key"])
+    if "staleVersions" in proof:
+        header["staleVersions"] = proof["staleVersions"]
+    return {
+        **header,
+        "erasure": proof["erasure"],
+        "at": proof["at"],
+        "projects": proof["projects"],
+    }
+
+
 def _load_proofs(scope: ErasureScope) -> tuple[ErasureRecord | None, ErasureRecord]:
     """Returns the key's latest proof, if any, and a new or resumed in-progress proof."""
     folder = scope.platform.home.erasures
@@ -327,13 +383,14 @@ def _load_proofs(scope: ErasureScope) -> tuple[ErasureRecord | None, ErasureReco
     pending_proof = (
         previous_proof.copy()
         if previous_proof is not None and is_unfinished
-        else _new_proof(scope.platform.clock, scope.subject, hashed_key)
+        else new_proof(scope.platform.clock, scope.subject, hashed_key)
     )
     pending_proof["projects"] = [project for project in scope.projects if project]
     return previous_proof, pending_proof
 
 
-def _new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedErasure:
+def new_proof(clock: Clock, subject: Subject, hashed_key: str) -> UnfinishedErasure:
+    """Creates an unfinished proof with a new ID."""
     now = clock.now()
     started_at = datetime.fromtimestamp(now / 1e6, UTC)
     return {

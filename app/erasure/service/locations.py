@@ -9,8 +9,8 @@ import shutil
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, replace
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -26,9 +26,12 @@ from tondo.app.erasure.service.copies import SERVED_FEATURES_FILE
 from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
+from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
 from tondo.app.erasure.service.scope import ErasureScope, online_views
+from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
+from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
@@ -37,7 +40,6 @@ from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
     EraseResult,
-    Lake,
     RowMatcher,
 )
 from tondo.features.offline.training_set import (
@@ -46,16 +48,16 @@ from tondo.features.offline.training_set import (
     erase_from_parquet,
     erase_from_training_set,
 )
-from tondo.features.online.store import OnlineStore
+from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE_SPACE
 from tondo.features.stream.ids import IDS_SPACE as IDS
-from tondo.features.stream.joins import is_id_space
+from tondo.features.stream.joins import is_id_space, space_belongs_to_head
 from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.tail_ids import remove_id_indexes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
-from tondo.serving.prediction_logs.spool import SpoolCommitter
+from tondo.serving.prediction_logs.spool import SpoolCommitter, is_abandoned
 
 KeyLookup = Callable[[str], frozenset[bytes]]
 _PREDICTION_COLUMNS = ("family", "version", "service", "entities", "request")
@@ -84,13 +86,18 @@ class LocationResult:
 
 def spool(survey: Survey) -> Iterator[LocationResult]:
     """Commits spooled predictions to the lake so that a later step can erase them."""
-    folder = survey.platform.home.spool
+    folder, runtime = survey.platform.home.spool, survey.scope.runtime
+    runtime.commit_predictions()
     if not folder.exists():
         return
-    SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
-    # Any remaining files are incomplete, and no running process will finish them.
+    if not runtime.is_live:
+        SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
+    # On a stopped platform, all remaining files are incomplete.
     partial_files = [
-        path for path in folder.glob("*/*") if survey.scope.should_search_log(path.parent.name)
+        path
+        for path in folder.glob("*/*")
+        if survey.scope.should_search_log(path.parent.name)
+        and (not runtime.is_live or is_abandoned(path, survey.platform.clock.now()))
     ]
     for path in partial_files:
         path.unlink()
@@ -99,25 +106,27 @@ def spool(survey: Survey) -> Iterator[LocationResult]:
     )
 
 
+def erase_from_prediction_logs(survey: Survey) -> Iterator[LocationResult]:
+    """Erases the requests about the entity from all snapshots of the prediction logs."""
+    scope = survey.scope
+    for name in survey.platform.tables():
+        if name.startswith(LOG_PREFIX) and scope.should_search_log(name):
+            subject = scope.subject.with_key_columns(()).with_feature_columns(
+                scope.log_key_values(name)
+            )
+            features = subject.required_columns(survey.platform.lake().describe(name).schema)
+            matcher = _prediction_matcher(survey, name, subject)
+            yield _erase_from_table(
+                scope, name, [*_PREDICTION_COLUMNS, *features], matcher, scope.log(name)
+            )
+
+
 def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
-    """Erases the entity from all snapshots of lake tables, dead letters and prediction logs."""
+    """Erases the entity from all snapshots of lake tables and dead letters."""
     if not survey.platform.has_lake:
         return
     lake, scope = survey.platform.lake(), survey.scope
-    for name in lake.tables():
-        if name.startswith(LOG_PREFIX):
-            if scope.should_search_log(name):
-                feature_subject = scope.subject.with_key_columns(()).with_feature_columns(
-                    scope.log_key_values(name)
-                )
-                features = [
-                    key[0] for key in feature_subject.keys_by_columns(lake.describe(name).schema)
-                ]
-                matcher = _prediction_matcher(survey, name, feature_subject)
-                yield _erase_from_table(
-                    lake, name, [*_PREDICTION_COLUMNS, *features], matcher, scope.log(name)
-                )
-            continue
+    for name in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
         subject = scope.subject.with_key_columns(verdict.erased)
         columns = list(dict.fromkeys(c for key in subject.keys_by_columns(schema) for c in key))
@@ -127,17 +136,22 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
         if columns or events:
             columns += [PARTITION_COLUMN, OFFSET_COLUMN] if events else []
             erase_result = _erase_from_table(
-                lake, name, columns, _row_matcher(subject, events), verdict
+                scope, name, columns, _row_matcher(subject, events), verdict
             )
-            if erase_result.rows:  # previously served features are no longer reproducible
-                summary = {REPLACED_AT_KEY: str(survey.platform.clock.now())}
-                lake.append(name, schema.empty_table(), summary=summary)
+            if erase_result.rows:
+                mark_replaced(survey.platform, name)
             yield erase_result
+
+
+def mark_replaced(platform: Platform, table: str) -> None:
+    """Records that the features served so far can no longer be recomputed from a table."""
+    lake, summary = platform.lake(), {REPLACED_AT_KEY: str(platform.clock.now())}
+    lake.append(table, lake.describe(table).schema.empty_table(), summary=summary)
 
 
 def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from every version of the online views."""
-    if views := online_views(survey.platform):
+    if survey.scope.owns_online_store and (views := online_views(survey.platform)):
         yield from _erase_cells(survey, "online", survey.platform.online(), views)
 
 
@@ -147,39 +161,69 @@ def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
     if not folder.exists():
         return
     store = survey.platform.outage_store()
-    if store is not None and not all(map(survey.scope.reads_entity, store.views())):
+    if store is not None and (
+        survey.scope.runtime.is_live  # replicas would keep reading the removed files
+        or not all(map(survey.scope.reads_entity, store.views()))
+    ):
         yield from _erase_cells(survey, "outage snapshot", store, store.views())
     else:
         shutil.rmtree(folder)
         description = "removed; a new snapshot will be taken within a day"
         yield LocationResult("outage snapshot", "of feature views", description, 1, 0)
-    survey.platform.upload_outage_snapshots()
+    if not survey.scope.is_backup:
+        survey.platform.upload_outage_snapshots()
 
 
 def remove_exchange_files(survey: Survey) -> Iterator[LocationResult]:
     """Removes exchange files that killed tasks left in shared storage."""
-    if survey.platform.settings.storage.url:
+    if survey.platform.settings.storage.url and not survey.scope.is_backup:
         survey.platform.clear_exchange()
         yield LocationResult("exchange", "between nodes", "removed", 1, 0)
 
 
 def refresh_standby(survey: Survey) -> Iterator[LocationResult]:
     """Refreshes the standby copy in shared storage from the cleaned home."""
-    if is_standby_enabled(survey.platform.settings):
+    # While the platform is running, only the control actor may write the copy.
+    may_write = not (survey.scope.is_backup or survey.scope.runtime.is_live)
+    if is_standby_enabled(survey.platform.settings) and may_write:
         StandbyReplicator(survey.platform).update()
         yield LocationResult("copy", "of the home, on the storage", "recreated", 1, 0)
 
 
 def clear_shared_cache(survey: Survey) -> Iterator[LocationResult]:
     """Clears the replicas' shared cache, since its keys do not identify the entity."""
+    survey.scope.runtime.clear_caches()  # first, because they fill the shared cache
     cache = survey.platform.shared_cache()
-    if cache is not None:
+    if cache is not None and not survey.scope.is_backup:
         yield LocationResult("cache", "shared by replicas", "emptied", cache.clear(), 0)
 
 
 def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
     """Removes the entity's state and event IDs from stream checkpoints and snapshots."""
+    scope, settings = survey.scope, survey.platform.settings
+    dropped_versions = dropped_versions_with_keys(scope)
+    folder, home = checkpoint_folder(survey.platform), survey.platform.home
+    has_snapshots = not (scope.is_backup and settings.storage.url)
+    yield from _erase_from_folder(survey, folder, dropped_versions, has_snapshots)
+    if folder != home.stream:  # written by commands while the platform was stopped
+        yield from _erase_from_folder(survey, home.stream, dropped_versions)
+    if settings.stream.checkpoint_dir or settings.storage.url:
+        portable_survey = replace(survey, scope=replace(scope, runtime=ErasureRuntime()))
+        action = partial(_erase_from_node, portable_survey, dropped_versions)
+        for results in scope.runtime.run_on_other_nodes(action):
+            yield from results
+
+
+def _erase_from_node(survey: Survey, dropped_versions: Sequence[Version]) -> list[LocationResult]:
     folder = checkpoint_folder(survey.platform)
+    if folder == survey.platform.home.stream:  # the node has no checkpoints of its own
+        return []
+    return list(_erase_from_folder(survey, folder, dropped_versions))
+
+
+def _erase_from_folder(
+    survey: Survey, folder: Path, dropped_versions: Sequence[Version], has_snapshots: bool = False
+) -> Iterator[LocationResult]:
     event_ids = frozenset().union(*(events.ids for events in survey.events))
 
     def get_keys(key_space: str) -> frozenset[bytes]:
@@ -199,24 +243,32 @@ def erase_from_checkpoints(survey: Survey) -> Iterator[LocationResult]:
         owners = _owning_projects(survey.scope.lineage.table(events.source.table))
         for partition in range(events.source.partitions):
             stream, name = str(events.source.stream), f"{events.source.stream}/{partition}"
-            snapshots = survey.platform.snapshots(stream, partition)
+            snapshots = survey.platform.snapshots(stream, partition) if has_snapshots else None
             path = folder / stream / str(partition)
             cells, copies = erase_from_checkpoint(
-                events, partition, path, snapshots, get_keys, event_ids, cache(get_joined_ids)
+                events,
+                partition,
+                path,
+                snapshots,
+                get_keys,
+                event_ids,
+                cache(get_joined_ids),
+                dropped_versions,
             )
             description = "rewritten without the entity's state and event IDs"
             yield LocationResult("checkpoint", name, description, 1, cells, projects=owners)
-            description = "rewritten without the entity's data"
-            yield LocationResult("snapshots", name, description, 1, copies, projects=owners)
+            if has_snapshots:
+                description = "rewritten without the entity's data"
+                yield LocationResult("snapshots", name, description, 1, copies, projects=owners)
 
 
 def erase_from_event_logs(survey: Survey) -> Iterator[LocationResult]:
     """Overwrites the entity's events in the event logs, preserving offsets. Must run last."""
+    if survey.scope.is_backup and survey.platform.settings.stream.log != "embedded":
+        return  # the server's log belongs to the original, which may be appending to it
     for events in survey.events:
         stream, partitions = str(events.source.stream), events.source.partitions
-        log: Any = survey.platform.event_log(stream, partitions)
-        with closing(log):
-            rows = log.erase(events.offsets)
+        rows = survey.scope.runtime.erase_events(survey.platform, events.source, events.offsets)
         owners = _owning_projects(survey.scope.lineage.table(events.source.table))
         description = "events blanked, offsets preserved" if rows else _NOTHING_REMOVED
         yield LocationResult("event log", stream, description, partitions, rows, projects=owners)
@@ -227,7 +279,10 @@ def describe_retained_data(scope: ErasureScope) -> list[str]:
     platform = scope.platform
     messages = list(platform.online().remains())
     settings = platform.settings
-    if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
+    if scope.runtime.is_live:
+        if is_standby_enabled(settings):
+            messages.append("the standby copy of the home: replaced within a minute")
+    elif folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
         status = "no longer used; removed the next time a worker starts on that node"
         messages.append(f"checkpoints in {folder} on other nodes: {status}")
     if any(platform.home.work.glob("*/*/*")):
@@ -241,13 +296,6 @@ def describe_retained_data(scope: ErasureScope) -> list[str]:
     return list(dict.fromkeys(messages))
 
 
-def views_to_materialize(results: Sequence[LocationResult]) -> list[str]:
-    """Returns the views to materialize again because other entities' cells were removed."""
-    return sorted(
-        {p.name.partition("@")[0] for p in results if p.rows and p.how == _OTHER_CELLS_REMOVED}
-    )
-
-
 def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str, str]:
     """Maps each online version in which a join may have stored the key to a warning.
 
@@ -255,7 +303,7 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
     versions that earlier attempts found.
     """
     scope, warnings = survey.scope, {}
-    for view_id in online_views(survey.platform):
+    for view_id in online_views(survey.platform) if scope.owns_online_store else ():
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
             columns = (
                 feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
@@ -268,8 +316,7 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
                 if name in recorded or _has_changed(view.source, survey):
                     warnings[name] = (
                         f"online view {view.name} may contain the key in column {min(columns)}: "
-                        "materialize the view twice to replace both stored versions, then erase "
-                        "again"
+                        "materialize the view, then erase again"
                     )
     return warnings
 
@@ -380,9 +427,11 @@ def _record_undecided(survey: Survey, folder: Path, verdict: KeyVerdict) -> None
 
 
 def _erase_from_table(
-    lake: Lake, name: str, columns: Sequence[str], matcher: RowMatcher, verdict: KeyVerdict
+    scope: ErasureScope, name: str, columns: Sequence[str], matcher: RowMatcher, verdict: KeyVerdict
 ) -> LocationResult:
-    erase_result = lake.erase(name, columns, matcher)
+    erase = partial(scope.platform.lake().erase, name, columns, matcher)
+    is_shared = scope.runtime.is_live or scope.shares_servers
+    erase_result = retry(erase, Conflict, LOCK_TIMEOUT_S if is_shared else 0)
     description = (
         "rewritten in every snapshot, old files removed"
         if erase_result.rows or erase_result.files
@@ -460,15 +509,17 @@ def erase_from_checkpoint(
     events: SubjectEvents,
     partition: int,
     path: Path,
-    snapshots: CheckpointSnapshots,
+    snapshots: CheckpointSnapshots | None,
     get_keys: KeyLookup,
     ids: frozenset[bytes],
     get_joined_ids: KeyLookup | None = None,
+    dropped_versions: Sequence[Version] = (),
 ) -> tuple[int, int]:
     """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
 
     ``ids`` are the subject's event IDs in all streams, since joins store other streams' IDs too.
-    ``get_joined_ids`` narrows them to the stream that a key space belongs to.
+    ``get_joined_ids`` narrows them to the stream that a key space belongs to. All states of
+    ``dropped_versions`` are removed.
     """
     offsets, first_offset = (
         events.offsets.get(partition, frozenset()),
@@ -482,6 +533,8 @@ def erase_from_checkpoint(
             # Expired events may belong to the subject and are never read again, so erase them too.
             offset = int.from_bytes(key, "big")
             return offset in offsets or offset < first_offset
+        if any(space_belongs_to_head(key_space, version) for version in dropped_versions):
+            return True
         if is_id_space(key_space):
             return key in (ids if get_joined_ids is None else get_joined_ids(key_space))
         return key in get_keys(key_space)
@@ -489,6 +542,5 @@ def erase_from_checkpoint(
     search_patterns = [*get_keys(""), *ids]
     if len(search_patterns) > _MAX_CHECKPOINT_PATTERNS:
         search_patterns = [b""]  # always matches: replacing the file is cheaper than searching it
-    return erase_cells(path, should_erase, search_patterns), snapshots.erase(
-        should_erase, search_patterns
-    )
+    cells = erase_cells(path, should_erase, search_patterns)
+    return cells, 0 if snapshots is None else snapshots.erase(should_erase, search_patterns)

@@ -32,6 +32,12 @@ def read_proofs(folder: Path) -> Iterator[ErasureRecord]:
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
 
 
+def read_proof(folder: Path, erasure_id: str) -> ErasureRecord:
+    """Returns the proof with this ID, which must exist."""
+    proof: ErasureRecord = orjson.loads((folder / f"{erasure_id}.json").read_bytes())
+    return proof
+
+
 def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
     """Returns the latest proof for a hashed key, finished or not."""
     matching_proofs = [proof for proof in read_proofs(folder) if proof["key"] == hashed_key]
@@ -57,6 +63,7 @@ def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> Erasu
     ]
     leftovers = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)
+    proof.pop("rebuiltViews", None)
     return {
         **proof,
         "places": locations,

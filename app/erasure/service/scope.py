@@ -18,6 +18,7 @@ from tondo.app.erasure.service.copies import CopiedData, CopyTracer
 from tondo.app.erasure.service.feature_values import KeyBearingColumns
 from tondo.app.erasure.service.inventory import Inventory, read_inventory
 from tondo.app.erasure.service.lineage import KeyLineage, KeyOwnership, KeyVerdict
+from tondo.app.erasure.service.runtime import ErasureRuntime
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
@@ -27,6 +28,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
@@ -42,6 +44,8 @@ class ErasureScope:
     platform: Platform
     subject: Subject
     lineage: KeyLineage
+    runtime: ErasureRuntime = field(default_factory=ErasureRuntime)
+    is_backup: bool = False
     _predictions: dict[tuple[str, str, int], KeyVerdict] = field(default_factory=dict)
 
     @property
@@ -51,7 +55,23 @@ class ErasureScope:
 
     def at(self, platform: Platform) -> ErasureScope:
         """Returns this scope applied to a copy of the installation, such as a backup."""
-        return replace(self, platform=platform, _predictions={})
+        return replace(
+            self, platform=platform, runtime=ErasureRuntime(), is_backup=True, _predictions={}
+        )
+
+    @property
+    def owns_online_store(self) -> bool:
+        """False for a backup whose settings point to the original's online store."""
+        return not self.is_backup or self.platform.settings.online.store == "embedded"
+
+    @property
+    def shares_servers(self) -> bool:
+        """Whether this is a backup whose settings point to any of the original's servers."""
+        settings = self.platform.settings
+        has_servers = (
+            settings.stream.log != "embedded" or settings.state.url or settings.storage.url
+        )
+        return self.is_backup and bool(has_servers or not self.owns_online_store)
 
     @cached_property
     def projects(self) -> list[str]:
@@ -146,7 +166,22 @@ class ErasureScope:
                 if path.parent == training_sets_dir
             ],
             "materializeAgain": self.views_with_key_values(),
+            "otherViews": self._views_of_other_entities(),
         }
+
+    def _views_of_other_entities(self) -> list[str]:
+        """Returns the current views where other entities' features may count the erased events."""
+        lineage = self.lineage
+        views = (each.item for each in chain(*self.inventory.views.values()) if each.is_current)
+
+        def may_count_events(view: FeatureView) -> bool:
+            table = view.source.table
+            other_roles = {*lineage.table(table).erased} - {*lineage.view_key_columns(view)}
+            return lineage.has_column(table, [*other_roles]) or any(
+                lineage.reads_entity(join.view.source) for join in view.source.joined_views
+            )
+
+        return sorted({view.name for view in views if may_count_events(view)})
 
     def views_with_key_values(self) -> list[str]:
         """Returns the current views where other entities' cells may contain the key."""

@@ -12,6 +12,7 @@ import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +21,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.erasure.policy.matching import KeyMatch, KeyMatcher
+from tondo.app.erasure.service.runtime import retry
 from tondo.features.values.keys import key_bytes
 
+_INCOMPLETE_FILE_ERRORS = (pa.ArrowInvalid, zlib.error, EOFError, sqlite3.OperationalError)
+_WRITE_TIMEOUT_S = 10.0
 _MIN_MAPPED_BYTES = 64 << 20
 MIN_PATTERN_BYTES = 12
 """The minimum search string length in bytes. Shorter strings can match by chance."""
@@ -75,8 +79,13 @@ def search(
     needles: KeyPatterns,
     progress: Callable[[int, int], None],
     spared: Collection[Path] = (),
+    *,
+    is_live: bool = False,
 ) -> KeySearchResult:
-    """Searches the names and contents of all files below a folder, except ``spared`` paths."""
+    """Searches the names and contents of all files below a folder, except ``spared`` paths.
+
+    With ``is_live``, a file that is still being written is given time to finish.
+    """
     key_strings = needles.texts
     entries = (Path(folder, name) for folder, _, names in os.walk(root) for name in names)
     files = (p for p in entries if p.is_file() and not p.is_symlink())
@@ -96,7 +105,18 @@ def search(
         try:
             size += path.stat().st_size
             match = matcher.match(os.fsencode(name), is_value=True)
-            match = match if match is KeyMatch.KEY else max(match, _match_file(path, matcher))
+            match = (
+                match
+                if match is KeyMatch.KEY
+                else max(
+                    match,
+                    retry(
+                        partial(_match_file, path, matcher),
+                        _INCOMPLETE_FILE_ERRORS,
+                        _WRITE_TIMEOUT_S * is_live,
+                    ),
+                )
+            )
             if match is KeyMatch.KEY or (match and needles.raw):  # raw keys are length-prefixed
                 matches.append(masked_name)
             elif match is KeyMatch.UNSURE:

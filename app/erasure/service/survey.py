@@ -86,14 +86,20 @@ class Survey:
     def keys(self, view_id: str) -> frozenset[bytes]:
         """Returns the keys to erase from a view, or all candidate keys for an unknown view."""
         if view_id not in self._keys:
-            inventory = self.scope.inventory
-            versions = inventory.view_versions(view_id)
-            keys = set[bytes]() if versions else {*self.scope.subject.encoded_keys}
-            for view in versions or chain(*inventory.views.values()):
-                for columns in self.scope.lineage.view_key_columns(view.item):
-                    keys.update(self._matching_keys(view.item.entity, columns))
-            self._keys[view_id] = frozenset(keys) | self.referencing_keys(view_id)
+            self._keys[view_id] = self.own_keys(view_id) | self.referencing_keys(view_id)
         return self._keys[view_id]
+
+    def own_keys(self, view_id: str) -> frozenset[bytes]:
+        """Returns a view's keys that are, or contain, one of the subject's keys."""
+        inventory = self.scope.inventory
+        versions = inventory.view_versions(view_id)
+        roles = {
+            (view.item.entity, columns)
+            for view in versions or chain(*inventory.views.values())
+            for columns in self.scope.lineage.view_key_columns(view.item)
+        }
+        keys = frozenset(() if versions else self.scope.subject.encoded_keys)
+        return keys.union(*(self._matching_keys(*role) for role in roles))
 
     def referencing_keys(self, view_id: str) -> frozenset[bytes]:
         """Returns the keys of other entities whose cells in a view may contain the erased key."""

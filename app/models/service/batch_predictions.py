@@ -19,6 +19,7 @@ from tondo.app.data.service.retrieval import cast_spine_file
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.audit_log.record import audit_attempt, audit_failures
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.installation.table_owners import (
     TABLE_PROJECT_KEY,
     predictions_table,
@@ -121,6 +122,7 @@ def _write_predictions(
     if not _RUN_ID_PATTERN.fullmatch(run_id):
         raise BadInput(f"{run_id!r} is not a valid run ID", "Use letters, digits, dots and dashes.")
     check_not_pruned(version)
+    wait_for_erasures(platform.home)
     digest = version.package(part)
     artifact_path = platform.artifacts().path
     package = load_package(artifact_path(digest), digest)

@@ -70,6 +70,11 @@ class EventQuotas:
         finally:
             tracker.finish(batch)
 
+    def reopen_logs(self) -> None:
+        """Makes the next measurements reopen the event logs, which an erasure may have moved."""
+        for tracker in list(self._trackers.values()):
+            tracker.close()
+
     def close_idle_meters(self) -> None:
         """Closes the usage meters of projects that have stopped sending events."""
         for tracker in list(self._trackers.values()):
@@ -107,6 +112,11 @@ class _QuotaTracker:
 
     def expire(self) -> None:
         self._is_expired = True
+
+    def close(self) -> None:
+        with self._lock:
+            self._usage = None
+            self._meter.close()
 
     def close_if_idle(self) -> None:
         if not self._lock.acquire(blocking=False):

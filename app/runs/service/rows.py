@@ -16,6 +16,7 @@ from tondo.app.data.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.projects.service.applying import preview_library
 from tondo.app.runs.service.model_files import find_project_dir
 from tondo.app.runs.service.served_training import (
@@ -69,6 +70,7 @@ class RowSource:
         self, plans: Mapping[str, ServicePlan], champion: Package | None, gallery: Gallery
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
+        wait_for_erasures(self.platform.home)
         required_plans = list(plans.values())
         if champion is not None:
             names = {*champion.plan.key_columns, *champion.plan.request_columns}

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -14,9 +15,12 @@ from typing import Any
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.other_nodes import sync_home
+from tondo.app.installation.pending_erasures import PendingErasureCache
 from tondo.app.quotas.policy.data import IncomingData
 from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streams.results import AppendedEvents, PartitionAppend
+from tondo.app.streams.service.append_gate import AppendGate
 from tondo.app.streams.service.event_sources import check_no_topic, require_stream
 from tondo.app.streams.service.processors import current_node_id, source_for_stream
 from tondo.features.definitions.sources import Source
@@ -53,9 +57,14 @@ class EventIntake:
     _sources: dict[str, tuple[int, Source]] = field(default_factory=dict)
     _mutex: threading.Lock = field(default_factory=threading.Lock)
     _quotas: EventQuotas = field(init=False)
+    _erasures: PendingErasureCache = field(init=False)
+    _erasure_lock: threading.Lock = field(default_factory=threading.Lock)
+    _closing_lock: threading.Lock = field(default_factory=threading.Lock)
+    _gate: AppendGate = field(default_factory=AppendGate)
 
     def __post_init__(self) -> None:
         self._quotas = EventQuotas(self.platform)
+        self._erasures = PendingErasureCache(self.platform.home)
 
     def push(self, source: str, body: bytes, lines: bool) -> AppendedEvents:
         """Validates and appends the events in a request body.
@@ -82,14 +91,23 @@ class EventIntake:
             self._quotas.admit_batch(project, quotas, IncomingData(len(events), len(body))),
             self._open_appenders(definition) as appenders,
         ):
-            partition_appends = _append_partitions(appenders, rows_by_partition)
+            kept_rows = self._drop_erased_rows(definition, rows_by_partition)
+            partition_appends = _append_partitions(appenders, kept_rows)
+        dropped_count = sum(map(len, rows_by_partition.values())) - sum(
+            map(len, kept_rows.values())
+        )
         result: AppendedEvents = {
             "stream": str(definition.stream),
-            "events": len(events),
+            "events": len(events) - dropped_count,
             "partitions": partition_appends,
         }
         if remarks.counts:
             result["remarks"] = list(remarks.messages())
+        if dropped_count:
+            message = f"events dropped because their entity is being erased: {dropped_count:,}"
+            result["dropped"] = dropped_count
+            result.setdefault("remarks", []).append(message)
+            _log.warning("%s: %s", source, message)
         return result
 
     def append(self, source: str, partition: int, rows: EventRows) -> int:
@@ -105,8 +123,60 @@ class EventIntake:
                 appender.append([])  # waits for pending appends, which have earlier timestamps
         return now
 
+    def erase(self, stream: str, partitions: int, offsets: Mapping[int, Collection[int]]) -> int:
+        """Erases events from a log, delaying appends only for the last step.
+
+        This runs in the only process that appends, so a crash cannot leave a writer on the old log.
+        """
+        with self._erasure_lock:
+            log: Any = self.platform.event_log(stream, partitions)
+            with closing(log):
+                return int(log.erase(offsets, partial(self._hold_appends, stream, partitions)))
+
+    def wait_for_erasure(self) -> None:
+        """Waits until no log is being rewritten."""
+        with self._erasure_lock:
+            pass
+
+    def sync_erasures(self) -> None:
+        """Waits for the appends that started before the latest erasure request."""
+        sync_home(self.platform.home)
+        for stream, _ in list(self._logs):
+            with self._gate.closed(stream):
+                pass
+
+    @contextmanager
+    def _hold_appends(self, stream: str, partitions: int) -> Iterator[None]:
+        with self._gate.closed(stream):
+            with self._closing_lock:
+                with self._mutex:
+                    open_log = self._logs.pop((stream, partitions), None)
+                if open_log is not None:
+                    open_log.log.close()
+            try:
+                yield
+            finally:
+                self._quotas.reopen_logs()
+
+    def _drop_erased_rows(
+        self, source: Source, rows_by_partition: Mapping[int, EventRows]
+    ) -> Mapping[int, EventRows]:
+        for subject in self._erasures.get().subjects_by_table().get(source.table, ()):
+            rows_by_partition = {
+                partition: kept_rows
+                for partition, rows in rows_by_partition.items()
+                if (kept_rows := [row for row in rows if not subject.is_in(row)])
+            }
+        return rows_by_partition
+
     def let_go(self) -> None:
         """Closes logs unused since the last call, so that other processes can append to them."""
+        with self._closing_lock:
+            for open_log in self._take_idle_logs():
+                open_log.log.close()
+        self._quotas.close_idle_meters()
+
+    def _take_idle_logs(self) -> list[_OpenLog]:
         with self._mutex:
             idle_keys = [
                 name
@@ -115,10 +185,7 @@ class EventIntake:
             ]
             for open_log in self._logs.values():
                 open_log.used = False
-            idle_logs = [self._logs.pop(name) for name in idle_keys]
-        for open_log in idle_logs:
-            open_log.log.close()
-        self._quotas.close_idle_meters()
+            return [self._logs.pop(name) for name in idle_keys]
 
     def _load_source(self, name: str) -> Source:
         """Returns a source's current definition, including its schema."""
@@ -141,6 +208,11 @@ class EventIntake:
     @contextmanager
     def _open_appenders(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
         """Yields the appenders for a source's log, and holds the log open until the block exits."""
+        with self._gate.appending(str(source.stream)), self._use_log(source) as appenders:
+            yield appenders
+
+    @contextmanager
+    def _use_log(self, source: Source) -> Iterator[Sequence[SharedAppender]]:
         timeout_s = self.platform.settings.stream.log_timeout_s
         if not self._mutex.acquire(timeout=timeout_s):
             raise Unavailable(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import kafka_topic, platform_at
+from tondo.app.installation.pending_erasures import check_not_paused, read_pending
 from tondo.app.installation.settings import StreamSettings
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
@@ -27,6 +28,7 @@ def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
     from tondo.features.stream.topics.history import TopicHistory
 
     platform = platform_at(Path(home))
+    check_not_paused(str(source.stream), read_pending(platform.home).paused_topics)
     settings, topic = platform.settings.stream, parse_topic_url(source.name, str(source.topic))
     converter = MessageConverter(source, decoder(_open_schema_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)

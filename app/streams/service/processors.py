@@ -19,6 +19,7 @@ from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.installation.actor_names import stream_actor_name
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.pending_erasures import check_not_paused, read_pending
 from tondo.app.installation.settings import single_node_settings
 from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
@@ -155,6 +156,7 @@ def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
     log_as_json(logging.getLogger("tondo"))
     add_log_fields(stream=stream)
     platform = platform_at(Path(home))
+    check_not_paused(stream, read_pending(platform.home).paused_workers)
     active_definitions = definitions(platform)
     source = source_for_stream(active_definitions.library, stream)
     return open_processor(platform, source, active_definitions.views_for_source(source), partition)

@@ -16,10 +16,12 @@ from tondo.features.stream.kafka.topic import (
     create_next_topic,
     mark_topic_current,
     retire_topics,
+    wait_until_current,
 )
 from tondo.features.stream.kafka.writer import PartitionWriter
-from tondo.features.stream.log import MIN_TIMESTAMP
+from tondo.features.stream.log import MIN_TIMESTAMP, AppendHold
 
+_MAX_CATCH_UP_ROUNDS = 10
 _BATCH_SIZE = 256  # events per transaction, all held in memory
 
 OffsetsByPartition = Mapping[int, Collection[int]]
@@ -50,27 +52,44 @@ class TopicErasure:
         readers: Sequence[KafkaPartition],
         writers: Sequence[PartitionWriter],
         offsets_to_erase: OffsetsByPartition,
+        hold: AppendHold,
     ) -> str:
         """Copies the log to a new topic, erasing the given events, and returns the topic name.
 
-        Raises Conflict if another process appends during the copy.
+        Raises Conflict if another process appends inside ``hold``.
         """
-        for writer in writers:
-            writer.settle()  # fences off previous writers
-        end_offsets = [reader.end().offset for reader in readers]
         with translate_kafka_errors(f"topic {self._topic}"):
             topic = create_next_topic(
                 self._admin, self._log_name, self._topic, self._connection.new_deadline()
             )
-        for partition, reader in enumerate(readers):
-            self._copy(reader, topic, partition, offsets_to_erase.get(partition, ()))
-        if end_offsets != [reader.end().offset for reader in readers]:
-            raise Conflict(
-                f"another process appended to topic {self._topic} during the erasure",
-                "Stop all writers and try again.",
-            )
-        with translate_kafka_errors(f"topic {topic}"):
-            mark_topic_current(self._admin, topic, self._connection.new_deadline())
+        copied_offsets = [reader.offset_at(MIN_TIMESTAMP) for reader in readers]
+
+        def copy_new_events() -> int:
+            start_total = sum(copied_offsets)
+            for partition, reader in enumerate(readers):
+                offsets = range(copied_offsets[partition], reader.end().offset)
+                if offsets:
+                    self._copy(
+                        reader, topic, partition, offsets, offsets_to_erase.get(partition, ())
+                    )
+                    copied_offsets[partition] = offsets.stop
+            return sum(copied_offsets) - start_total
+
+        for _ in range(_MAX_CATCH_UP_ROUNDS):
+            if copy_new_events() <= _BATCH_SIZE:
+                break
+        with hold():
+            for writer in writers:
+                writer.settle()  # fences off previous writers
+            copy_new_events()
+            if copied_offsets != [reader.end().offset for reader in readers]:
+                raise Conflict(
+                    f"another process appended to topic {self._topic} during the erasure",
+                    "Stop all writers and try again.",
+                )
+            with translate_kafka_errors(f"topic {topic}"):
+                mark_topic_current(self._admin, topic, self._connection.new_deadline())
+                wait_until_current(self._connection, self._log_name, topic)
         return topic
 
     def finish(self, topic: str) -> None:
@@ -79,15 +98,18 @@ class TopicErasure:
             retire_topics(self._admin, self._log_name, topic, self._connection.new_deadline())
 
     def _copy(
-        self, source: KafkaPartition, topic: str, partition: int, offsets_to_erase: Collection[int]
+        self,
+        source: KafkaPartition,
+        topic: str,
+        partition: int,
+        offsets: range,
+        offsets_to_erase: Collection[int],
     ) -> None:
         client = SharedConsumer(self._connection, self._row_bytes)
         destination = KafkaPartition(self._connection, client, topic, partition)
         writer = PartitionWriter(self._connection, topic, partition, destination, self._row_bytes)
         with closing(client), closing(writer):
-            for records in _read_batches(
-                source, source.offset_at(MIN_TIMESTAMP), source.end().offset
-            ):
+            for records in _read_batches(source, offsets.start, offsets.stop):
                 events = [
                     tombstone_frame(record.frame)
                     if record.frame.offset in offsets_to_erase

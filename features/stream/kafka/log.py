@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 from tondo.features.errors import BadInput
@@ -12,7 +13,13 @@ from tondo.features.stream.kafka.partition import KafkaPartition
 from tondo.features.stream.kafka.reader import SharedConsumer
 from tondo.features.stream.kafka.topic import open_topic, remove_topic
 from tondo.features.stream.kafka.writer import PartitionWriter
-from tondo.features.stream.log import Event, EventLog, check_partition, check_partition_count
+from tondo.features.stream.log import (
+    AppendHold,
+    Event,
+    EventLog,
+    check_partition,
+    check_partition_count,
+)
 from tondo.features.stream.rows import PackedRow, pack_rows
 from tondo.features.system.clock import Clock
 
@@ -87,18 +94,18 @@ class KafkaLog(EventLog):
         with self._connection.explain_timeouts():
             return self._readers[partition].offset_at(appended_at)
 
-    def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
+    def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         """Permanently erases the events at these offsets and returns the number newly erased.
 
         All other events are copied to a new topic, so the brokers temporarily need space for both
-        topics. All other instances of this log, in any process, must be closed.
+        topics. All other instances of this log, in any process, must be reopened afterward.
         """
         for partition in offsets:
             check_partition(partition, self.partitions)
         erasure = TopicErasure(self._connection, self._name, self._topic, self._row_bytes)
         offsets_to_erase = erasure.unerased_offsets(self._readers, offsets)
         if any(offsets_to_erase.values()):
-            topic = erasure.move_to_new_topic(self._readers, self._writers, offsets_to_erase)
+            topic = erasure.move_to_new_topic(self._readers, self._writers, offsets_to_erase, hold)
             self.close()
             self._bind_topic(topic, self.partitions)
         erasure.finish(self._topic)

@@ -37,6 +37,7 @@ _RETENTION_KEY = "retention.ms"
 _REQUIRED_CONFIG = {"cleanup.policy": "delete", _RETENTION_KEY: _RETAIN_FOREVER}
 _BATCH_OVERHEAD_BYTES = 1 << 20
 """An upper bound on a batch's overhead, in addition to its rows."""
+_CONFIRMATIONS = 5
 _CONNECT_TIMEOUT_S = 0.5
 _MISSING_TOPIC_CODES = (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE)
 _CREATE_TIMEOUT_REASON = "topic creation timed out"
@@ -72,6 +73,16 @@ def create_next_topic(admin: AdminClient, log_name: str, topic: str, deadline: C
 def mark_topic_current(admin: AdminClient, topic: str, deadline: CallDeadline) -> None:
     """Marks a fully copied topic as the log's current topic."""
     _set_retention(admin, topic, _RETAIN_FOREVER, deadline)
+
+
+def wait_until_current(connection: KafkaConnection, log_name: str, topic: str) -> None:
+    """Waits until new clients find the topic, since brokers learn of the mark with a delay."""
+    deadline, confirmations = connection.new_deadline(), 0
+    while confirmations < _CONFIRMATIONS:  # each new client may ask another broker
+        if deadline.is_expired:
+            raise broker_unavailable_error(f"topic {topic}", "the switch was not confirmed")
+        is_current = current_topic(AdminClient(connection.settings()), log_name, deadline) == topic
+        confirmations = confirmations + 1 if is_current else 0
 
 
 def retire_topics(admin: AdminClient, log_name: str, topic: str, deadline: CallDeadline) -> None:

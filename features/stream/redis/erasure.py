@@ -18,6 +18,7 @@ from tondo.features.stream.frames import (
     reencode_frames,
     tombstone_frame,
 )
+from tondo.features.stream.log import AppendHold
 from tondo.features.stream.redis.servers import RedisServers
 from tondo.features.system.redis_server import rewrite_persistence_files
 
@@ -38,13 +39,13 @@ class StreamErasure:
         self._servers = servers
         self._swap_script = servers.any.register_script(_SWAP_SCRIPT)
 
-    def erase(self, stream: str, state_key: str, offsets: Collection[int]) -> int:
+    def erase(self, stream: str, state_key: str, offsets: Collection[int], hold: AppendHold) -> int:
         """Erases events from a stream and returns the number newly erased.
 
-        Raises Conflict if another process appends during the erasure.
+        Raises Conflict if another process appends inside ``hold``.
         """
         return self._servers.at(
-            stream, lambda redis: self._erase_stream(redis, stream, state_key, offsets)
+            stream, lambda redis: self._erase_stream(redis, stream, state_key, offsets, hold)
         )
 
     def finish(self, streams: Sequence[str]) -> None:
@@ -60,13 +61,16 @@ class StreamErasure:
         return self._servers.at(key, lambda redis: getattr(redis, command)(key))
 
     def _erase_stream(
-        self, redis: Any, stream: str, state_key: str, offsets: Collection[int]
+        self, redis: Any, stream: str, state_key: str, offsets: Collection[int], hold: AppendHold
     ) -> int:
         copy_key = f"{stream}.copy"
         redis.delete(copy_key)
-        expected_state = redis.hmget(state_key, ["end", "settled"])
         offsets_to_erase = _unerased_offsets(redis, stream, offsets)
-        if offsets_to_erase:
+        if not offsets_to_erase:
+            return 0
+        self._copied(redis, stream, copy_key, offsets_to_erase)
+        with hold():
+            expected_state = redis.hmget(state_key, ["end", "settled"])
             self._copied(redis, stream, copy_key, offsets_to_erase)
             keys = [stream, state_key, copy_key, _marker_key(stream)]
             if not self._swap_script(keys=keys, args=expected_state, client=redis):
@@ -80,7 +84,8 @@ class StreamErasure:
     def _copied(
         self, redis: Any, stream: str, copy_key: str, offsets_to_erase: Collection[int]
     ) -> None:
-        for entries in _read_batches(redis, stream):
+        """Copies the entries that are not in the copy yet."""
+        for entries in _read_batches(redis, stream, redis.xrevrange(copy_key, count=1)):
             with redis.pipeline(transaction=False) as pipe:
                 for entry in entries:
                     frame, row = _decode_entry(stream, entry)
@@ -110,12 +115,17 @@ def _unerased_offsets(redis: Any, stream: str, offsets: Collection[int]) -> set[
     return live_offsets
 
 
-def _read_batches(redis: Any, stream: str) -> Iterator[list[Any]]:
-    start = b"-"
-    while entries := redis.xrange(stream, start, "+", count=_BATCH_SIZE):
+def _read_batches(redis: Any, stream: str, entries: list[Any]) -> Iterator[list[Any]]:
+    """Yields the entries after ``entries``, and stops once it has caught up with the writer."""
+    while True:
+        start = b"-"
+        if entries:
+            offset, sequence = entries[-1][0].split(b"-")
+            start = b"%s-%d" % (offset, int(sequence) + 1)  # exclusive ranges need Redis 6.2
+        entries = redis.xrange(stream, start, "+", count=_BATCH_SIZE)
         yield entries
-        offset, sequence = entries[-1][0].split(b"-")
-        start = b"%s-%d" % (offset, int(sequence) + 1)  # exclusive ranges need Redis 6.2
+        if len(entries) < _BATCH_SIZE:
+            return
 
 
 def _marker_key(stream: str) -> str:

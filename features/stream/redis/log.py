@@ -11,7 +11,7 @@ from __future__ import annotations
 import threading
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -22,6 +22,7 @@ from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Una
 from tondo.features.stream.frames import decode_event, encode_frames, new_append_id, read_frame
 from tondo.features.stream.log import (
     MIN_TIMESTAMP,
+    AppendHold,
     Event,
     EventLog,
     check_partition,
@@ -154,7 +155,7 @@ class RedisLog(EventLog):
                     break
         return events
 
-    def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
+    def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         """Permanently erases these events' rows and returns the number newly erased.
 
         Redis temporarily needs enough memory for a second copy of a stream.
@@ -164,7 +165,7 @@ class RedisLog(EventLog):
         with _translate_errors(self._name):
             erased_count = sum(
                 self._erasure.erase(
-                    self._stream_key(partition), self._state(partition), event_offsets
+                    self._stream_key(partition), self._state(partition), event_offsets, hold
                 )
                 for partition, event_offsets in offsets.items()
             )

@@ -5,10 +5,12 @@ from __future__ import annotations
 import threading
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any
 
 from tondo.features.stream.log import (
     ERASED_ROW,
+    AppendHold,
     Event,
     check_partition,
     check_partition_count,
@@ -51,9 +53,9 @@ class MemoryLog:
             for number, (appended_at, packed) in enumerate(found)
         ]
 
-    def erase(self, offsets: Mapping[int, Collection[int]]) -> int:
+    def erase(self, offsets: Mapping[int, Collection[int]], hold: AppendHold = nullcontext) -> int:
         """Erases the rows of these events for good; returns how many were not erased yet."""
-        with self._lock:
+        with hold(), self._lock:
             return sum(
                 _erase(self._partition(partition), set(some)) for partition, some in offsets.items()
             )

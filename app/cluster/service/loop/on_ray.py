@@ -41,6 +41,7 @@ from tondo.app.backup.service.standby import (
 )
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.catalog.store import Catalog
+from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
@@ -172,6 +173,9 @@ def _build_chores(
     rule_engine = create_rule_engine(
         platform, catalog, registry, partial(submit_unless_active, platform)
     )
+    start_erasure = partial(
+        ray_jobs.start, "erase", "pending", ["features", "erasures", "--resume"]
+    )
     return PeriodicTasks(
         clock,
         {
@@ -188,6 +192,7 @@ def _build_chores(
                 MINUTE,
                 RolloutCheckScheduler(catalog, clock, partial(jobs.start, "rollout")),
             ),
+            "Erase": (5 * SECOND, ErasureScheduler(platform.home, clock, start_erasure)),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_CHORE_INTERVAL, training_scheduler),
@@ -254,7 +259,8 @@ class RayJobs:
         ):
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
-        submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=10)
+        niceness = 0 if kind == "erase" else 10  # stream workers wait for an erasure
+        submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=niceness)
         return True
 
     def outcome(self, kind: str, subject: str) -> JobOutcome | None:

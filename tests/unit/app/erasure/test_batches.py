@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -10,11 +11,16 @@ import pyarrow as pa
 import pytest
 
 from tests.support.app.erasure_world import CARD, PAIR
+from tests.support.logged import bare
 from tondo.app.erasure.policy.pattern_search import PatternSet
 from tondo.app.erasure.service import key_file
 from tondo.app.erasure.service.key_file import read_key_file
 from tondo.app.errors import BadInput
 from tondo.features.definitions.subject import Subject
+from tondo.features.values.keys import decode_key, key_bytes
+from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
+from tondo.serving.prediction_logs.records import read_batch
+from tondo.serving.prediction_logs.spool import SpoolSink
 
 
 @pytest.mark.parametrize(("count", "size"), [(3, 500), (60, 200), (60, 300), (60, 140_000)])
@@ -76,3 +82,19 @@ def test_doubtful_files_are_rejected(tmp_path, monkeypatch, suffix, text, messag
     (path := tmp_path / f"keys.{suffix}").write_text(text)
     with pytest.raises(BadInput, match=message):
         read_key_file(PAIR, path)
+
+
+def test_keys_can_be_decoded() -> None:
+    parts = ["", "größe" * 99, -(2**63), True, 7, False, "s"]
+    assert repr(decode_key(key_bytes(parts))) == repr(parts)
+
+
+def test_only_the_rows_of_pending_keys_are_not_logged(tmp_path: Path) -> None:
+    log, entry = BufferedLog(SpoolSink(tmp_path)), bare("r", {"card": "b"})
+    log.excluded = {table_name("m"): [Subject.from_key(CARD, ["b"])]}
+    scored = replace(entry.scored, predictions=[0.1, 0.2, 0.3], served=entry.scored.served * 3)
+    log.record(entry)
+    log.record(replace(entry, rows=[{"card": card} for card in "abc"], scored=scored))
+    assert log.flush().written == 2
+    (rows,) = (read_batch(path.read_bytes()).to_pydict() for path in tmp_path.glob("*/*"))
+    assert (rows["row"], rows["prediction"]) == ([0, 2], [0.1, 0.3])

@@ -289,23 +289,6 @@ def test_what_cannot_be_erased(
     assert not empty.home.erasures.exists()
 
 
-def test_processes_that_answer_forget_the_entity(
-    platform: Platform, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A running platform stops writing first, and what its replicas have logged goes as well."""
-    monkeypatch.setattr(Platform, "cluster", lambda self: object())
-    spool, told = platform.home.spool, list[str]()
-
-    def restart(_: Platform, report: Any, also: Any, work: Any) -> None:
-        told.append("the others stopped")
-        work(lambda: told.append(f"{len([*spool.glob('*/*')])} records waited"))
-
-    monkeypatch.setattr("tondo.app.cluster.service.up.restart", restart)
-    ran = tondo(*ERASE)
-    assert (ran.code, ran.data["complete"], ran.data["rows"] > 0) == (0, True, True), ran.err
-    assert told == ["the others stopped", "0 records waited"]
-
-
 @pytest.mark.thorough
 def test_backups_forget_the_entity(platform: Platform, tondo: Tondo, tmp_path: Path) -> None:
     """Each that was made here and is still there, and none is lost for it; others are named."""

@@ -1,4 +1,4 @@
-"""An erasure stays incomplete while a joined view still serves the key."""
+"""An erasure rebuilds a view in which a join stored the key."""
 
 import pytest
 
@@ -24,7 +24,7 @@ visiting = f.FeatureView("visiting", entity=shop, source=visits,
 
 
 @pytest.mark.parametrize("is_interrupted", [False, True])
-def test_retries_fail_until_the_stale_version_is_gone(tondo_home, tmp_path, is_interrupted):
+def test_the_stale_version_is_replaced(tondo_home, tmp_path, is_interrupted):
     project, store = tmp_path / "shop", tondo.open()
     project.mkdir()
     (project / "definitions.py").write_text(DEFINITIONS)
@@ -43,11 +43,6 @@ def test_retries_fail_until_the_stale_version_is_gone(tondo_home, tmp_path, is_i
             patch.setattr(locations, "erase_from_event_logs", lambda survey: 1 / 0)
             with pytest.raises(ZeroDivisionError):
                 is_complete()
-    else:
-        assert not is_complete()
     assert store.get("visiting:*", {"shop": "s1"})["values"] == {"visiting__buyer": "c2"}
-    for _ in range(2):
-        assert not is_complete()
-        store.materialize("visiting")
     assert is_complete()
     assert store.get("visiting:*", {"shop": "s1"})["values"] == {"visiting__buyer": None}

@@ -68,7 +68,7 @@ def make_set(platform: Platform, of: FeatureView, **keys: list[object]) -> Train
 def test_the_key_is_erased_where_it_is_a_feature_value(
     platform: Platform, tondo: Tondo, tmp_path: Path
 ) -> None:
-    """Sets, runs, logs and online cells lose it, and shops that never saw the card keep theirs."""
+    """Sets, runs, logs and online cells lose it, and all shops keep their other events."""
     visits = source("visits", {"card": str, "shop": int, "at": "time"})
     features = {"who": last(col("card"), k=3), "each": histogram(col("card"))}
     features["by"] = count().by("card")
@@ -87,13 +87,13 @@ def test_the_key_is_erased_where_it_is_a_feature_value(
     lake.create(TableSpec(table_name("m"), logged.schema))
     lake.append(table_name("m"), logged)
     ran = tondo(*erase())
-    assert (ran.code, ran.data["left"], ran.data["materializeAgain"]) == (0, [], ["visitors"])
+    assert (ran.code, ran.data["left"], ran.data["rebuiltViews"]) == (0, [], ["visitors"])
     assert held(platform.home.root, KEY) == []
     for path in (made.path, run / "train.parquet"):
         assert pq.read_table(path)["shop"].to_pylist() == [1]
     assert lake.scan(table_name("m"))["visitors__who"].to_pylist() == [["c1"]]
     cells = platform.online().read([(name, key_bytes([n]) or b"") for n in (0, 1)], now)
-    assert [each.tail is not None for each in cells] == [False, True]
+    assert [each.tail is not None for each in cells] == [True, True]
 
 
 def test_a_count_that_equals_the_key_is_not_the_key() -> None:

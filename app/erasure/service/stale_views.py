@@ -1,0 +1,168 @@
+"""Rebuilds the online views in which other entities' features include erased events.
+
+Such views are recorded before anything is removed, because only the erased rows reveal them. The
+record also makes readers return errors for incomplete cells, until their versions are dropped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import partial
+
+from tondo.app.data.service import online
+from tondo.app.erasure.service.feature_values import cell_key_columns
+from tondo.app.erasure.service.scope import ErasureScope, online_views
+from tondo.app.erasure.service.survey import Survey
+from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import edit_pending, read_pending
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.online.erasure_mask import StaleView, key_digest
+from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.store import OnlineStore, Version
+from tondo.features.system.progress import ProgressCallback
+
+
+@dataclass(slots=True)
+class RebuildReport:
+    """The names of the views that were rebuilt, skipped or failed, and the ids of unused ones."""
+
+    rebuilt: set[str] = field(default_factory=set)
+    skipped: set[str] = field(default_factory=set)
+    failed: set[str] = field(default_factory=set)
+    unused: set[str] = field(default_factory=set)
+
+
+def active_views(platform: Platform) -> dict[str, FeatureView]:
+    """Returns the view definitions that can be materialized, by view id."""
+    definitions = platform.active_definitions()
+    return {view_id(v): v for v in (*definitions.retained_views(), *definitions.library.views())}
+
+
+def record_stale_views(survey: Survey) -> None:
+    """Durably records the versions that this pass makes stale."""
+    if stale_views := list(_find_stale_views(survey)):
+        with edit_pending(survey.platform.home) as pending:
+            pending.stale_views = list(dict.fromkeys([*pending.stale_views, *stale_views]))
+        survey.scope.runtime.sync()
+
+
+def rebuild_stale_views(
+    survey: Survey, report: RebuildReport, on_progress: ProgressCallback
+) -> None:
+    """Materializes each stale view at its current cut, and drops its stale versions."""
+    scope, platform = survey.scope, survey.platform
+    stale_views = read_pending(platform.home).stale_views
+    views = active_views(platform) if stale_views else {}
+    for stale_view in stale_views:
+        if not _remaining_versions(scope, stale_view):
+            continue
+        if (view := views.get(stale_view.view)) is None:
+            report.unused.add(stale_view.view)
+        elif scope.shares_servers or _has_external_rows(view.source, survey):
+            report.skipped.add(view.name)
+        elif view.name not in report.failed:
+            try:
+                scope.runtime.when_unlocked(partial(_rebuild, scope, view, stale_view, on_progress))
+                report.rebuilt.add(view.name)
+            except TondoError:  # its message may contain a key; materializing again shows it
+                report.failed.add(view.name)
+
+
+def forget_rebuilt_views(scope: ErasureScope) -> None:
+    """Removes the records of versions that no longer exist. Clear the shared caches first."""
+    with edit_pending(scope.platform.home) as pending:
+        pending.stale_views = [v for v in pending.stale_views if _remaining_versions(scope, v)]
+
+
+def dropped_versions_with_keys(scope: ErasureScope) -> list[Version]:
+    """Returns the dropped versions whose states in checkpoints may hold a key from a join."""
+    return [
+        version
+        for each in read_pending(scope.platform.home).stale_views
+        if each.has_joined_keys and not each.is_outage_snapshot
+        for version in each.versions - _remaining_versions(scope, each)
+    ]
+
+
+def _find_stale_views(survey: Survey) -> Iterator[StaleView]:
+    for is_outage_snapshot in (False, True):
+        if (store := _open_store(survey.scope, is_outage_snapshot)) is None:
+            continue
+        for name in store.views():
+            views = [each.item for each in survey.scope.inventory.view_versions(name)]
+            gaps = survey.referencing_keys(name) - survey.own_keys(name)
+            is_stale = gaps or any(_affects_others(view, survey) for view in views)
+            if is_stale and (versions := store.versions(name)):
+                yield StaleView(
+                    name,
+                    is_outage_snapshot,
+                    frozenset(versions),
+                    frozenset(map(key_digest, gaps)),
+                    not is_outage_snapshot and any(_joins_gaps(view, survey) for view in views),
+                    any(
+                        cell_key_columns(survey.scope.lineage, view) & view.source.joined.keys()
+                        for view in views
+                    ),
+                )
+
+
+def _affects_others(view: FeatureView, survey: Survey) -> bool:
+    """Whether an erased row may have contributed to a cell that is not erased with it."""
+    subject = survey.scope.subject.with_key_columns(survey.scope.lineage.view_key_columns(view))
+    _, *joined_sources = _input_sources(view.source)
+    return any(survey.rows.get(source.table) for source in joined_sources) or not all(
+        map(subject.is_in, survey.rows.get(view.source.table, ()))
+    )
+
+
+def _joins_gaps(view: FeatureView, survey: Survey) -> bool:
+    """Whether stream workers would join the view's new events with incomplete cells."""
+    names = (view_id(join.view) for join in view.source.joined_views)
+    return view.source.stream is not None and any(
+        survey.referencing_keys(name) - survey.own_keys(name) for name in names
+    )
+
+
+def _has_external_rows(source: Source, survey: Survey) -> bool:
+    """Whether materializing would read the entity back from a table that cannot be cleaned."""
+    return any(
+        each.at is not None and each.table in survey.changed for each in _input_sources(source)
+    )
+
+
+def _input_sources(source: Source) -> Iterator[Source]:
+    yield source
+    for join in source.joined_views:
+        yield from _input_sources(join.view.source)
+
+
+def _open_store(scope: ErasureScope, is_outage_snapshot: bool) -> OnlineStore | None:
+    platform = scope.platform
+    if is_outage_snapshot:
+        return platform.outage_store() if platform.home.outage.exists() else None
+    return platform.online() if scope.owns_online_store and online_views(platform) else None
+
+
+def _remaining_versions(scope: ErasureScope, stale_view: StaleView) -> frozenset[Version]:
+    store = _open_store(scope, stale_view.is_outage_snapshot)
+    return stale_view.versions.intersection(
+        () if store is None else store.versions(stale_view.view)
+    )
+
+
+def _rebuild(
+    scope: ErasureScope, view: FeatureView, stale_view: StaleView, on_progress: ProgressCallback
+) -> None:
+    platform, store = scope.platform, _open_store(scope, stale_view.is_outage_snapshot)
+    assert store is not None, "a store with versions must exist"
+    lake, now, cut = platform.lake(), platform.clock.now(), store.versions(stale_view.view)[0].cut
+    if stale_view.is_outage_snapshot:
+        with online.materialization_lock(platform, view, "outage") as scratch:
+            materialize(view, lake, store, cut, now=now, scratch=scratch, full=True)
+    else:
+        online.materialize(platform, view, cut, on_progress, full=True)
+    for version in store.versions(stale_view.view)[1:]:  # a rollback must not reach them
+        store.drop(version)
