@@ -58,8 +58,8 @@ class Replica:
     rpc: RpcServer | None = None
     door: App | None = None
     inputs: InputCounts = field(default_factory=InputCounts)
-    refresh_erasures: Callable[[bool], None] | None = None
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
+    refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
 
     @property
     def http(self) -> App:

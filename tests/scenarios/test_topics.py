@@ -88,6 +88,13 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
             output = platform.tondo("features", "replay", "purchases")
             assert (f"replayed {count} dead letters; 0 left" in output, has(522)) == (True, True)
         assert platform.api.resume("purchases")["actions"] == []
+        buy(3, buyer="a-buyer-who-leaves")
+        buy(1)
+        assert_eventually(lambda: has(523), 60, "the other buyer's messages are read")
+        proof = platform.data("features", "erase", "buyer", "--key=buyer=a-buyer-who-leaves", "-y")
+        assert [place["rows"] for place in proof["places"] if place["kind"] == "event log"] == [3]
+        buy(7)
+        assert_eventually(lambda: has(530), 60, "the topic is read again after an erasure")
         with platform.client() as client:
             refused = client.post("/v1/sources/purchases/events", json={"buyer": "b1"})
         assert (refused.status_code, "come from kafka://" in refused.text) == (409, True)

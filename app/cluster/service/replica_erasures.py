@@ -4,14 +4,21 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from typing import Protocol, runtime_checkable
 
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import sync_home
 from tondo.app.installation.pending_erasures import PendingErasureCache, PendingErasures
 from tondo.features.online.erasure_mask import ErasureMask
-from tondo.features.online.lmdb import CopiedStore
 from tondo.features.online.store import OnlineReads
 from tondo.serving.prediction_logs.buffer import BufferedLog
+
+
+@runtime_checkable
+class _LocalCopy(Protocol):
+    """Outage snapshots that were copied from another node."""
+
+    def refresh(self) -> bool: ...
 
 
 class ReplicaErasures:
@@ -40,7 +47,7 @@ class ReplicaErasures:
             has_finished = self._applied.requests.keys() - pending.requests.keys() or (
                 self._applied.stale_views != pending.stale_views
             )
-            if has_finished and isinstance(self._outage_snapshots, CopiedStore):
+            if has_finished and isinstance(self._outage_snapshots, _LocalCopy):
                 self._outage_snapshots.refresh()  # the old copy has what the old mask hides
             self._set_mask(pending.mask())
             self._log.excluded = pending.subjects_by_table()

@@ -53,6 +53,9 @@ from tondo.features.online.tail_parts import PartWriter, TailPart
 _NO_VERSIONS = StoredVersions()
 _SCAN_BATCH_SIZE = 500
 
+_ERASE_BATCH_KEYS = 500
+"""The keys per script call, during which Redis serves no reads."""
+
 
 class SingleServerStore(OnlineStore):
     """An OnlineStore whose data is all on one Redis primary.
@@ -203,17 +206,23 @@ class SingleServerStore(OnlineStore):
 
         Pieces of any view that are still being written are removed too, and their writers fail.
         """
-        keys_to_erase, erased_count = set(keys), 0
+        unique_keys = list(set(keys))
         with translate_errors(f"the version list of view {view}"):
-            for _ in range(versions.MAX_ATTEMPTS):
-                stored_versions = self._heads.merge_overlays(view)
-                new_entries, count = self._erasure.plan(stored_versions.entries, keys_to_erase)
-                erased_count = max(erased_count, count)  # a response may have been lost
-                if not count or self._erasure.apply(
-                    view, stored_versions, new_entries, keys_to_erase
-                ):
-                    self._erasure.finish()
-                    return erased_count
+            erased_count = sum(
+                self._erase_cells(view, unique_keys[start : start + _ERASE_BATCH_KEYS])
+                for start in range(0, len(unique_keys) or 1, _ERASE_BATCH_KEYS)
+            )
+            self._erasure.finish()
+        return erased_count
+
+    def _erase_cells(self, view: str, keys: Collection[bytes]) -> int:
+        erased_count = 0
+        for _ in range(versions.MAX_ATTEMPTS):
+            stored_versions = self._heads.merge_overlays(view)
+            new_entries, count = self._erasure.plan(stored_versions.entries, keys)
+            erased_count = max(erased_count, count)  # a response may have been lost
+            if not count or self._erasure.apply(view, stored_versions, new_entries, keys):
+                return erased_count
         raise versions.contention_error(view)
 
     def remains(self) -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import subprocess
 import sys
 from collections import Counter
@@ -16,12 +17,15 @@ from tests.support.app.erasure_world import held
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.erasure.service import locations, stale_views
 from tondo.app.erasure.service.proof import read_proofs
+from tondo.app.erasure.service.runtime import ErasureRuntime
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.installation.compose import open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.pending_erasures import read_pending, runner_lock
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.testing import ManualClock
@@ -203,3 +207,49 @@ def test_a_failed_request_stays_hidden_and_is_retried_later(platform, tondo, key
     assert tondo(*ERASE, "--keys", keys).code == 0
     assert not schedule()
     assert_erased(platform)
+
+
+JOINED_DEFINITIONS = """
+latest = f.FeatureView("latest", entity=shop, source=orders,
+                       features={"buyer": f.last(f.col("customer"))})
+visits = f.Source("visits", table="lake.visits", stream="visits", event_time="t", joins=[latest],
+                  schema={"shop": int, "t": "time"})
+visiting = f.FeatureView("visiting", entity=shop, source=visits,
+                         features={"buyer": f.last(f.col("latest__buyer"))})
+"""
+
+
+def test_a_key_that_a_stream_joined_leaves_no_trace(platform, tondo, keys, tmp_path, monkeypatch):
+    """Checkpoint snapshots hold it too, and other nodes clean theirs from a pickled survey."""
+    monkeypatch.setenv("TONDO_STREAM_CHECKPOINT_DIR", str(tmp_path / "checkpoints"))
+    monkeypatch.setattr(
+        ErasureRuntime,
+        "run_on_other_nodes",
+        lambda _, action: [pickle.loads(pickle.dumps(action))()],
+    )
+    store = api.open()
+    (tmp_path / "shop/definitions.py").write_text(DEFINITIONS + JOINED_DEFINITIONS)
+    store.apply(tmp_path / "shop")
+    store.ingest("visits", [{"shop": 99, "t": now()}], stream=True)
+    store.materialize("visiting")
+    for customer in ("staying", LEAVERS[0]):
+        store.ingest("orders", [{"customer": customer, "shop": 99, "t": now()}], stream=True)
+    store.ingest("visits", [{"shop": 99, "t": now()}], stream=True)
+    assert store.get("visiting:*", {"shop": 99})["values"] == {"visiting__buyer": LEAVERS[0]}
+    assert held(platform.home.snapshots / "visits", LEAVERS[0])
+    result = tondo(*ERASE, "--keys", keys)
+    assert result.code == 0, result.out + result.err
+    assert store.get("visiting:*", {"shop": 99})["values"] == {"visiting__buyer": "staying"}
+    assert held(platform.home.root, "leaving-customer") == []
+
+
+def test_outage_snapshots_are_rebuilt_under_their_readers(platform, tondo, keys, monkeypatch):
+    store, cut = LmdbStore(platform.home.outage), platform.clock.now()
+    monkeypatch.setattr(Platform, "outage_store", lambda _: store)
+    monkeypatch.setattr(ErasureRuntime, "is_live", True)
+    for view in VIEWS:
+        materialize(platform.library().view(view), platform.lake(), store, cut, now=cut)
+    assert tondo(*ERASE, "--keys", keys).code == 0
+    for view in VIEWS:
+        reader = open_reader(platform, view, UnreachableStore(), snapshot=store)
+        assert read(platform, view, reader) == expected(view, KEPT)
