@@ -100,6 +100,8 @@ class Home:
     """The latest online/offline consistency check result for each feature service."""
     erasures = _HomePath("erasures")
     """Proofs of erasure."""
+    pending_erasures = _HomePath("erasures/pending")
+    """Erasure requests with their keys, and the views to rebuild (mode 0600)."""
     gateway = _HomePath("llm/gateway.yaml")
     """The configuration of the GenAI Gateway."""
     provider_secrets = _HomePath("run/provider-secrets.json")

@@ -39,7 +39,13 @@ def job_secret_file(home: Home) -> Path:
 
 def _replicated_files(home: Home) -> dict[str, Path]:
     """Returns the files to replicate to other nodes, keyed by their path relative to the home."""
-    files = (home.cluster, home.keys, home.serving_state, job_secret_file(home))
+    files = (
+        home.cluster,
+        home.keys,
+        home.serving_state,
+        home.pending_erasures,
+        job_secret_file(home),
+    )
     return {file.relative_to(home.root).as_posix(): file for file in files}
 
 

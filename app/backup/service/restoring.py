@@ -32,6 +32,7 @@ from tondo.app.installation.audit_log.record import (
     record_failure,
 )
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.times import format_time
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_location import CATALOG_FILE
@@ -191,7 +192,12 @@ def _lost_changes(
             rows.append(
                 build_report_row(name, "all", f"unknown, because the data cannot be read: {error}")
             )
-    return [*rows, *merge_audit_log(platform, restored_platform, read_backup_manifest(backup))]
+    # Erasures also clean backups, so their proofs decide whether they are lost, not the audit log.
+    erasures = {
+        (PLATFORM_KIND.lower(), path.stem) for path in platform.home.erasures.glob("*.json")
+    }
+    audit_rows = merge_audit_log(platform, restored_platform, read_backup_manifest(backup))
+    return [*rows, *(row for row in audit_rows if (row["what"], row["name"]) not in erasures)]
 
 
 def build_report_row(
@@ -277,3 +283,6 @@ def _lost_erasures(
         live_platform.home.erasures, restored_platform.home.erasures, backup
     ):
         yield build_report_row("erasure", erasure, "must be repeated: tondo features erase")
+    for view in sorted({each.view for each in read_pending(restored_platform.home).stale_views}):
+        command = f"tondo features materialize {view.partition('@')[0]} --full"
+        yield build_report_row("view", view, f"not rebuilt after an erasure: {command}")

@@ -20,6 +20,7 @@ from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.times import parse_time
 from tondo.features.definitions.library import Library, resolve
@@ -100,6 +101,7 @@ def ingest_source(
         "format": format,
         "needed": required_columns,
     }
+    wait_for_erasures(platform.home, source.table)
     with project_ingest_lock(quota):
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, required_columns)

@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import nodes_without_home
+from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.exchange import open_exchange
@@ -58,6 +59,7 @@ def create_join(
     platform: Platform, on_progress: ProgressCallback | None = None, as_of: int | None = None
 ) -> Join:
     """Returns a join function that reads the lake as of ``as_of`` (UTC µs; default: now)."""
+    wait_for_erasures(platform.home)
     cluster, lake = platform.cluster(), platform.lake()
     join_locally = create_local_join(lake, on_progress, as_of)
     if cluster is None:
@@ -89,6 +91,7 @@ def join_in_small_tasks(
     cluster, lake = platform.cluster() if may_use_cluster else None, platform.lake()
     if not spine.num_rows:  # needs no events
         return join_table(plan, lake, spine, time_column=time_column)
+    wait_for_erasures(platform.home)
     # Backups skip a staging folder, and an erasure removes any that a killed process left behind.
     with staging_folder(platform.home.training_sets) as folder:
         out = folder / "joined.arrow"

@@ -27,6 +27,7 @@ from tondo.app.installation.actor_names import (
 )
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.streams.service.processors import get_running_actor, open_local_processors
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -283,10 +284,12 @@ def read_online_features(
     read_plan = plan if query_time is None else replace(plan, clock="replay")
     timestamp = platform.clock.now() if query_time is None else query_time
     reader = FeatureReader(read_plan, platform.online(), cache_us=0, clock=platform.clock)
+    reader.set_mask(read_pending(platform.home).mask())
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served_row,) = reader.read([full_row], [timestamp])
     if query_time is not None and not _has_all_views(plan, served_row):
+        wait_for_erasures(platform.home)
         return _read_offline(
             platform.lake(), platform.clock, plan, shape, full_row, query_time, explain
         )

@@ -21,6 +21,7 @@ from tondo.app.data.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
+from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
@@ -203,6 +204,7 @@ def create_set(
     advance: ProgressCallback,
 ) -> CreatedTrainingSet:
     """Runs a point-in-time join and stores the result as a training set."""
+    wait_for_erasures(platform.home)
     lake, folder = platform.lake(), platform.home.training_sets
     with staging_folder(folder) as scratch:
         remarks = ConversionWarnings()

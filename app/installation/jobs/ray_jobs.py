@@ -17,7 +17,16 @@ PROJECT_METADATA_KEY = "project"
 """The job metadata key for the job's project."""
 PARENT_METADATA_KEY = "parent"
 """The job metadata key for the job that started a training run or nested job."""
-CHORE_KINDS = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
+CHORE_KINDS = (
+    "check",
+    "erase",
+    "experiment",
+    "maintain",
+    "materialize",
+    "monitor",
+    "rollout",
+    "snapshot",
+)
 """The platform's background job kinds. Their job ids have the form ``KIND-SUBJECT``."""
 RESERVED_METADATA_KEYS = frozenset({_CHORE_KEY, PARENT_METADATA_KEY, "job_submission_id"})
 """Job metadata keys that users cannot set."""
