@@ -224,9 +224,10 @@ class FeatureReader:
     ) -> None:
         entity_keys = {(self._views[view_index].id, key): None for _, view_index, key in lookups}
         results: Mapping[tuple[str, bytes], EntityCells | None] = {}
+        for view in self._record_versions({view_index for _, view_index, _ in lookups}):
+            entity_keys = {entity: None for entity in entity_keys if entity[0] != view}
         with suppress(Unavailable):
-            self._record_versions({view_index for _, view_index, _ in lookups})
-            results = self._read_store(list(entity_keys), query_time)
+            results = self._read_store(list(entity_keys), query_time) if entity_keys else {}
         entries_by_entity: dict[tuple[int, bytes], CachedEntity | None] = {}
         for i, view_index, key in lookups:
             if (view_index, key) not in entries_by_entity:
@@ -239,15 +240,20 @@ class FeatureReader:
                 (entry, TIER_STORE) if entry else self._fallback_entry(view_index, key, query_time)
             )
 
-    def _record_versions(self, views: Iterable[int]) -> None:
-        """Records each view's current version in the cache.
+    def _record_versions(self, views: Iterable[int]) -> list[str]:
+        """Records each view's current version in the cache; returns the unavailable views' ids.
 
         This is needed during a replay, where reads may return the previous version.
         """
+        unavailable_views = []
         if self._cache.is_used and self._is_replay:
             for view_index in views:
-                for version in self._store.versions(self._views[view_index].id)[:1]:
-                    self._cache.record_version(view_index, version)
+                try:
+                    for version in self._store.versions(self._views[view_index].id)[:1]:
+                        self._cache.record_version(view_index, version)
+                except Unavailable:  # other views may be in another store
+                    unavailable_views.append(self._views[view_index].id)
+        return unavailable_views
 
     def _read_store(
         self, entity_keys: list[tuple[str, bytes]], query_time: int

@@ -10,12 +10,22 @@ from typing import Any
 import pytest
 
 from tests.servers.redis import RedisServer, redis_server
-from tests.support.app.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
+from tests.support.app.erasure_world import (
+    BY_SHOP,
+    DEFINITIONS,
+    KEY,
+    TAPS,
+    fill,
+    held,
+    joined,
+    values_of,
+)
 from tests.support.app.installation import assert_eventually
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import resource_from_definition
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.features import FeatureView, col, last
 
 Tondo = Callable[..., Any]
 ERASE = ("features", "erase", "card", "--yes", "-o", "json", "--key")
@@ -101,3 +111,21 @@ def test_a_server_that_is_down_stops_an_erasure(
     online.start()
     proof = tondo(*ERASE, f"card={KEY}").data
     assert (proof["complete"], held(made.home.root, KEY)) == (True, [])
+
+
+@pytest.mark.redis
+def test_cleaning_a_backup_leaves_the_server_alone(
+    online: RedisServer, tondo_home: Path, tondo: Tondo, tmp_path: Path
+) -> None:
+    """The backup's rows name the shops whose cells have just been rebuilt on the server."""
+    made, shop = filled(tondo, tmp_path), BY_SHOP.entity
+    view = FeatureView("latest", entity=shop, source=TAPS, features={"card": last(col("card"))})
+    with made.catalog_writer("a test") as catalog:
+        catalog.write([Put(resource_from_definition(each), 0) for each in (shop, view)])
+    assert tondo("features", "materialize", "latest").code == 0
+    assert tondo("backup", tmp_path / "backups").code == 0
+    (keys := tmp_path / "keys.csv").write_text("\n".join(["card", KEY, *map(str, range(1_200))]))
+    proof = tondo(*ERASE[:-1], "--keys", keys).data
+    assert (proof["left"], proof["rebuiltViews"]) == ([], ["latest"])
+    result = tondo("features", "get", "latest:*", "--key", "shop=0", "-o", "json")
+    assert result.data["values"] == {"latest__card": "c0"}

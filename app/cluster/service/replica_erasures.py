@@ -32,7 +32,7 @@ class ReplicaErasures:
         outage_snapshots: OnlineReads | None,
     ) -> None:
         self._home, self._set_mask, self._log = home, set_mask, log
-        self._outage_snapshots = outage_snapshots
+        self._outage_snapshots: object = outage_snapshots
         self._cache, self._applied = PendingErasureCache(home), PendingErasures()
         self._lock = threading.Lock()
 

@@ -27,7 +27,7 @@ from tondo.app.erasure.service.keyless_rows import keyless_rows
 from tondo.app.erasure.service.lineage import KeyVerdict
 from tondo.app.erasure.service.raw_messages import match_dead_letters
 from tondo.app.erasure.service.runtime import LOCK_TIMEOUT_S, ErasureRuntime, retry
-from tondo.app.erasure.service.scope import ErasureScope, online_views
+from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.stale_views import dropped_versions_with_keys
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
@@ -151,8 +151,8 @@ def mark_replaced(platform: Platform, table: str) -> None:
 
 def erase_from_online_store(survey: Survey) -> Iterator[LocationResult]:
     """Erases the entity from every version of the online views."""
-    if survey.scope.owns_online_store and (views := online_views(survey.platform)):
-        yield from _erase_cells(survey, "online", survey.platform.online(), views)
+    if (store := survey.scope.online_store()) is not None:
+        yield from _erase_cells(survey, "online", store, store.views())
 
 
 def erase_from_outage_snapshots(survey: Survey) -> Iterator[LocationResult]:
@@ -303,7 +303,9 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
     versions that earlier attempts found.
     """
     scope, warnings = survey.scope, {}
-    for view_id in online_views(survey.platform) if scope.owns_online_store else ():
+    if (store := scope.online_store()) is None:
+        return {}
+    for view_id in store.views():
         for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
             columns = (
                 feature_values.cell_key_columns(scope.lineage, view) & view.source.joined.keys()
@@ -311,7 +313,7 @@ def stale_joined_versions(survey: Survey, recorded: Collection[str]) -> dict[str
             if not columns:
                 continue
             # A killed first materialization leaves cells but no published version.
-            numbers = [version.number for version in survey.platform.online().versions(view_id)]
+            numbers = [version.number for version in store.versions(view_id)]
             for name in (f"{view_id}/{number}" for number in numbers or [1]):
                 if name in recorded or _has_changed(view.source, survey):
                     warnings[name] = (

@@ -30,6 +30,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.training_set import RECORD_FILE, load_training_set
+from tondo.features.online.store import OnlineStore
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, base_table_name, table_name
 from tondo.training.caching.cache import read_entry_family
@@ -59,10 +60,12 @@ class ErasureScope:
             self, platform=platform, runtime=ErasureRuntime(), is_backup=True, _predictions={}
         )
 
-    @property
-    def owns_online_store(self) -> bool:
-        """False for a backup whose settings point to the original's online store."""
-        return not self.is_backup or self.platform.settings.online.store == "embedded"
+    def online_store(self) -> OnlineStore | None:
+        """Opens the online store, if any. A backup leaves the original's servers alone."""
+        platform = self.platform
+        if self.is_backup and platform.settings.online.servers:
+            return platform.online_backend("embedded") if platform.home.online.exists() else None
+        return platform.online() if platform.has_online_store else None
 
     @property
     def shares_servers(self) -> bool:
@@ -71,7 +74,7 @@ class ErasureScope:
         has_servers = (
             settings.stream.log != "embedded" or settings.state.url or settings.storage.url
         )
-        return self.is_backup and bool(has_servers or not self.owns_online_store)
+        return self.is_backup and bool(has_servers or settings.online.servers)
 
     @cached_property
     def projects(self) -> list[str]:
@@ -422,6 +425,6 @@ def _undecided_locations(scope: ErasureScope) -> list[str]:
 
 def online_views(platform: Platform) -> list[str]:
     """Lists the views in the online store, without creating a missing embedded store."""
-    if platform.settings.online.store == "embedded" and not platform.home.online.exists():
+    if not platform.has_online_store:
         return []
     return list(platform.online().views())

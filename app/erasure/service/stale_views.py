@@ -12,7 +12,7 @@ from functools import partial
 
 from tondo.app.data.service import online
 from tondo.app.erasure.service.feature_values import cell_key_columns
-from tondo.app.erasure.service.scope import ErasureScope, online_views
+from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.erasure.service.survey import Survey
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
@@ -143,7 +143,7 @@ def _open_store(scope: ErasureScope, is_outage_snapshot: bool) -> OnlineStore | 
     platform = scope.platform
     if is_outage_snapshot:
         return platform.outage_store() if platform.home.outage.exists() else None
-    return platform.online() if scope.owns_online_store and online_views(platform) else None
+    return scope.online_store()
 
 
 def _remaining_versions(scope: ErasureScope, stale_view: StaleView) -> frozenset[Version]:

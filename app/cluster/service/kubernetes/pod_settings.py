@@ -81,10 +81,10 @@ def _validate_for_pods(settings: Settings) -> None:
 def _server_addresses(settings: Settings) -> Iterator[tuple[str, str]]:
     """Yields the setting name and address of each server in use."""
     online_settings, stream_settings = settings.online, settings.stream
-    if online_settings.store == "cassandra":
+    if "cassandra" in online_settings.stores:
         for contact_point in online_settings.cassandra_contact_points.split(","):
             yield "online.cassandra_contact_points", contact_point.strip()
-    else:
+    if "redis" in online_settings.stores:
         yield "online.redis_url", online_settings.redis_url
     for server in (
         stream_settings.kafka_servers.split(",") if stream_settings.log == "kafka" else ()

@@ -243,20 +243,22 @@ class RayJobs:
 
     platform: Platform
 
-    def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
+    def start(self, kind: str, subject: str, command: Sequence[str], limit: int = 1) -> bool:
         """Submits a job and returns True.
 
-        Returns False if the platform is down or a job of the same kind is already running.
+        Returns False if the platform is down, or this job or ``limit`` of its kind are running.
         """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
         assert kind in CHORE_KINDS, "job kind must be reserved in CHORES"
         if cluster is None:
             return False
         # Ignore team jobs, whose ids may have the same prefix.
-        if any(
-            job.startswith(f"{kind}-") and not team
+        running_jobs = [
+            job
             for job, team in unfinished_jobs(cluster).items()
-        ):
+            if job.startswith(f"{kind}-") and not team
+        ]
+        if name in running_jobs or len(running_jobs) >= limit:
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
         niceness = 0 if kind == "erase" else 10  # stream workers wait for an erasure
@@ -271,13 +273,14 @@ class RayJobs:
 
 @dataclass(frozen=True, slots=True)
 class RayMaterializations:
-    """Runs scheduled materializations as Ray jobs, one at a time."""
+    """Runs scheduled materializations as Ray jobs, up to ``online.concurrent_loads`` at once."""
 
     jobs: RayJobs
 
     def start(self, view: str) -> bool:
-        """Submits a view's materialization job. Returns False if another one is running."""
-        return self.jobs.start("materialize", view, ["features", "materialize", view])
+        """Submits a view's materialization job. Returns False if it must wait for another one."""
+        limit = self.jobs.platform.settings.online.concurrent_loads
+        return self.jobs.start("materialize", view, ["features", "materialize", view], limit)
 
     def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's latest job, or None if unfinished."""
