@@ -91,7 +91,14 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         buy(3, buyer="a-buyer-who-leaves")
         buy(1)
         assert_eventually(lambda: has(523), 60, "the other buyer's messages are read")
-        proof = platform.data("features", "erase", "buyer", "--key=buyer=a-buyer-who-leaves", "-y")
+        proof = platform.data(
+            "features",
+            "erase",
+            "buyer",
+            "--key=buyer=a-buyer-who-leaves",
+            "--across-projects",
+            "-y",
+        )
         assert [place["rows"] for place in proof["places"] if place["kind"] == "event log"] == [3]
         buy(7)
         assert_eventually(lambda: has(530), 60, "the topic is read again after an erasure")
