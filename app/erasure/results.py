@@ -11,7 +11,8 @@ from tondo.app.backup.results import ErasedBackup
 class ErasurePlan(TypedDict):
     """The data that an erasure would affect.
 
-    ``undecided`` lists locations where the key may identify a different entity.
+    ``undecided`` lists locations where the key may identify a different entity. Other entities'
+    features may count the erased events in ``otherViews``, and hold a key in ``materializeAgain``.
     """
 
     entity: str
@@ -22,6 +23,7 @@ class ErasurePlan(TypedDict):
     predictionLogs: list[str]
     trainingSets: list[str]
     materializeAgain: list[str]
+    otherViews: list[str]
 
 
 class ErasedPlace(TypedDict):
@@ -48,12 +50,16 @@ class ErasureRecheck(TypedDict):
 
 
 class CompletedKeySearch(TypedDict):
-    """The result of a byte-level search for the key. ``found`` counts possibly matching files."""
+    """The result of a byte-level search for the keys.
+
+    ``found`` counts possibly matching files, and ``skippedKeys`` the keys that were too short.
+    """
 
     done: Literal[True]
     files: int
     bytes: int
     found: int
+    skippedKeys: NotRequired[int]
 
 
 class SkippedKeySearch(TypedDict):
@@ -66,12 +72,14 @@ class SkippedKeySearch(TypedDict):
 class ErasureHeader(TypedDict):
     """An erasure's ID, entity, user and start time.
 
+    ``key`` is one hash of all keys, and ``keys`` is their number.
     ``staleVersions`` lists the online versions in which a join may have stored the key.
     """
 
     erasure: str
     entity: str
     key: str
+    keys: NotRequired[int]
     by: str
     at: str
     projects: NotRequired[list[str]]
@@ -86,7 +94,11 @@ class UnfinishedErasure(ErasureHeader):
 
 
 class ErasureFindings(TypedDict):
-    """The outcome of an erasure. If it is not ``complete``, ``left`` lists the remaining data."""
+    """The outcome of an erasure. If it is not ``complete``, ``left`` lists the remaining data.
+
+    ``materializeAgain`` lists the affected views that are not among the ``rebuiltViews``. ``batch``
+    lists the erasures that were processed together, and therefore share these findings.
+    """
 
     state: Literal["incomplete", "done"]
     complete: bool
@@ -100,6 +112,8 @@ class ErasureFindings(TypedDict):
     outside: list[str]
     remains: NotRequired[list[str]]
     materializeAgain: NotRequired[list[str]]
+    rebuiltViews: NotRequired[list[str]]
+    batch: NotRequired[list[str]]
     backups: NotRequired[list[ErasedBackup]]
 
 
@@ -111,6 +125,18 @@ class ErasureResult(ErasureProof):
     """The proof of an erasure; ``nothingToDo`` is true if this run found no data."""
 
     nothingToDo: NotRequired[bool]  # removed before the proof is stored
+
+
+class ErasureStatus(TypedDict):
+    """The state of an erasure. One that is ``pending`` or ``failed`` continues automatically."""
+
+    erasure: str
+    entity: str
+    keys: int
+    by: str
+    at: str
+    state: Literal["pending", "failed", "begun", "incomplete", "done"]
+    problems: list[str]
 
 
 ErasureRecord = ErasureProof | UnfinishedErasure

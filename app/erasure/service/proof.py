@@ -17,18 +17,25 @@ _SALT_BYTES = 32
 
 
 def key_hash(folder: Path, subject: Subject) -> str:
-    """Hashes the entity name and key with scrypt, using a secret per-installation salt."""
+    """Hashes the entity name and all keys with scrypt, using a secret per-installation salt."""
     path = folder / "salt"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True)
         write_private_file(path, secrets.token_hex(_SALT_BYTES))
-    salt, payload = bytes.fromhex(path.read_text()), subject.entity.name.encode() + subject.key
+    salt = bytes.fromhex(path.read_text())
+    payload = b"".join([subject.entity.name.encode(), *subject.encoded_keys])
     return f"scrypt:{hashlib.scrypt(payload, salt=salt, n=2**14, r=8, p=1, dklen=32).hex()}"
 
 
 def read_proofs(folder: Path) -> Iterator[ErasureRecord]:
     """Yields all erasure proofs in a folder, oldest first."""
     yield from (orjson.loads(path.read_bytes()) for path in sorted(folder.glob("*.json")))
+
+
+def read_proof(folder: Path, erasure_id: str) -> ErasureRecord:
+    """Returns the proof with this ID, which must exist."""
+    proof: ErasureRecord = orjson.loads((folder / f"{erasure_id}.json").read_bytes())
+    return proof
 
 
 def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
@@ -56,6 +63,7 @@ def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> Erasu
     ]
     leftovers = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)
+    proof.pop("rebuiltViews", None)
     return {
         **proof,
         "places": locations,

@@ -41,6 +41,7 @@ from tondo.app.backup.service.standby import (
 )
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.catalog.store import Catalog
+from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
@@ -172,6 +173,9 @@ def _build_chores(
     rule_engine = create_rule_engine(
         platform, catalog, registry, partial(submit_unless_active, platform)
     )
+    start_erasure = partial(
+        ray_jobs.start, "erase", "pending", ["features", "erasures", "--resume"]
+    )
     return PeriodicTasks(
         clock,
         {
@@ -188,6 +192,7 @@ def _build_chores(
                 MINUTE,
                 RolloutCheckScheduler(catalog, clock, partial(jobs.start, "rollout")),
             ),
+            "Erase": (5 * SECOND, ErasureScheduler(platform.home, clock, start_erasure)),
             "RetryJob": (_CHORE_INTERVAL, jobs),
             "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_CHORE_INTERVAL, training_scheduler),
@@ -238,23 +243,26 @@ class RayJobs:
 
     platform: Platform
 
-    def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
+    def start(self, kind: str, subject: str, command: Sequence[str], limit: int = 1) -> bool:
         """Submits a job and returns True.
 
-        Returns False if the platform is down or a job of the same kind is already running.
+        Returns False if the platform is down, or this job or ``limit`` of its kind are running.
         """
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
         assert kind in CHORE_KINDS, "job kind must be reserved in CHORES"
         if cluster is None:
             return False
         # Ignore team jobs, whose ids may have the same prefix.
-        if any(
-            job.startswith(f"{kind}-") and not team
+        running_jobs = [
+            job
             for job, team in unfinished_jobs(cluster).items()
-        ):
+            if job.startswith(f"{kind}-") and not team
+        ]
+        if name in running_jobs or len(running_jobs) >= limit:
             return False
         delete_job(cluster, name)  # Ray keeps the record of each job forever, and reads them all
-        submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=10)
+        niceness = 0 if kind == "erase" else 10  # stream workers wait for an erasure
+        submit(cluster, name, [BACKGROUND_FLAG, *command], {"for": subject}, niceness=niceness)
         return True
 
     def outcome(self, kind: str, subject: str) -> JobOutcome | None:
@@ -265,13 +273,14 @@ class RayJobs:
 
 @dataclass(frozen=True, slots=True)
 class RayMaterializations:
-    """Runs scheduled materializations as Ray jobs, one at a time."""
+    """Runs scheduled materializations as Ray jobs, up to ``online.concurrent_loads`` at once."""
 
     jobs: RayJobs
 
     def start(self, view: str) -> bool:
-        """Submits a view's materialization job. Returns False if another one is running."""
-        return self.jobs.start("materialize", view, ["features", "materialize", view])
+        """Submits a view's materialization job. Returns False if it must wait for another one."""
+        limit = self.jobs.platform.settings.online.concurrent_loads
+        return self.jobs.start("materialize", view, ["features", "materialize", view], limit)
 
     def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's latest job, or None if unfinished."""
