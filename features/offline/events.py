@@ -108,7 +108,10 @@ def _read_file(
 ) -> pa.Table:
     # One file, not a dataset: folders named like key=value must not become columns.
     files, path = resolve_file_system(file.path)
-    table = pq.ParquetFile(path, filesystem=files).read(columns=list(columns))
+    parquet = pq.ParquetFile(path, filesystem=files)
+    columns_by_stored_name = _match_stored_names(columns, set(parquet.schema_arrow.names))
+    table = parquet.read(list(columns_by_stored_name), use_threads=file.rows > _SMALL_FILE_ROWS)
+    table = table.rename_columns([columns_by_stored_name[name] for name in table.column_names])
     for name in set(columns).difference(table.column_names):  # added after the file was written
         table = table.append_column(name, pa.nulls(table.num_rows, to_arrow(source.columns[name])))
     table = table.select(columns)
@@ -120,6 +123,28 @@ def _read_file(
     return table if mask.all() else table.filter(pa.array(mask))
 
 
+def _match_stored_names(columns: Sequence[str], stored_names: set[str]) -> dict[str, str]:
+    """Maps a file's column names to the requested columns, omitting those that it lacks."""
+    names = {name if name in stored_names else _escape_name(name): name for name in columns}
+    return {stored: name for stored, name in names.items() if stored in stored_names}
+
+
+def _escape_name(name: str) -> str:
+    """Returns a column's name in Iceberg's data files, such as ``cart_x2Etax`` for ``cart.tax``.
+
+    It repeats PyIceberg's ``make_compatible_name``, so that tasks need not load Iceberg.
+    """
+
+    def escape(index: int, character: str) -> str:
+        if character == "_" or (character.isalnum() if index else character.isalpha()):
+            return character
+        return f"_{character}" if character.isdigit() else f"_x{ord(character):X}"
+
+    return "".join(itertools.starmap(escape, enumerate(name)))
+
+
+_SMALL_FILE_ROWS = 100_000
+"""Up to this size, handing a file's columns to other threads costs more time than it saves."""
 _MAX_BATCH_ROWS = 500_000
 """The maximum rows per batch of files. Batched reads are faster than single ones."""
 
