@@ -49,6 +49,7 @@ from tondo.features.offline.iceberg.metadata_store import (
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
+from tondo.features.offline.iceberg.small_files import can_read_directly, read_directly
 from tondo.features.offline.iceberg.snapshots import expire_snapshots
 from tondo.features.offline.iceberg.tables import (
     iceberg_schema,
@@ -488,12 +489,17 @@ class IcebergLake:
                 pushdown_filter(where),
             )
             try:
-                rows = scan.to_table([FileScanTask(file.data) for file in files])
+                data_files = [file.data for file in files]
+                if can_read_directly(data_files, schema):
+                    rows = read_directly(data_files, table.schema(), schema, where)
+                else:
+                    rows = scan.to_table([FileScanTask(file) for file in data_files])
+                    rows = filter_rows(rows.select(read_columns).cast(schema), where)
             except (pa.ArrowInvalid, OSError) as error:
                 if isinstance(error, pa.ArrowInvalid) or is_local(table.location()):
                     check_readable(table.io, (file.data.file_path for file in files))
                 raise
-        return filter_rows(rows.select(read_columns).cast(schema), where).select(names)
+        return rows.select(names)
 
     def describe(self, name: str) -> TableInfo:
         """Returns a table's schema, row count and current snapshot."""
