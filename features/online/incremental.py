@@ -65,6 +65,8 @@ class IncrementalLoad:
     def __init__(
         self, view: FeatureView, lake: Lake, store: OnlineStore, base: Version, version: Version
     ) -> None:
+        if hasattr(lake, "with_manifest_cache"):  # a refresh lists nearly the same files four times
+            lake = lake.with_manifest_cache()
         self._view, self._lake, self._store = view, lake, store
         self._base, self._version = base, version
         self.entities = self.updated_entities = 0

@@ -46,6 +46,7 @@ from tondo.features.offline.iceberg.metadata_store import (
     MetadataTransaction,
     get_current_snapshot,
 )
+from tondo.features.offline.iceberg.planning import ManifestCache, plan_data_files
 from tondo.features.offline.iceberg.publishing import CatalogPublisher
 from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
@@ -140,6 +141,7 @@ class IcebergLake:
     ) -> None:
         self.place = LakeLocation.coerce(root)
         self._clock = clock or SystemClock()
+        self._manifests: ManifestCache | None = None
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
             self._catalog = _open_catalog(self.place)
@@ -157,6 +159,12 @@ class IcebergLake:
     def root(self) -> Path:
         """The lake's local folder."""
         return self.place.folder
+
+    def with_manifest_cache(self) -> IcebergLake:
+        """Returns this lake with a cache for one job's repeated scans. The cache has no limit."""
+        lake = object.__new__(type(self))  # copy.copy would reconnect, because of __reduce__
+        vars(lake).update(vars(self), _manifests={})
+        return lake
 
     def create(self, table: TableSpec) -> None:
         """Creates a table, or adds missing columns; raises Conflict if a type differs."""
@@ -400,11 +408,10 @@ class IcebergLake:
             snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise snapshot_not_found_error(name, snapshot)
+        cache = {} if self._manifests is None else self._manifests
         with translate_storage_errors(name):
-            tasks = list(
-                table.scan(row_filter=pushdown_filter(where), snapshot_id=snapshot).plan_files()
-            )
-        data_files = sorted((task.file for task in tasks), key=lambda file: str(file.file_path))
+            data_files = plan_data_files(table, snapshot, pushdown_filter(where), cache)
+        data_files.sort(key=lambda file: str(file.file_path))
         return [_to_lake_file(name, snapshot, file) for file in data_files]
 
     def fingerprint(self, name: str, snapshot: int) -> str:
