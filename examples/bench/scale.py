@@ -132,7 +132,7 @@ def _measure_on_ray(data: JoinInput, workers: int) -> Json:
     start_local_ray(workers)
     import ray
 
-    from tondo.features.on_ray import join_on_ray
+    from tondo.features.on_ray.runner import join_on_ray
     from tondo.features.on_ray.task_runner import TaskRunner
 
     plan, now = plan_for_task("latest"), SystemClock().now()

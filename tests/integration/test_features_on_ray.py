@@ -44,7 +44,8 @@ from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.on_ray import ingest_on_ray, join_on_ray
+from tondo.features.on_ray.ingest import ingest_on_ray
+from tondo.features.on_ray.runner import join_on_ray
 from tondo.features.on_ray.task_runner import TaskRunner
 from tondo.features.online import event_shuffle, full_load
 from tondo.features.testing import ManualClock

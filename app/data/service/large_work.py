@@ -47,7 +47,7 @@ def ingest_files(
     if cluster is None or size < LARGE_ROWS * _ESTIMATED_ROW_BYTES:
         return ingest(platform.lake(), source, files, **options)
     connect(cluster)
-    from tondo.features.on_ray import ingest_on_ray
+    from tondo.features.on_ray.ingest import ingest_on_ray
 
     must_read_locally = bool(nodes_without_home(platform.home))  # some nodes cannot read the files
     return ingest_on_ray(
@@ -127,7 +127,7 @@ def _cluster_join(
 ) -> Join:
     def join(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
         connect(cluster)
-        from tondo.features.on_ray import join_on_ray
+        from tondo.features.on_ray.runner import join_on_ray
 
         options |= {"progress": on_progress, "exchange": platform.exchange()}
         return join_on_ray(plan, platform.lake_location, spine, out=out, **options)

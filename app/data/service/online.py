@@ -61,8 +61,6 @@ if TYPE_CHECKING:
 _WORKER_TIMEOUT_S, _TOPIC_TIMEOUT_S = 300.0, 60.0
 _LOCAL_STREAMS_LOCK = threading.Lock()
 """Concurrent loads take turns with local stream processors: a checkpoint has a single user."""
-_RAY_SETUP_LOCK = threading.Lock()
-"""Ray Data has circular imports, which fail if several threads run them at once."""
 
 
 def materialize_with_older_versions(
@@ -235,10 +233,9 @@ def _materialize(
 def _ray_runner(cluster: Cluster, view: FeatureView, on_progress: ProgressCallback) -> StageRunner:
     """Returns a runner that executes materialization tasks on the cluster."""
     connect(cluster)
-    with _RAY_SETUP_LOCK:
-        from tondo.features.on_ray.runner import RayRunner
+    from tondo.features.on_ray.task_runner import TaskRunner
 
-        return RayRunner(f"materialize:{view.name}", on_progress)
+    return TaskRunner(f"materialize:{view.name}", on_progress)
 
 
 def views_to_materialize(platform: Platform, library: Library, source: Source) -> list[str]:
