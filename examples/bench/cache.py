@@ -19,11 +19,11 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import SECOND
-from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import EntityCells, OnlineReads, Version
 from tondo.features.online.tiers import CachedReads, MemoryTier, shared_cache_ttl
+from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 

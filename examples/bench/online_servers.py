@@ -28,11 +28,11 @@ from tondo.examples.bench.synthetic_features import (
     request_rows,
 )
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head, OnlineReads, OnlineStore
 from tondo.features.online.tiers import CachedReads
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import SystemClock
 
 _ENTITY_COUNT, _READ_COUNT, _REWRITE_COUNT = 1_000, 5_000, 10

@@ -38,8 +38,8 @@ from tondo.examples.bench.synthetic_replicas import run_replica
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_data
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.keys import key_bytes

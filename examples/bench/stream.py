@@ -47,8 +47,8 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.flush_throttle import JOIN_DELAY, FlushThrottle

@@ -21,9 +21,9 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.online.tail_cells import tail_cells
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 
 _DAYS, _HEAD_HOURS = 8, 6

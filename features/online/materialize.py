@@ -28,7 +28,7 @@ from tondo.features.online.incremental import (
 )
 from tondo.features.online.placement import PlacedStore
 from tondo.features.online.store import OnlineStore, TailSummary, Version
-from tondo.features.online.view_ids import view_id as view_id
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
 
 StartHeadsCallback = Callable[[Version], None]

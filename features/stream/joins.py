@@ -27,8 +27,8 @@ from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.full_load import cells_before_cut
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Cell, EntityCells, Head, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import JoinPosition, JoinPositions, checkpoint_space

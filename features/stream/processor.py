@@ -20,8 +20,8 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
 from tondo.features.errors import Conflict, DamagedData, NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import Lake
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream import checkpoint_metadata as metadata
 from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint

@@ -27,8 +27,8 @@ from tondo.features import FeatureView, col, count
 from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
 from tondo.features.offline.lake import OFFSET_COLUMN
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 

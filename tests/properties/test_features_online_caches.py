@@ -12,11 +12,11 @@ from tests.support.features.online_tiers import Tier
 from tests.support.features.online_world import CUT, LIFE, VIEW, Store, cells, plan
 from tondo.features.durations import HOUR, SECOND
 from tondo.features.online import Position, Served
-from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.online.tiers import Breaker, CachedReads, GuardedReads, MemoryTier
+from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 
 PLAN = plan(VIEW)

@@ -34,7 +34,7 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.online.log_cut import events_for_cut
-from tondo.features.online.materialize import view_id
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.classifier import OUTCOMES
 from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes

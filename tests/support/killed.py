@@ -22,8 +22,8 @@ from typing import Any
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint

@@ -41,12 +41,13 @@ from tondo.features.offline.staged_join import StageRunner
 from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
-from tondo.features.online.materialize import entity_events, view_id
+from tondo.features.online.materialize import entity_events
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback

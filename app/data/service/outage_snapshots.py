@@ -15,7 +15,8 @@ from tondo.app.installation.jobs.records import clear_record
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
 
 

@@ -71,7 +71,7 @@ def unknown_placed_views(platform: Platform) -> Iterator[PlacementProblem]:
 
 def placement_problems(platform: Platform) -> Iterator[PlacementProblem]:
     """Yields unknown names, views that have yet to move, and the first unreachable view."""
-    from tondo.features.online.materialize import view_id
+    from tondo.features.online.view_ids import view_id
 
     yield from unknown_placed_views(platform)
     if not platform.has_online_store:

@@ -24,7 +24,7 @@ from tondo.app.installation.pending_erasures import (
 )
 from tondo.app.runs.service.run_folder import is_run_active
 from tondo.features.definitions.serial import to_data
-from tondo.features.online.materialize import view_id
+from tondo.features.online.view_ids import view_id
 from tondo.serving.prediction_logs.buffer import table_name
 
 _MAX_REQUESTS = 100

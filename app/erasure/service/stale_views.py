@@ -20,8 +20,9 @@ from tondo.app.installation.pending_erasures import edit_pending, read_pending
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.erasure_mask import StaleView, key_digest
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.store import OnlineStore, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
 
 

@@ -37,8 +37,8 @@ from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, NAMESPACE, write_c
 from tondo.app.installation.cluster import Cluster as Record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 
 PARTITIONS = 3
 VIEW = ping_view(PARTITIONS)

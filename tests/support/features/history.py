@@ -41,10 +41,11 @@ from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
 from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.served import Position
 from tondo.features.online.store import Head, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {"a": str, "b": int, "x": float, "n": int, "s": str, "seq": int, "id": str,

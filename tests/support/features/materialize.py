@@ -8,8 +8,9 @@ from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import MaterializeOutcome, materialize, view_id
+from tondo.features.online.materialize import MaterializeOutcome, materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.view_ids import view_id
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
 SOURCE = Source("src", table="lake.src", stream="src", event_time="at", available_at="known",

@@ -10,9 +10,10 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.errors import Unavailable
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.placement import PlacedStore, Placement, markers
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.view_ids import view_id
 
 
 class FaultyStore:

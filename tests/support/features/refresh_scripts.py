@@ -16,8 +16,9 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import Duration
 from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.online.cell_errors import CellErrors
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 from tondo.features.values.keys import key_bytes
 

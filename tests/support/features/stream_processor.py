@@ -14,9 +14,9 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import expired_offset_error
 from tondo.features.stream.processor import StreamProcessor

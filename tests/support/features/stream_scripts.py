@@ -19,9 +19,10 @@ from tondo.features.batch.view_test import events_table
 from tondo.features.durations import Duration
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.stream.snapshots import CheckpointSnapshots, open_checkpoint

@@ -85,8 +85,8 @@ from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, rel
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
+from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import (

@@ -20,7 +20,7 @@ from tondo.features import FeatureService, count
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import Definition
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.online.materialize import view_id
+from tondo.features.online.view_ids import view_id
 from tondo.training.gallery import Lineage, ModelVersion
 
 

@@ -23,8 +23,9 @@ from tondo.app.streams.service.processors import source_for_stream
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 
 DEFINITIONS = '''"""A streamed source."""

@@ -11,9 +11,9 @@ from tests.support.features.online_world import ASKED, COMPUTED, CUT, LIFE, OTHE
 from tests.support.logged import logged
 from tondo.features import col, ref
 from tondo.features.durations import HOUR
-from tondo.features.online.materialize import view_id
 from tondo.features.online.served import ServedBatch
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import RespondingVersion as Answering

@@ -18,8 +18,9 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import dtype_of, to_arrow
 
 HOUR = 3_600_000_000

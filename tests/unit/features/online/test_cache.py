@@ -19,10 +19,10 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.online import Position
 from tondo.features.online.cache import CachedEntity, CellCache
-from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.serving.inputs.degradation import compute_degradation
 
 

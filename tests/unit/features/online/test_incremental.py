@@ -16,10 +16,11 @@ from tondo.features.offline.lake import Condition, source_table_spec
 from tondo.features.offline.maintenance import RetentionPlan
 from tondo.features.online import catalog, incremental
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
 from tondo.features.online.tail_layers import MAX_LAYERS, TailUpdate
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 
 SOURCE = replace(streamed.SOURCE, stream=None, partitions=1)

@@ -25,8 +25,9 @@ from tondo.features.errors import DefinitionError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.stored_review import count_unmatched_before_images
-from tondo.features.online.materialize import materialize, view_id
+from tondo.features.online.materialize import materialize
 from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.stream.id_index import IdIndex
 from tondo.features.stream.joins import is_id_space
 

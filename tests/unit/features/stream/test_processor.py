@@ -15,8 +15,8 @@ from tondo.features.algebra.view import EventRow, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.ingest import REASON_COLUMN
 from tondo.features.offline.lake import OFFSET_COLUMN, source_table_spec
-from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Head, Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.keys import key_bytes
 
 
