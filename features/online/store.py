@@ -151,6 +151,7 @@ class OnlineStore(OnlineReads, Protocol):
         """Atomically upserts a partition's head cells and sets its position.
 
         Nothing changes if the stored offset is higher, so that a replay cannot roll a value back.
+        A sharded store is atomic per shard, so two entities may be read at different positions.
         """
         ...
 
