@@ -36,7 +36,7 @@ class TaskRunner:
     ) -> list[Result]:
         """Runs ``task`` on each work item and returns the results in order."""
         name = f"{self._job}:{stage}".replace(" ", "-")
-        submit: Any = _run_task.options(name=name, scheduling_strategy="SPREAD").remote
+        submit = ray.remote(_run_task).options(name=name, scheduling_strategy="SPREAD").remote
         task_ref, remaining_work = ray.put(task), enumerate(work)
         running: dict[Any, int] = {}
         results: dict[int, Result] = {}
@@ -62,7 +62,6 @@ class TaskRunner:
         return [results[index] for index in range(len(work))]
 
 
-@ray.remote
 def _run_task(task: Callable[[Any], Any], item: Any) -> tuple[Any, ComputeTime] | TondoError:
     """Returns any TondoError as a value, so that Ray does not wrap it."""
     try:

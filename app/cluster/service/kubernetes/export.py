@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import yaml
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
@@ -90,7 +90,7 @@ class HeadRedis:
 
 
 def head_redis(settings: Settings) -> HeadRedis | None:
-    """Returns the first Redis server configured in the settings, or None."""
+    """Returns the first configured Redis that is not known to be a Cluster or Sentinel."""
     online_settings, stream_settings = settings.online, settings.stream
     servers = [
         (
@@ -114,7 +114,8 @@ def head_redis(settings: Settings) -> HeadRedis | None:
     ]
     for is_used, url, password_file, name in servers:
         parts = urlsplit(url)
-        if is_used and parts.hostname:
+        is_single_server = {"sentinel", "fallbacks"}.isdisjoint(parse_qs(parts.query))
+        if is_used and parts.hostname and is_single_server:
             return HeadRedis(
                 address=f"{parts.scheme}://{parts.hostname}:{parts.port or 6379}",
                 user=parts.username or "",

@@ -180,6 +180,7 @@ REDIS = {
         ({"TONDO_ONLINE_CACHE_REDIS_URL": "redis://redis.data"},
          {"redisAddress": "redis://redis.data:6379"}),
         (REDIS | {"TONDO_STREAM_LOG": "kafka"}, None),
+        ({"TONDO_ONLINE_STORE": "redis", "TONDO_ONLINE_REDIS_URL": "redis://a.b?sentinel=m"}, None),
     ],
 )  # fmt: skip
 def test_the_head_can_be_replaced_where_there_is_a_redis(
