@@ -18,6 +18,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
+from tondo.features.stream.kafka import log as kafka_log
 
 TAPS = Source("taps", table="lake.taps", stream="taps", event_time="at", available_at="known",
               event_id="id", partitions=2, bucket_by="card",
@@ -104,3 +105,23 @@ def test_a_stream_stays_in_its_log(environment: dict[str, str], tmp_path: Path) 
     with pytest.raises(Conflict, match="has its events in another log: embedded, not"):
         ingest_stream(moved, TAPS, [write(tmp_path / "b.csv", 60)], False, lambda *_: None)
     assert moved.lake().describe("lake.taps").rows == 50
+
+
+@pytest.mark.kafka
+def test_a_lagging_broker_cannot_send_events_to_an_erased_topic(kafka, tmp_path, monkeypatch):
+    environment = {"TONDO_HOME": str(tmp_path), "TONDO_STREAM_LOG": "kafka",
+                   "TONDO_STREAM_KAFKA_SERVERS": kafka.servers, "TONDO_STREAM_LOG_TIMEOUT_S": "60",
+                   "TONDO_STREAM_LOG_PREFIX": "lagging."}  # fmt: skip
+    platform = Platform(load_settings(None, environment))
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(resource_from_definition(TAPS), 0)])
+    intake, rows = EventIntake(platform), [{"id": "a", "card": "c", "at": 1}]
+    intake.append("taps", 0, rows)
+    assert intake.erase("taps", 2, {0: [0]}) == 1
+    with monkeypatch.context() as patch:
+        patch.setattr(kafka_log, "open_topic", lambda connection, first_topic, *_: first_topic)
+        with pytest.raises(Unavailable, match="an erasure replaced topic"):
+            intake.append("taps", 0, rows)
+    assert intake.append("taps", 0, rows) == 2
+    for _ in range(2):  # the second call closes the log
+        intake.let_go()

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any
+from typing import Any, cast
 
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.errors import Conflict, Unavailable
@@ -26,6 +26,7 @@ from tondo.app.streams.service.processors import current_node_id, source_for_str
 from tondo.features.definitions.sources import Source
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.stream.intake import partition_log_rows
+from tondo.features.stream.log import EventLog
 from tondo.features.stream.push import SharedAppender, cast_events, parse_events
 from tondo.serving.logs import TRACEPARENT, CorrelationIds, log_as_json, request_context
 
@@ -60,6 +61,7 @@ class EventIntake:
     _erasures: PendingErasureCache = field(init=False)
     _erasure_lock: threading.Lock = field(default_factory=threading.Lock)
     _closing_lock: threading.Lock = field(default_factory=threading.Lock)
+    _replaced_topics: set[str] = field(default_factory=set)
     _gate: AppendGate = field(default_factory=AppendGate)
 
     def __post_init__(self) -> None:
@@ -131,7 +133,8 @@ class EventIntake:
         with self._erasure_lock:
             log: Any = self.platform.event_log(stream, partitions)
             with closing(log):
-                return int(log.erase(offsets, partial(self._hold_appends, stream, partitions)))
+                hold = partial(self._hold_appends, stream, partitions, getattr(log, "topic", None))
+                return int(log.erase(offsets, hold))
 
     def wait_for_erasure(self) -> None:
         """Waits until no log is being rewritten."""
@@ -146,7 +149,7 @@ class EventIntake:
                 pass
 
     @contextmanager
-    def _hold_appends(self, stream: str, partitions: int) -> Iterator[None]:
+    def _hold_appends(self, stream: str, partitions: int, topic: str | None) -> Iterator[None]:
         with self._gate.closed(stream):
             with self._closing_lock:
                 with self._mutex:
@@ -155,8 +158,21 @@ class EventIntake:
                     open_log.log.close()
             try:
                 yield
+                if topic is not None:
+                    self._replaced_topics.add(topic)
             finally:
                 self._quotas.reopen_logs()
+
+    def _open_log(self, stream: str, partitions: int) -> EventLog:
+        """Opens a log, unless a lagging Kafka broker names a topic that is being deleted."""
+        log: Any = self.platform.event_log(stream, partitions)
+        if getattr(log, "topic", None) in self._replaced_topics:
+            log.close()
+            raise Unavailable(
+                f"an erasure replaced topic {log.topic}, but a Kafka broker still lists it as current",
+                "Send the events again. If you recreated the topic, run: tondo restart",
+            )
+        return cast("EventLog", log)
 
     def _drop_erased_rows(
         self, source: Source, rows_by_partition: Mapping[int, EventRows]
@@ -223,7 +239,7 @@ class EventIntake:
             log_key = (str(source.stream), source.partitions)
             open_log = self._logs.get(log_key)
             if open_log is None:
-                log = self.platform.event_log(*log_key)
+                log = self._open_log(*log_key)
                 appenders = [SharedAppender(log, p, timeout_s) for p in range(source.partitions)]
                 open_log = self._logs[log_key] = _OpenLog(log, appenders)
             open_log.users += 1

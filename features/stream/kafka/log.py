@@ -63,6 +63,11 @@ class KafkaLog(EventLog):
         self._bind_topic(current_topic, partitions)
 
     @property
+    def topic(self) -> str:
+        """The topic that has the log's events. An erasure replaces it."""
+        return self._topic
+
+    @property
     def partitions(self) -> int:
         return len(self._readers)
 
