@@ -1,7 +1,13 @@
-"""Compares daily refreshes that each touch 1% of the customers with the view's first load."""
+"""Compares daily refreshes that each touch 1% of the customers with the view's first load.
+
+To run only this part: ``python -m tondo.examples.bench.growth.refresh ENTITIES``
+"""
 
 from __future__ import annotations
 
+import json
+import sys
+import tempfile
 from pathlib import Path
 from statistics import mean
 
@@ -40,3 +46,8 @@ def measure(folder: Path, entities: int) -> tuple[report.Json, dict[str, float]]
         "refresh_peak_memory_bytes": max(u.peak_memory_bytes for u in (first_load, *refreshes)),
     }
     return values, {"refresh_vs_first_load": refresh_cpu_s / first_load.cpu_s}
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
+        print(json.dumps(measure(Path(scratch), int(sys.argv[1]))))
