@@ -169,7 +169,7 @@ class EventIntake:
         if getattr(log, "topic", None) in self._replaced_topics:
             log.close()
             raise Unavailable(
-                f"an erasure replaced topic {log.topic}, but a Kafka broker still lists it as current",
+                f"an erasure replaced topic {log.topic}, but a Kafka broker still uses it",
                 "Send the events again. If you recreated the topic, run: tondo restart",
             )
         return cast("EventLog", log)
