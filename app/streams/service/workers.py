@@ -53,16 +53,18 @@ class StreamWorkers:
         self._sources: dict[str, object] = {}
 
     def refresh(self, sources: Iterable[Source]) -> None:
-        """Tells Kafka stream workers to reload their source if its definition has changed."""
+        """Tells stream workers to reload their source if its definition has changed."""
         current_sources = {
-            name: to_data(source) if source.topic else None
+            name: to_data(source)
             for source in sources
             if source.stream
             for name in stream_actor_names(source)
         }
         for name in current_sources:
             if current_sources.get(name) != self._sources.get(name):
-                with suppress(ValueError):  # a worker that starts later reads the current source
+                # A missing worker reads the current source when it starts, and so does the
+                # replacement of one from a release without this method.
+                with suppress(ValueError, AttributeError):
                     ray.get_actor(name, namespace=NAMESPACE).refresh.remote()
         self._sources = dict(current_sources)
 
