@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.large_work import ingest_files
 from tondo.app.data.service.load_lock import project_ingest_lock, table_ingest_lock
-from tondo.app.data.service.online import outdated_views, views_to_materialize
+from tondo.app.data.service.online import land_stream, outdated_views, views_to_materialize
 from tondo.app.data.service.shared_tables import other_column_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
@@ -102,6 +102,8 @@ def ingest_source(
         "needed": required_columns,
     }
     wait_for_erasures(platform.home, source.table)
+    if span is not None:  # events that are only in the log would survive the replacement
+        land_stream(platform, source)
     with project_ingest_lock(quota):
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, required_columns)
@@ -135,6 +137,11 @@ def ingest_source(
         result["remarks"].append(
             f"{source.table} has no event times, so its new rows apply to all times, including "
             "historical joins. To record a change instead of a correction, load without --replace"
+        )
+    if report.replaced and source.stream and source.id_columns and not source.duplicate_window:
+        result["remarks"].append(
+            f"stream {source.stream} remembers the ids of replaced events, and rejects them as "
+            "duplicates. To restore such an event, load it from a file or send it with a new id"
         )
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:

@@ -380,6 +380,17 @@ def _input_sources(source: Source) -> list[Source]:
     return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
 
+def land_stream(platform: Platform, source: Source) -> None:
+    """Commits the events in a source's log to the lake, if the source has a stream."""
+    cluster = platform.cluster()
+    if cluster is None:
+        _flush_stream_locally(platform, source)
+    elif source.stream is not None:
+        ray = connect(cluster)
+        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
+        wait_for_actors(ray, [worker.land.remote() for worker in workers])
+
+
 def _flush_stream(cluster: Cluster, source: Source) -> int | None:
     """Flushes a source's stream to the lake and returns its watermark (UTC µs)."""
     if source.stream is None:
