@@ -29,6 +29,9 @@ from tests.support.features.redis_parts import RedisPartsContract
 from tests.support.features.redis_traffic import ENTITIES, Traffic
 from tests.support.features.refresh_contract import RefreshContract
 from tests.support.features.refresh_kills import check_kills
+from tondo.app.diagnostics.service import doctor
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
@@ -204,6 +207,22 @@ def test_lost_data_is_an_error_until_a_refresh(cluster, node_index, loss):
     assert_only_node_is_damaged(traffic, cluster, node)
     traffic.refresh()
     traffic.read(ENTITIES)
+
+
+@pytest.mark.parametrize("node_index", range(3))
+def test_doctor_names_a_view_that_lost_data(cluster, tmp_path, node_index):
+    settings = {
+        "TONDO_HOME": str(tmp_path),
+        "TONDO_ONLINE_STORE": "redis",
+        "TONDO_ONLINE_REDIS_URL": cluster.url,
+    }
+    platform = Platform(load_settings(None, settings))
+    published(platform.online_backend("redis"), FIRST)
+    assert [check.state for check in doctor._online_store(platform)] == [doctor.OK]
+    call(cluster.nodes[node_index], "FLUSHALL")
+    *_, check = doctor._online_store(platform)
+    assert check.state == doctor.BROKEN
+    assert f"tondo features materialize {FIRST.view}" in str(check)
 
 
 def test_a_restarted_writer_does_not_hide_a_lost_write(cluster, store):

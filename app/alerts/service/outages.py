@@ -109,7 +109,7 @@ class OutageDetector:
         """Returns the online store's error, if any. An embedded store needs no check."""
         try:
             for name in self.platform.settings.online.servers:
-                self.platform.online_backend(name).versions("no view has this name")
+                self.platform.online_backend(name).versions("(health check)")
         except FeatureError as error:
             return error.what
         return ""

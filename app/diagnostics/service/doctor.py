@@ -33,6 +33,7 @@ from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.settings import deprecation_warnings
 from tondo.features.durations import SECOND
+from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
 from tondo.features.system.extras import install_hint
 
@@ -205,8 +206,22 @@ def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
     for kind in platform.settings.online.stores:
         try:
             yield _probe_online_store(platform, kind)
+            if kind == "redis":
+                yield from _lost_redis_data(platform)
         except TondoError as error:
             yield CheckOutcome("online store", BROKEN, error.what, error.hint)
+
+
+def _lost_redis_data(platform: Platform) -> Iterator[CheckOutcome]:
+    """Reports the views that an eviction, flush or failover has left incomplete."""
+    store = platform.online_backend("redis")
+    keys = [b"%d" % number for number in range(1_000)]  # enough to reach every shard
+    for view in store.views():
+        try:
+            store.read([(view, key) for key in keys], platform.clock.now())
+        except DamagedData as error:
+            command = f"tondo features materialize {quote(view)}"
+            yield CheckOutcome("online store", BROKEN, error.what, command)
 
 
 def _placement(platform: Platform) -> Iterator[CheckOutcome]:
