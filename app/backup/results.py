@@ -23,13 +23,15 @@ class BackupCleanup(TypedDict):
     rows: int | None
     left: str
     digest: NotRequired[str]
+    previousDigest: NotRequired[str]
 
 
 class ErasedBackup(BackupCleanup):
     """The outcome of an erasure in one backup.
 
     ``rows`` is null if the backup could not be cleaned, and ``left`` is empty if nothing remains.
-    ``digest`` identifies the backup's content after the erasure.
+    ``digest`` identifies the backup's content after the erasure, and ``previousDigest`` the
+    content before it, if that was different.
     """
 
     backup: str

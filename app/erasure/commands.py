@@ -235,6 +235,10 @@ def _format_result(result: ErasureResult) -> str:
         for v in result.get("materializeAgain", ())
     ]
     lines += [f"rebuilt without the erased events: {v}" for v in result.get("rebuiltViews", ())]
+    if unmatched_count := result.get("keysWithoutRows"):
+        lines.append(
+            f"keys without rows: {unmatched_count:,} (misspelled, unknown or already erased)"
+        )
     lines += [f"remains: {retention_note}" for retention_note in result.get("remains", ())]
     lines += [f"outside: {external_note}" for external_note in result["outside"]]
     return "\n".join([*lines, f"{result['rows']:,} rows, events and cells erased; {proof_label}"])

@@ -98,11 +98,13 @@ class ErasureFindings(TypedDict):
 
     ``materializeAgain`` lists the affected views that are not among the ``rebuiltViews``. ``batch``
     lists the erasures that were processed together, and therefore share these findings.
+    ``keysWithoutRows`` counts the keys for which this run found no source row or event.
     """
 
     state: Literal["incomplete", "done"]
     complete: bool
     rows: int
+    keysWithoutRows: NotRequired[int]
     places: list[ErasedPlace]
     lookedAgain: ErasureRecheck
     searched: CompletedKeySearch | SkippedKeySearch

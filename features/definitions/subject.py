@@ -123,12 +123,19 @@ class Subject:
         """Whether a row of Python values belongs to this entity; key parts may be strings."""
         return any(self._has_key(names, map(row.get, names)) for names in self.columns)
 
+    def keys_in(self, row: Mapping[str, Any], names: Sequence[str]) -> frozenset[Key]:
+        """Returns the keys that a row has in these key columns."""
+        return self.keys.intersection(self._candidate_keys(names, map(row.get, names)))
+
     def _has_key(self, names: Sequence[str], cells: Iterable[Any]) -> bool:
+        return not self.keys.isdisjoint(self._candidate_keys(names, cells))
+
+    def _candidate_keys(self, names: Sequence[str], cells: Iterable[Any]) -> Iterable[Key]:
         parts = (
             self._matching_parts(index, cell, name in self.text_only)
             for index, (name, cell) in enumerate(zip(names, cells, strict=True))
         )
-        return not self.keys.isdisjoint(product(*parts))
+        return product(*parts)
 
     def _matching_parts(self, index: int, cell: Any, is_text_only: bool) -> Sequence[Any]:
         """Returns the key parts that a cell matches, even if it is stored as a different type."""

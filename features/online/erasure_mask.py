@@ -22,6 +22,7 @@ class StaleView:
         gaps: The ``key_digest`` of each entity whose cells were removed because they held a key.
         is_unreadable: Whether any entity may be wrong, because the view joins one with gaps.
         has_joined_keys: Whether a join may have stored an erased key in any cell.
+        has_shared_ids: Whether an erased event had the same id as an event of another entity.
     """
 
     view: str
@@ -30,6 +31,7 @@ class StaleView:
     gaps: frozenset[str] = frozenset()
     is_unreadable: bool = False
     has_joined_keys: bool = False
+    has_shared_ids: bool = False
 
     def has_gap(self, key: bytes, position: Position) -> bool:
         """Whether an entity's cells are incomplete at this position."""

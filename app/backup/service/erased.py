@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 
 import orjson
 
+from tondo.app.backup.results import ErasedBackup
 from tondo.app.backup.service.copying import DIGESTS_FILE
 
 
@@ -18,11 +20,22 @@ def content_digest(backup: Path) -> str:
 
 def undone_erasures(proofs: Path, restored_proofs: Path, backup: Path) -> Iterator[str]:
     """Yields the ids of the erasures in ``proofs`` that restoring the backup may undo."""
-    digest = content_digest(backup)
-    for path in sorted(proofs.glob("*.json")):
+    rows_by_proof = {
+        path: orjson.loads(path.read_bytes()).get("backups", ()) for path in proofs.glob("*.json")
+    }
+    digests = _earlier_digests(content_digest(backup), [*chain(*rows_by_proof.values())])
+    for path, rows in sorted(rows_by_proof.items()):
         restored_proof = restored_proofs / path.name
         if restored_proof.exists() and orjson.loads(restored_proof.read_bytes())["state"] == "done":
             continue
-        backups = orjson.loads(path.read_bytes()).get("backups", ())
-        if not any(row.get("digest") == digest and not row["left"] for row in backups):
+        if not any(row.get("digest") in digests and not row["left"] for row in rows):
             yield path.stem
+
+
+def _earlier_digests(digest: str, rows: Sequence[ErasedBackup]) -> set[str]:
+    """Returns a backup's digest, and those that it had before erasures rewrote it."""
+    previous = {row["digest"]: row["previousDigest"] for row in rows if "previousDigest" in row}
+    digests = {digest}
+    while digest := previous.pop(digest, ""):
+        digests.add(digest)
+    return digests

@@ -154,4 +154,10 @@ def _create_clean_copy(
     copier = BackupCopier(home, clean_copy / HOME_FOLDER, None, {})
     copy_home(platform, copier, on_progress)
     write_backup_manifest(clean_copy, read_backup_manifest(backup), copier.copied)
-    return {"rows": rows, "left": remaining_data, "digest": content_digest(clean_copy)}, clean_copy
+    cleanup: BackupCleanup = {
+        "rows": rows,
+        "left": remaining_data,
+        "digest": content_digest(clean_copy),
+        "previousDigest": content_digest(backup),
+    }
+    return cleanup, clean_copy

@@ -21,7 +21,7 @@ from tondo.app.erasure.results import (
     ErasureResult,
 )
 from tondo.app.erasure.service import job
-from tondo.app.erasure.service.audit import audit_failures, record_attempt
+from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.on_ray import ClusterErasureRuntime
 from tondo.app.erasure.service.proof import key_hash, read_proof, write_proof
 from tondo.app.erasure.service.requests import accept_request, select_batch
@@ -188,20 +188,15 @@ def _record_failure(platform: Platform, batch: Sequence[ErasureRequest], error: 
 
 def _erase_directly(scope: ErasureScope, on_progress: ProgressCallback) -> ErasureResult:
     """Erases from a stopped platform, where the keys need not be stored in order to hide them."""
-    platform = scope.platform
-    with up.lifecycle_lock(platform, "tondo features erase"):
+
+    def clean_backups(proof: ErasureProof) -> None:
+        _add_backup_results(proof, _erase_in_backups(scope, [proof["erasure"]], on_progress))
+
+    with up.lifecycle_lock(scope.platform, "tondo features erase"):
         job.start_erasure(scope)
-        proof = job.clean(scope, on_progress)
+        proof = job.clean(scope, on_progress, clean_backups)
     job.finish_erasure(scope, proof)
-    if not (backup_results := _erase_in_backups(scope, [proof["erasure"]], on_progress)):
-        return proof
-    nothing_to_do = proof.pop("nothingToDo") and not any(row["rows"] for row in backup_results)
-    was_complete = proof["complete"]
-    _add_backup_results(proof, backup_results)
-    if was_complete and not proof["complete"]:  # otherwise, any failure is already in the audit log
-        record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
-    write_proof(platform.home.erasures, proof)
-    return {**proof, "nothingToDo": nothing_to_do and proof["complete"]}
+    return proof
 
 
 def _erase_in_backups(
@@ -213,7 +208,8 @@ def _erase_in_backups(
             requests = [pending.requests.pop(n) for n in erasure_ids if n in pending.requests]
             pending.paused_workers = pending.paused_topics = ()
         proof = job.clean(scope.at(backup), on_progress)
-        return {**proof, "rows": proof["rows"] + sum(len(each.keys) for each in requests)}
+        rows = 0 if proof["nothingToDo"] else proof["rows"]  # then it is an earlier proof
+        return {**proof, "rows": rows + sum(len(each.keys) for each in requests)}
 
     return erase_in_backups(scope.platform, clean, on_progress)
 

@@ -33,6 +33,7 @@ from tondo.app.erasure.service.packages import packages_with_key
 from tondo.app.erasure.service.proof import key_hash, latest_proof, write_proof
 from tondo.app.erasure.service.scope import ErasureScope, compute_scope
 from tondo.app.erasure.service.search import MIN_PATTERN_BYTES, KeyPatterns, KeySearchResult, search
+from tondo.app.erasure.service.shared_ids import tables_with_shared_ids
 from tondo.app.erasure.service.stale_views import RebuildReport
 from tondo.app.erasure.service.survey import Survey, external_rows, longer_keys, survey_scope
 from tondo.app.erasure.service.uploaded_projects import uploaded_files_with_key
@@ -126,11 +127,13 @@ def finish_erasure(scope: ErasureScope, proof: ErasureResult) -> None:
 def clean(
     scope: ErasureScope,
     on_progress: ProgressCallback,
+    clean_backups: Callable[[ErasureProof], None] = lambda proof: None,
 ) -> ErasureResult:
     """Cleans every location in a scope, then writes and returns the proof.
 
     The proof's ``complete`` is False if data could not be cleaned or may belong to another entity.
-    After a failure, call this function again to resume.
+    After a failure, call this function again to resume. ``clean_backups`` adds its results to the
+    proof before that is written.
     """
     previous_proof, pending_proof = _load_proofs(scope)
     audit_fields = PLATFORM_KIND, pending_proof["erasure"], "erase", scope.subject.entity.name
@@ -138,8 +141,19 @@ def clean(
         findings = erase_and_verify(scope, pending_proof, on_progress)
         header: ErasureHeader = pending_proof
         proof: ErasureProof = {**header, **findings}
-        nothing_to_do = not proof["rows"] and proof["complete"]
+        clean_backups(proof)
+        has_rows = proof["rows"] or any(row["rows"] for row in proof.get("backups", ()))
+        nothing_to_do = not has_rows and proof["complete"]
         if previous_proof is not None and previous_proof["state"] == "done" and nothing_to_do:
+            if "backups" in proof:
+                # Earlier rows record how a backup was rewritten, which a restore needs to know.
+                earlier_rows = [
+                    r for r in previous_proof.get("backups", ()) if "previousDigest" in r
+                ]
+                digests = {row["digest"] for row in earlier_rows}
+                new_rows = [row for row in proof["backups"] if row.get("digest") not in digests]
+                previous_proof["backups"] = earlier_rows + new_rows
+                write_proof(scope.platform.home.erasures, previous_proof)
             return {**previous_proof, "nothingToDo": True}
         write_proof(scope.platform.home.erasures, proof)
         if not proof["complete"]:
@@ -160,6 +174,7 @@ def erase_and_verify(
     record_versions, views = partial(_record_stale_versions, pending_proof), RebuildReport()
     first_pass, survey = _run_cleaning_pass(scope, on_progress, record_versions)
     changed_tables, second_pass = survey.changed, list[LocationResult]()
+    keys_without_rows = survey.count_keys_without_rows()
     for _ in range(_MAX_PASSES - 1):
         first_pass += [result for result in second_pass if result.rows]
         stale_views.rebuild_stale_views(survey, views, on_progress)
@@ -208,6 +223,7 @@ def erase_and_verify(
         "state": "incomplete" if leftovers else "done",
         "complete": not leftovers,
         "rows": sum(result.rows for result in first_pass),
+        "keysWithoutRows": keys_without_rows,
         "places": [_serialize_result(result) for result in first_pass],
         "lookedAgain": {
             "places": len(second_pass),
@@ -285,12 +301,13 @@ def _run_cleaning_pass(
         on_progress(title, number, total)
         results += step(survey)
     views = stale_views.active_views(scope.platform).values() if scope.runtime.is_live else ()
+    shared_id_tables = tables_with_shared_ids(survey)
     with scope.runtime.pause(
         [events.source for events in survey.events],
         [view for view in views if scope.lineage.reads_entity(view.source)],
     ):
         before_cleaning(survey)
-        stale_views.record_stale_views(survey)
+        stale_views.record_stale_views(survey, shared_id_tables)
         for number, (title, step) in enumerate(paused_steps.items(), len(steps) + 1):
             on_progress(title, number, total)
             results += step(survey)

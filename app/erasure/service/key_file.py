@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -25,6 +26,16 @@ def read_key_file(entity: Entity, path: Path) -> Subject:
 
     Raises BadInput instead of guessing, because a misread key would erase someone else.
     """
+    try:
+        return _read_subject(entity, path)
+    except BadInput as error:
+        if "--" in error.hint.replace("--key", ""):  # the reader suggests options of `ingest`
+            hint = "Save the keys as a CSV file in UTF-8, with plain integers and ISO 8601 times."
+            raise BadInput(error.what, hint) from None
+        raise
+
+
+def _read_subject(entity: Entity, path: Path) -> Subject:
     if not path.is_file():
         raise BadInput(f"file {path} not found", "Pass a table file with one key per row.")
     schema = dict(zip(entity.keys, entity.types, strict=True))
@@ -55,23 +66,30 @@ def _read_keys(rows: TypedRows) -> Iterator[tuple[Any, ...]]:
             cells = batch.columns[rows.names[name]]
             cells = cells if isinstance(cells, list) else cells.to_pylist()
             for index, (cell, value) in enumerate(zip(cells, values, strict=True)):
-                if problem := _describe_problem(cell, value, dtype):
+                if problem := _describe_problem(cell, value, dtype, rows.names[name]):
                     row = batch.row_numbers[index] if batch.row_numbers else batch.first_row + index
                     raise BadInput(
                         f"{rows.file.name}, column {name!r}, row {row}: {problem}",
-                        "Correct or remove the row. To erase exactly this key, use --key.",
+                        "Correct or remove the row."
+                        + (" To erase exactly this key, use --key." if value else ""),
                     )
             columns.append(values)
         yield from zip(*columns, strict=True)
 
 
-def _describe_problem(cell: Any, value: Any, dtype: str) -> str | None:
+def _describe_problem(cell: Any, value: Any, dtype: str, header: str) -> str | None:
     if value is None or value == "":
         return "the key is empty"
     if dtype == "str" and isinstance(cell, int | float):
         return f"{cell!r} is a number, but the key is a string and may have lost leading zeros"
     if dtype == "str" and value != value.strip():
         return f"{cell!r} starts or ends with whitespace"
+    if dtype == "str" and any(unicodedata.category(char) in ("Cc", "Cf") for char in value):
+        return f"{cell!r} contains an invisible character"
+    if dtype == "str" and value.startswith('="'):
+        return f"{cell!r} is a spreadsheet formula"
+    if value == header:
+        return "the header is repeated"
     if dtype == "int" and isinstance(cell, str) and cell.strip() != str(value):
         return f"{cell!r} is not a plain integer"
     return None

@@ -63,6 +63,7 @@ def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> Erasu
     ]
     leftovers = [f"{len(proof['left'])} findings; ask an operator for the details"]
     proof.pop("backups", None)
+    proof.pop("keysWithoutRows", None)
     proof.pop("rebuiltViews", None)
     return {
         **proof,

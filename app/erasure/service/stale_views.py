@@ -6,7 +6,7 @@ record also makes readers return errors for incomplete cells, until their versio
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -42,9 +42,9 @@ def active_views(platform: Platform) -> dict[str, FeatureView]:
     return {view_id(v): v for v in (*definitions.retained_views(), *definitions.library.views())}
 
 
-def record_stale_views(survey: Survey) -> None:
+def record_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> None:
     """Durably records the versions that this pass makes stale."""
-    if stale_views := list(_find_stale_views(survey)):
+    if stale_views := list(_find_stale_views(survey, shared_id_tables)):
         with edit_pending(survey.platform.home) as pending:
             pending.stale_views = list(dict.fromkeys([*pending.stale_views, *stale_views]))
         survey.scope.runtime.sync()
@@ -88,14 +88,17 @@ def dropped_versions_with_keys(scope: ErasureScope) -> list[Version]:
     ]
 
 
-def _find_stale_views(survey: Survey) -> Iterator[StaleView]:
+def _find_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> Iterator[StaleView]:
     for is_outage_snapshot in (False, True):
         if (store := _open_store(survey.scope, is_outage_snapshot)) is None:
             continue
         for name in store.views():
             views = [each.item for each in survey.scope.inventory.view_versions(name)]
             gaps = survey.referencing_keys(name) - survey.own_keys(name)
-            is_stale = gaps or any(_affects_others(view, survey) for view in views)
+            has_shared_ids = any(view.source.table in shared_id_tables for view in views)
+            is_stale = (
+                gaps or has_shared_ids or any(_affects_others(view, survey) for view in views)
+            )
             if is_stale and (versions := store.versions(name)):
                 yield StaleView(
                     name,
@@ -107,6 +110,7 @@ def _find_stale_views(survey: Survey) -> Iterator[StaleView]:
                         cell_key_columns(survey.scope.lineage, view) & view.source.joined.keys()
                         for view in views
                     ),
+                    has_shared_ids,
                 )
 
 
@@ -164,6 +168,8 @@ def _rebuild(
         with online.materialization_lock(platform, view, "outage") as scratch:
             materialize(view, lake, store, cut, now=now, scratch=scratch, full=True)
     else:
+        if stale_view.has_shared_ids and view.source.stream is not None:
+            cut = now  # replaying the log would count former duplicates that never reached the lake
         online.materialize(platform, view, cut, on_progress, full=True)
     for version in store.versions(stale_view.view)[1:]:  # a rollback must not reach them
         store.drop(version)

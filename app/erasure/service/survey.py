@@ -83,6 +83,18 @@ class Survey:
         """The platform to erase the entity from."""
         return self.scope.platform
 
+    def count_keys_without_rows(self) -> int:
+        """Returns how many of the subject's keys are in no source table or log."""
+        subject = self.scope.subject
+        found = {
+            key
+            for table, rows in self.rows.items()
+            for names in self.scope.lineage.table(table).erased
+            for row in rows
+            for key in subject.keys_in(row, names)
+        }
+        return len(subject.keys - found)
+
     def keys(self, view_id: str) -> frozenset[bytes]:
         """Returns the keys to erase from a view, or all candidate keys for an unknown view."""
         if view_id not in self._keys:
@@ -146,7 +158,7 @@ def survey_scope(scope: ErasureScope) -> Survey:
     tables = [*_lake_rows(scope, undecided_tables), *external_rows(scope, undecided_tables)]
     rows = defaultdict[str, list[Mapping[str, Any]]](list)
     for name, table in tables:
-        rows[name] += _to_log_rows(table)
+        rows[name] += to_log_rows(table)
     for stream_events in events:
         rows[stream_events.source.table] += stream_events.rows
     changed_tables = frozenset(name for name, _ in tables)
@@ -261,7 +273,7 @@ def covering_snapshots(snapshots: Sequence[Snapshot]) -> Iterator[int]:
             yield snapshot.id
 
 
-def _to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
+def to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
     """Returns the distinct rows in the event log format: only scalars, with times in UTC µs."""
     names = [f.name for f in rows.schema if not pa.types.is_nested(f.type)]
     columns = [rows.column(name) for name in names]
