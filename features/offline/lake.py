@@ -6,7 +6,7 @@ import operator
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -460,3 +460,12 @@ def to_arrow_expression(condition: Condition, arrow_type: pa.DataType) -> pc.Exp
     is_list = condition.operator == "in"
     operand = pa.array(list(value), arrow_type) if is_list else pa.scalar(value, arrow_type)
     return _OPERATORS[condition.operator](pc.field(condition.column), operand)
+
+
+AnyLake = TypeVar("AnyLake", bound=Lake)
+
+
+def with_manifest_cache(lake: AnyLake) -> AnyLake:
+    """Returns a lake that is faster at listing the same files repeatedly, for use by one job."""
+    cached_lake: AnyLake = getattr(lake, "with_manifest_cache", lambda: lake)()
+    return cached_lake

@@ -23,7 +23,7 @@ from tondo.features.offline.comparison import count_duplicate_rows
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.joined_events import JoinedEvents
 from tondo.features.offline.known_rows import Mask, NumberSet, UInt64Array, non_null_mask
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.load_review import (
     LoadReader,
     column_digests,
@@ -38,11 +38,15 @@ from tondo.features.offline.load_review import (
 
 
 def stored_data_remarks(
-    views: Iterable[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None = None
+    views: Iterable[FeatureView],
+    lake: Lake,
+    snapshots: Mapping[str, int] | None = None,
+    since: Mapping[str, int] | None = None,
 ) -> Iterator[str]:
     """Yields data quality warnings about the views' source tables.
 
-    ``snapshots`` selects the snapshots to check and defaults to the latest.
+    ``snapshots`` selects the snapshots to check and defaults to the latest. For a table in
+    ``since``, only rows available from that time on (UTC µs) are checked for conflicts and ties.
     """
     views_by_source: dict[str, list[FeatureView]] = {}
     for view in views:
@@ -61,10 +65,14 @@ def stored_data_remarks(
             yield from dict.fromkeys(gap_remarks)
             yield from _joined_error_remarks(source, source_views, lake, snapshots)
             read = partial(_read_batches, source, lake, snapshot)
-            yield from _conflict_remarks(read, source, source_views)
+            read_recent = read
+            if since and source.table in since:
+                where = [Condition(source.available_at, ">=", since[source.table])]
+                read_recent = partial(read, where=where)
+            yield from _conflict_remarks(read_recent, source, source_views)
             yield from before_image_remarks(read, source, source_views)
             yield from dict.fromkeys(
-                remark for v in source_views for remark in tie_remarks(read, source, v)
+                remark for v in source_views for remark in tie_remarks(read_recent, source, v)
             )
             if source.at is not None:
                 yield from _external_remarks(read, source, source_views)
@@ -89,10 +97,14 @@ def _external_remarks(
 
 
 def _read_batches(
-    source: Source, lake: Lake, snapshot: int | None, columns: Sequence[str]
+    source: Source,
+    lake: Lake,
+    snapshot: int | None,
+    columns: Sequence[str],
+    where: Sequence[Condition] = (),
 ) -> Iterable[pa.Table]:
     table = open_event_table(source, lake)
-    return table.pieces(table.latest() if snapshot is None else snapshot, columns)
+    return table.pieces(table.latest() if snapshot is None else snapshot, columns, where)
 
 
 def _joined_error_remarks(

@@ -16,7 +16,7 @@ from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.added_rows import NotAppendOnly, snapshot_rows
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.cell_tasks import compute_cells_with_spill
@@ -65,9 +65,7 @@ class IncrementalLoad:
     def __init__(
         self, view: FeatureView, lake: Lake, store: OnlineStore, base: Version, version: Version
     ) -> None:
-        if hasattr(lake, "with_manifest_cache"):  # a refresh lists nearly the same files four times
-            lake = lake.with_manifest_cache()
-        self._view, self._lake, self._store = view, lake, store
+        self._view, self._lake, self._store = view, with_manifest_cache(lake), store
         self._base, self._version = base, version
         self.entities = self.updated_entities = 0
         self.errors = CellErrors()

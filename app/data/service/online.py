@@ -18,6 +18,7 @@ from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_warnings
+from tondo.app.data.service.materialization_review import review_stored_rows
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move, unknown_placed_views
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
@@ -36,9 +37,8 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.join import resolve_snapshots
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
-from tondo.features.offline.stored_review import stored_data_remarks
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
 from tondo.features.online.materialize import entity_events
@@ -86,19 +86,21 @@ def materialize_with_older_versions(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
     cutoff = platform.clock.now() if until is None else until
+    previous_versions = platform.online().versions(view_id(main_view))
     result = materialize(platform, main_view, cutoff, on_progress, full=full)
     older_results = [
         materialize(platform, view, cutoff, on_progress, full=full) for view in older_views
     ]
-    now = platform.clock.now()
-    warnings = stale_data_warnings(platform.library(), main_view, platform.lake(), cutoff, now)
+    now, lake = platform.clock.now(), with_manifest_cache(platform.lake())
+    base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
+    warnings = stale_data_warnings(platform.library(), main_view, lake, cutoff, now)
     warnings = [
         *warnings,
         *result.get("remarks", ()),
-        *stored_data_remarks([main_view], platform.lake()),
+        *review_stored_rows(main_view, lake, base_cut),
     ]
     warnings += expired_view_warnings(platform, main_view, cutoff)
-    warnings += view_constant_remarks(main_view, platform.lake())
+    warnings += view_constant_remarks(main_view, lake)
     if any(unknown_placed_views(platform)):  # without names: they may belong to another project
         warnings.append("online.placement lists a view that does not exist. Run: tondo doctor")
     if older_results:

@@ -11,26 +11,36 @@ import tempfile
 from pathlib import Path
 from statistics import mean
 
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.resources import resource_from_definition
+from tondo.app.data.service.online import materialize_with_older_versions
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.examples.bench import report
 from tondo.examples.bench.growth.orders import CUT, FULL_VIEW, SOURCE, append_day, append_year
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import source_table_spec
-from tondo.features.online.lmdb import LmdbStore
-from tondo.features.online.materialize import materialize
 
 _DAYS = 5
 
 
 def measure(folder: Path, entities: int) -> tuple[report.Json, dict[str, float]]:
-    """Loads twelve features into the embedded store, then refreshes them on five days."""
-    lake, store = IcebergLake(folder / "lake"), LmdbStore(folder / "online")
+    """Loads twelve features into the embedded store, then refreshes them on five days.
+
+    This measures the whole command, including its checks of the data.
+    """
+    platform = Platform(load_settings(None, {"TONDO_HOME": str(folder)}))
+    with platform.catalog_writer("tondo bench") as catalog:
+        definitions = (FULL_VIEW.entity, SOURCE, FULL_VIEW)
+        catalog.write([Put(resource_from_definition(each), 0) for each in definitions])
+    lake = IcebergLake(platform.home.lake)
     lake.create(source_table_spec(SOURCE))
     append_year(lake, entities, 0)
 
     def load(cut: int) -> report.ResourceUsage:
         return report.measure(
-            lambda: materialize(FULL_VIEW, lake, store, cut, now=cut, scratch=folder),
+            lambda: materialize_with_older_versions(platform, FULL_VIEW.name, cut, lambda *_: None),
             interval_s=0.1,
         )[1]
 

@@ -1,0 +1,53 @@
+"""Checks a view's stored rows after a materialization, without reading all of a large table.
+
+The search for conflicts and ties costs as much as a full load, and runs in one process. Ingestion
+has already done it for each file, and joins do it for the whole table.
+"""
+
+from __future__ import annotations
+
+import sys
+from bisect import bisect_left
+from collections.abc import Sequence
+
+from tondo.app.times import format_time
+from tondo.features.definitions.views import FeatureView
+from tondo.features.offline.maintenance import ColumnSpan, MaintainedLake
+from tondo.features.offline.stored_review import stored_data_remarks
+
+_SMALL_TABLE_ROWS = 50_000
+"""Up to this size, even a refresh checks the whole table."""
+_FULL_LOAD_ROWS = 1_000_000
+
+
+def review_stored_rows(view: FeatureView, lake: MaintainedLake, base_cut: int | None) -> list[str]:
+    """Returns warnings. ``base_cut`` (UTC µs) is the previous cut, or None after a full load."""
+    source, table = view.source, view.source.table
+    max_rows = _FULL_LOAD_ROWS if base_cut is None else _SMALL_TABLE_ROWS
+    if source.at is not None or lake.describe(table).rows <= max_rows:
+        return list(stored_data_remarks([view], lake))
+    if base_cut is not None:
+        return list(stored_data_remarks([view], lake, since={table: base_cut}))
+    start = _start_of_newest_rows(lake.spans(table, source.available_at), max_rows)
+    if start is None:
+        return list(stored_data_remarks([view], lake))
+    return [
+        *stored_data_remarks([view], lake, since={table: start}),
+        f"{table} is large, so only the rows available since {format_time(start)} were checked "
+        "for conflicting ids and ties. A join checks all rows",
+    ]
+
+
+def _start_of_newest_rows(spans: Sequence[ColumnSpan], row_count: int) -> int | None:
+    """Estimates when the newest ``row_count`` rows begin. Returns None if that is all rows."""
+
+    def has_too_few_rows(time: int) -> bool:
+        fractions = ((s.most + 1 - time) / (s.most + 1 - s.least) for s in spans)
+        rows = (s.rows * min(1, max(0, f)) for s, f in zip(spans, fractions, strict=True))
+        return sum(rows) < row_count
+
+    first, last = min(span.least for span in spans), max(span.most for span in spans)
+    if last - first >= sys.maxsize:  # a file has no statistics
+        return None
+    start = first + bisect_left(range(first, last + 1), True, key=has_too_few_rows) - 1
+    return start if start > first else None
