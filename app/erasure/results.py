@@ -69,6 +69,13 @@ class SkippedKeySearch(TypedDict):
     why: str
 
 
+class ErasureAttempt(TypedDict):
+    """What an incomplete attempt erased, before the erasure was repeated."""
+
+    rows: int
+    places: list[ErasedPlace]
+
+
 class ErasureHeader(TypedDict):
     """An erasure's ID, entity, user and start time.
 
@@ -84,6 +91,7 @@ class ErasureHeader(TypedDict):
     at: str
     projects: NotRequired[list[str]]
     staleVersions: NotRequired[list[str]]
+    earlierAttempts: NotRequired[list[ErasureAttempt]]
 
 
 @final

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +25,11 @@ class Home:
     """The layout of a home directory. Accessing a path does not create it."""
 
     root: Path
+
+    @property
+    def is_former(self) -> bool:
+        """Whether ``tondo restore`` replaced this home, and kept it under a new name."""
+        return re.search(r"\.before-\d", self.root.resolve().name) is not None
 
     def make(self) -> Path:
         """Creates the home if needed, with owner-only access because it holds keys and data."""

@@ -80,6 +80,19 @@ class TestCassandra(OnlineStorePromises, RefreshContract):
         super().test_many_cells(store)
 
 
+def test_values_equal_the_oracle_after_kills(
+    cassandra: CassandraNode, database: Database, tmp_path: Path
+) -> None:
+    address = options(cassandra)
+    emptied(database)
+    check_kills(
+        56,
+        tmp_path,
+        lambda: CassandraStore(database, clock=SystemClock()),
+        lambda: CassandraStore(Database(address), clock=SystemClock()),
+    )
+
+
 @settings(max_examples=10)
 @given(script=scripts)
 def test_two_stores_one_behaviour(database: Database, script: Script) -> None:
@@ -393,16 +406,3 @@ def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
         assert one(store, b"c").heads == (b"head", None)
         assert (one(store, secret).tail, one(store, b"b").tail) == (None, None)
         assert store.views() == (VIEW,)
-
-
-def test_values_equal_the_oracle_after_kills(
-    cassandra: CassandraNode, database: Database, tmp_path: Path
-) -> None:
-    address = options(cassandra)
-    emptied(database)
-    check_kills(
-        56,
-        tmp_path,
-        lambda: CassandraStore(database, clock=SystemClock()),
-        lambda: CassandraStore(Database(address), clock=SystemClock()),
-    )

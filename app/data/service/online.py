@@ -144,6 +144,11 @@ def materialize(
     missing from both the tail and the head. See ``MaterializedVersion`` for the result's fields.
     Raises Conflict if another process is materializing the view.
     """
+    if platform.home.is_former and platform.settings.online.servers:
+        raise Conflict(
+            f"{platform.home.root} was replaced by a restore, but shares the online store",
+            "Set TONDO_HOME to the restored home. To return to this one, give it its old name.",
+        )
     store = platform.online()
     with (
         materialization_lock(platform, view, "materialize") as scratch,

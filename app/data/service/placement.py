@@ -34,10 +34,10 @@ def guard_move(platform: Platform, store: PlacedStore, view: str) -> Iterator[No
     store.recover(view)
     location = store.locate(view)
     is_move = location.store != store.placement.store_for(view)
-    if is_move and location.versions and _is_restarting(platform):
+    if is_move and location.versions and platform.cluster() and _is_restarting(platform):
         # Replicas with the old settings may be unable to connect to the destination.
         raise Unavailable(
-            f"view {view} cannot move to another store during a start, restart or erasure",
+            f"view {view} cannot move to another store during a start or restart",
             "Try again when that command has finished.",
         )
     try:

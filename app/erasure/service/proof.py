@@ -45,8 +45,19 @@ def latest_proof(folder: Path, hashed_key: str) -> ErasureRecord | None:
 
 
 def write_proof(folder: Path, proof: ErasureRecord) -> Path:
-    """Writes a proof with owner-only permissions, replacing any proof with the same ID."""
+    """Writes a proof with owner-only permissions, replacing any proof with the same ID.
+
+    What the replaced proof says was erased is added to ``proof`` as ``earlierAttempts``.
+    """
     path = folder / f"{proof['erasure']}.json"
+    if path.exists():
+        stored = read_proof(folder, proof["erasure"])
+        attempts = stored.get("earlierAttempts", [])
+        if stored["state"] == "incomplete" and stored["places"] != proof.get("places"):
+            places = [place for place in stored["places"] if place["rows"]]
+            attempts += [{"rows": stored["rows"], "places": places}] if places else []
+        if attempts:
+            proof["earlierAttempts"] = attempts
     write_private_file(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
     return path
 
@@ -54,6 +65,7 @@ def write_proof(folder: Path, proof: ErasureRecord) -> Path:
 def redact_proof(proof: ErasureRecord, can_view: Callable[[str], bool]) -> ErasureRecord:
     """Returns a copy of a proof without details of projects the caller cannot access."""
     proof = proof.copy()
+    proof.pop("earlierAttempts", None)
     proof["projects"] = list(filter(can_view, proof.get("projects", ())))
     if "places" not in proof:
         return proof

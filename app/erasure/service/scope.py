@@ -61,20 +61,25 @@ class ErasureScope:
         )
 
     def online_store(self) -> OnlineStore | None:
-        """Opens the online store, if any. A backup leaves the original's servers alone."""
+        """Opens the online store, if any. A copy leaves the original's servers alone."""
         platform = self.platform
-        if self.is_backup and platform.settings.online.servers:
+        if self.is_copy and platform.settings.online.servers:
             return platform.online_backend("embedded") if platform.home.online.exists() else None
         return platform.online() if platform.has_online_store else None
 
     @property
+    def is_copy(self) -> bool:
+        """Whether this is a backup, or a former home that a restore has replaced."""
+        return self.is_backup or self.platform.home.is_former
+
+    @property
     def shares_servers(self) -> bool:
-        """Whether this is a backup whose settings point to any of the original's servers."""
+        """Whether this is a copy whose settings point to any of the original's servers."""
         settings = self.platform.settings
         has_servers = (
             settings.stream.log != "embedded" or settings.state.url or settings.storage.url
         )
-        return self.is_backup and bool(has_servers or settings.online.servers)
+        return self.is_copy and bool(has_servers or settings.online.servers)
 
     @cached_property
     def projects(self) -> list[str]:

@@ -21,6 +21,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.erasure_mask import StaleView, key_digest
 from tondo.features.online.materialize import materialize
+from tondo.features.online.placement.markers import RESERVATION_SUFFIX
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
@@ -92,7 +93,7 @@ def _find_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> Iter
     for is_outage_snapshot in (False, True):
         if (store := _open_store(survey.scope, is_outage_snapshot)) is None:
             continue
-        for name in store.views():
+        for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
             views = [each.item for each in survey.scope.inventory.view_versions(name)]
             gaps = survey.referencing_keys(name) - survey.own_keys(name)
             has_shared_ids = any(view.source.table in shared_id_tables for view in views)

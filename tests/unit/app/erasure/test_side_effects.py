@@ -75,3 +75,16 @@ def test_a_backup_has_every_erasure_that_cleaned_it(tondo, store, tondo_home, tm
     assert erase(tondo, "--key", "customer=y")["nothingToDo"]
     assert [*undone_erasures(tondo_home / "erasures", tmp_path, backup)] == []
     assert [*undone_erasures(tondo_home / "erasures", tmp_path, older_copy)] == [second]
+
+
+def test_a_repeated_erasure_keeps_its_earlier_findings(tondo, store, tondo_home):
+    (leftover := tondo_home / "before-2025").mkdir()
+    first, _ = (erase(tondo, "--key", "customer=x") for _ in range(2))
+    leftover.rmdir()
+    last = erase(tondo, "--key", "customer=x")
+    assert (first["state"], last["state"], last["erasure"]) == (
+        "incomplete",
+        "done",
+        first["erasure"],
+    )
+    assert [attempt["rows"] for attempt in last["earlierAttempts"]] == [first["rows"]] == [1]
