@@ -48,7 +48,7 @@ def shop(tondo_home, tmp_path, monkeypatch):
 
 def test_a_former_home_leaves_the_server_alone(tondo, tondo_home, tmp_path, monkeypatch):
     assert tondo("backup", str(tmp_path / "backups")).code == 0
-    assert tondo("restore", str(tmp_path / "backups"), "--force").code == 0
+    assert tondo("restore", str(tmp_path / "backups")).code == 0
     load("c", "d")
     assert tondo(*ERASE).code == 1
     with monkeypatch.context() as patch:
