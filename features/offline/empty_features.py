@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
+from tondo.features.durations import DAY
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Condition, Lake
@@ -133,7 +134,17 @@ def _latest_event_time(view: FeatureView, lake: Lake, cutoff: int, threshold: in
     ):
         if batch.num_rows:
             return int(to_micros_array(batch.column(column)).max())
-    times = (
-        batch.column(column).drop_null() for batch in table.pieces(snapshot, [column], conditions)
-    )
-    return max((int(to_micros_array(chunk).max()) for chunk in times if len(chunk)), default=None)
+
+    def newest_time(where: Sequence[Condition]) -> int | None:
+        times = (
+            rows.column(column).drop_null() for rows in table.pieces(snapshot, [column], where)
+        )
+        return max((int(to_micros_array(part).max()) for part in times if len(part)), default=None)
+
+    # Daily loads are often older than the shortest window, so try the table's last day first.
+    if source.at is None and hasattr(lake, "spans"):
+        end = max((span.most for span in lake.spans(source.table, column)), default=threshold)
+        last_day = Condition(column, ">=", min(end, threshold, cutoff) - DAY)
+        if (time := newest_time([*conditions, last_day])) is not None:
+            return time
+    return newest_time(conditions)

@@ -12,7 +12,8 @@ import tondo.features as f
 orders = f.Source("orders", table="lake.orders", event_time="t", event_id="id",
                   schema={"id": int, "k": str, "x": int, "t": "time"})
 buying = f.FeatureView("buying", entity=f.Entity("k", key="k"), source=orders,
-                       features={"x": f.last(f.col("x")), "id": f.last(f.col("id"))})
+                       features={"x": f.last(f.col("x")), "id": f.last(f.col("id")),
+                                 "n": f.count().over(f.hours(1))})
 """
 
 
@@ -34,7 +35,7 @@ def store(tondo_home, tmp_path):
 
 def test_a_refresh_reads_and_checks_only_the_new_file(store, monkeypatch):
     assert "(3 ids)" in str(store.materialize("buying", "2025-01-04T00:00:00Z")["remarks"])
-    load_conflict(store, 4)
+    load_conflict(store, 5)
     read, paths = IcebergLake.read, set()
 
     def record_read(lake, name, files, **options):
