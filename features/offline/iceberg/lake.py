@@ -20,22 +20,20 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
-from pyiceberg.catalog.sql import IcebergNamespaceProperties, IcebergTables, SqlCatalog
+from pyiceberg.catalog.sql import IcebergNamespaceProperties, IcebergTables
 from pyiceberg.exceptions import CommitFailedException, NoSuchTableError, TableAlreadyExistsError
 from pyiceberg.io.pyarrow import ArrowScan, _dataframe_to_data_files
 from pyiceberg.manifest import DataFile
 from pyiceberg.table import FileScanTask, Table
-from sqlalchemy import delete, event, insert, select
+from sqlalchemy import delete, insert, select
 
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import RowEraser
 from tondo.features.offline.iceberg.files import (
-    LakeIO,
     files_written_by,
     remove_files,
     translate_storage_errors,
-    unwrap_database_error,
 )
 from tondo.features.offline.iceberg.footprints import read_footprint
 from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, TableLocks
@@ -52,6 +50,7 @@ from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import FileSwap, compact_table, replace_rows
 from tondo.features.offline.iceberg.small_files import can_read_directly, read_directly
 from tondo.features.offline.iceberg.snapshots import expire_snapshots
+from tondo.features.offline.iceberg.sql_catalog import open_catalog
 from tondo.features.offline.iceberg.tables import (
     iceberg_schema,
     normalize_spec,
@@ -77,7 +76,7 @@ from tondo.features.offline.lake import (
     snapshot_not_found_error,
     table_not_found_error,
 )
-from tondo.features.offline.lake_location import CATALOG_FILE, LakeLocation
+from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.offline.maintenance import (
     CleanupResult,
     ColumnSpan,
@@ -144,7 +143,7 @@ class IcebergLake:
         self._manifests: ManifestCache | None = None
         with translate_storage_errors(f"the lake at {self.place.tables}"):
             self.place.folder.mkdir(parents=True, exist_ok=True)
-            self._catalog = _open_catalog(self.place)
+            self._catalog = open_catalog(self.place)
             self._metadata_store = MetadataStore(self._catalog)
             database = self.place.database
             self._locks: TableLocks = (
@@ -540,29 +539,6 @@ class IcebergLake:
                 return self._metadata_store.load(name)
         except NoSuchTableError:
             raise table_not_found_error(name, self.tables()) from None
-
-
-def _open_catalog(location: LakeLocation) -> SqlCatalog:
-    properties = {
-        "uri": location.database or f"sqlite:///{location.folder}/{CATALOG_FILE}?timeout=30",
-        "warehouse": location.tables,
-        "py-io-impl": f"{LakeIO.__module__}.{LakeIO.__name__}",
-        "pool_pre_ping": str(bool(location.database)),
-    }
-    try:
-        catalog = SqlCatalog("tondo", **properties)
-    except Exception as error:
-        if unwrap_database_error(error) is None:
-            raise
-        catalog = SqlCatalog("tondo", **properties)  # another process was creating it
-    if location.database:
-        event.listen(catalog.engine, "checkout", _disable_prepared_statements)
-    return catalog
-
-
-def _disable_prepared_statements(connection: Any, *args: Any) -> None:
-    """Disables prepared statements, because poolers share sessions between clients."""
-    connection.prepare_threshold = None
 
 
 def _ignore_step(step: str) -> None:
