@@ -119,6 +119,11 @@ def restore(
         )
     for external_store in result.record.elsewhere:
         print_note(f"not included in the backup: {external_store}")
+    if platform().settings.online.servers:
+        print_note(
+            "online features include rows loaded after the backup until you materialize their "
+            "views; to list those views, run: tondo doctor"
+        )
 
 
 def _absolute_location(location: str) -> str:

@@ -1,4 +1,4 @@
-"""An erasure rebuilds views in Redis from the right home, even if they have yet to move."""
+"""Views in Redis are built from the right home, also by erasures and after a restore."""
 
 import json
 
@@ -6,6 +6,7 @@ import pytest
 
 from tests.servers.redis import redis_server
 from tondo import open as open_store
+from tondo.features.errors import Conflict
 
 pytestmark = pytest.mark.redis
 
@@ -63,3 +64,26 @@ def test_a_view_that_has_yet_to_move_is_rebuilt(tondo, monkeypatch):
     monkeypatch.setenv("TONDO_ONLINE_PLACEMENT", "selling=embedded")
     assert json.loads(tondo(*ERASE).out)["rebuiltViews"] == ["selling"]
     assert orders_of_shop() == 1
+
+
+def test_another_installation_cannot_overwrite_a_view_by_accident(tondo, tmp_path, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("TONDO_HOME", str(tmp_path / "staging"))
+        open_store().apply(tmp_path / "shop")
+        with pytest.raises(Conflict, match="not in this lake"):
+            load("x")
+        assert "not in this lake" in tondo("doctor").out
+    assert orders_of_shop() == 2
+    assert "not in this lake" not in tondo("doctor").out
+    monkeypatch.setenv("TONDO_HOME", str(tmp_path / "staging"))
+    assert tondo("features", "materialize", "selling", "--full").code == 0
+    assert orders_of_shop() == 1
+
+
+def test_views_that_are_ahead_of_a_restored_lake_are_reported(tondo, tmp_path):
+    assert tondo("backup", str(tmp_path / "backups")).code == 0
+    load("c")
+    assert "until you materialize" in tondo("restore", str(tmp_path / "backups")).err
+    assert "view selling were built from data that is not in this lake" in tondo("doctor").out
+    open_store().materialize("selling")
+    assert orders_of_shop() == 2

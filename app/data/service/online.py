@@ -18,6 +18,7 @@ from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_warnings
+from tondo.app.data.service.foreign_versions import check_can_replace
 from tondo.app.data.service.materialization_review import review_stored_rows
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move, unknown_placed_views
@@ -81,6 +82,8 @@ def materialize_with_older_versions(
     main_view, *older_views = _resolve_views(
         platform.active_definitions(), platform.resolve_name(VIEW, ref)
     )
+    if not full and not platform.home.is_former:  # a former home gets a more specific error
+        check_can_replace(platform, [main_view, *older_views])
     for source in _input_sources(main_view.source):
         wait_for_history(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S

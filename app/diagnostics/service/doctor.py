@@ -9,6 +9,7 @@ import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
@@ -24,6 +25,7 @@ from tondo.app.cluster.service.ports import (
     is_port_free,
     required_ports,
 )
+from tondo.app.data.service.foreign_versions import find_foreign_version, foreign_version_error
 from tondo.app.data.service.placement import placement_problems
 from tondo.app.diagnostics.results.status import DoctorFinding
 from tondo.app.errors import TondoError
@@ -210,6 +212,7 @@ def _online_store(platform: Platform) -> Iterator[CheckOutcome]:
                 yield from _lost_redis_data(platform)
         except TondoError as error:
             yield CheckOutcome("online store", BROKEN, error.what, error.hint)
+    yield from _foreign_versions(platform)
 
 
 def _lost_redis_data(platform: Platform) -> Iterator[CheckOutcome]:
@@ -222,6 +225,16 @@ def _lost_redis_data(platform: Platform) -> Iterator[CheckOutcome]:
         except DamagedData as error:
             command = f"tondo features materialize {quote(view)}"
             yield CheckOutcome("online store", BROKEN, error.what, command)
+
+
+def _foreign_versions(platform: Platform) -> Iterator[CheckOutcome]:
+    if not platform.settings.online.servers:
+        return
+    with suppress(TondoError):  # other checks report stores that cannot be read
+        for view in platform.library().views():
+            if find_foreign_version(platform, view) is not None:
+                error = foreign_version_error(view)
+                yield CheckOutcome("online store", BROKEN, error.what, error.hint)
 
 
 def _placement(platform: Platform) -> Iterator[CheckOutcome]:
