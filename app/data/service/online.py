@@ -303,7 +303,9 @@ def read_online_features(
     shape = request_shape(plan)
     full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
     (served_row,) = reader.read([full_row], [timestamp])
-    if query_time is not None and not _has_all_views(plan, served_row):
+    if query_time is not None and (
+        not _has_all_views(plan, served_row) or _is_superseded(platform, plan, query_time)
+    ):
         wait_for_erasures(platform.home)
         return _read_offline(
             platform.lake(), platform.clock, plan, shape, full_row, query_time, explain
@@ -452,6 +454,16 @@ def _row_count(result: Mapping[str, Any] | int) -> int:
     if isinstance(result, int):
         return result
     return sum(value for value in result.values() if isinstance(value, int))
+
+
+def _is_superseded(platform: Platform, plan: ServicePlan, query_time: int) -> bool:
+    """Whether a time is before a view's cutoff. The previous version lacks later loads."""
+    store = platform.online()
+    return any(
+        query_time < version.cut
+        for view_plan in plan.views
+        for version in store.versions(view_id(view_plan.view))[:1]
+    )
 
 
 def _has_all_views(plan: ServicePlan, served_row: Served) -> bool:
