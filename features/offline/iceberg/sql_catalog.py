@@ -12,7 +12,7 @@ from tondo.features.offline.iceberg.files import LakeIO, unwrap_database_error
 from tondo.features.offline.lake_location import CATALOG_FILE, LakeLocation
 
 
-class _Catalog(SqlCatalog):
+class _Catalog(SqlCatalog):  # type: ignore[misc]
     def _init_catalog(self) -> None:
         # PyIceberg probes its tables with queries that it neither reads nor closes. In SQLite, such
         # a cursor blocks all writers until it is freed, which can take a garbage collection.
