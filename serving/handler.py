@@ -6,6 +6,7 @@ protocol.
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import logging
 from collections.abc import Mapping
@@ -16,6 +17,7 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import NotFound, TondoError
+from tondo.features.system import fibers
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.admission import Admission
 from tondo.serving.errors import Unavailable
@@ -58,14 +60,24 @@ class RequestHandler:
         self.is_stopping = False
 
     def handle_inline(self, call: Call) -> Any:
-        """Serves a short, fully received request inline. Raises NotLoaded if it must wait."""
+        """Serves a short, fully received request inline.
+
+        Raises NotLoaded if the request needs a model first, unless it has already been suspended.
+        """
         with RequestScope(self, call):
             if self.is_stopping:
                 raise _shutdown_error()
             self.check_key(call)
             request = self.admission.enter(call.path, call.headers, call.came)
             with request.check_cost(len(call.body)):
-                return request.run_timed(self.predictor, call.answer)
+                try:
+                    return request.run_timed(self.predictor, call.answer)
+                except NotLoaded:
+                    if not fibers.has_waited():
+                        raise
+                # For example, the store timed out and the fallback model is not in memory.
+                retry = asyncio.create_task(request.run_when_loaded(self.predictor, call.answer))
+                return fibers.delegate(retry)
 
     async def handle(self, call: Call) -> Any:
         """Serves a fully received request, waiting for its models to load if necessary."""

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from tondo.features.online import Served
 from tondo.features.online.served import ServedBatch
+from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, strip_arm_suffix
@@ -446,7 +447,7 @@ class Predictor:
         while True:
             try:
                 if executor is None:
-                    return answer(predictor)
+                    return await fibers.run(answer, predictor)
                 run_in_context = partial(copy_context().run, answer, predictor)
                 return await asyncio.get_running_loop().run_in_executor(executor, run_in_context)
             except NotLoaded as error:

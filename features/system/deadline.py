@@ -34,6 +34,12 @@ class Deadline:
                 "Increase the timeout, or send fewer rows per request.",
             )
 
+    def on_suspend(self) -> None:
+        """Called when the request starts to wait and leaves the event loop to others."""
+
+    def on_resume(self) -> None:
+        """Called when a suspended request continues."""
+
 
 class _NoDeadline(Deadline):
     __slots__ = ()

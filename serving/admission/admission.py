@@ -55,10 +55,21 @@ class Admitted(Deadline):
     """An admitted request, with its deadline and expected cost.
 
     The request counts as in flight only inside its ``with`` block. Upload time is excluded, because
-    clients may be slow.
+    clients may be slow. While it is suspended, it counts against no limit and accrues no cost, so
+    that a slow store does not cause other requests to be rejected.
     """
 
-    __slots__ = ("_admission", "_arrived_at", "_elapsed_ns", "_expected", "_lane", "_size")
+    __slots__ = (
+        "_admission",
+        "_arrived_at",
+        "_elapsed_ns",
+        "_expected",
+        "_is_counted",
+        "_is_suspended",
+        "_lane",
+        "_running_since",
+        "_size",
+    )
 
     def __init__(
         self,
@@ -77,12 +88,15 @@ class Admitted(Deadline):
         self._lane = lane
         self._size = size
         self._expected = expected_us
-        self._elapsed_ns = 0
+        self._elapsed_ns = self._running_since = 0
+        self._is_counted = self._is_suspended = False
 
     def __enter__(self) -> Admitted:
         self._lane.busy += 1
         admission = self._admission
         admission.in_flight += 1
+        admission.active += 1
+        self._is_counted = True
         if self._size > _LONG_SIZE_BUCKET:
             admission.waiting_beside += self._expected
         else:
@@ -104,7 +118,7 @@ class Admitted(Deadline):
         Raises the same errors as ``Admission.enter``.
         """
         size, admission = length.bit_length(), self._admission
-        if size != self._size or admission.in_flight >= _SOFT_LIMIT:
+        if size != self._size or admission.active >= _SOFT_LIMIT:
             self._expected = admission.check_cost(self._lane, length, self.left())
             self._size = size
         return self
@@ -128,21 +142,44 @@ class Admitted(Deadline):
         self.check()
         if predictor.may_wait:  # waiting for another process uses no CPU here, so it is not timed
             return answer(predictor)
-        start_ns = perf_counter_ns()
+        self._running_since = perf_counter_ns()
         try:
             return answer(predictor)
         finally:
-            end_ns = perf_counter_ns()
-            self._elapsed_ns += end_ns - start_ns
-            if self._size <= _LONG_SIZE_BUCKET:
-                BUSY_LOOP.record_work(start_ns, end_ns)
+            self._record_work()
+
+    def _record_work(self) -> None:
+        start_ns, end_ns = self._running_since, perf_counter_ns()
+        self._elapsed_ns += end_ns - start_ns
+        if self._size <= _LONG_SIZE_BUCKET:
+            BUSY_LOOP.record_work(start_ns, end_ns)
+
+    def on_suspend(self) -> None:
+        if self._is_counted:
+            self._record_work()
+            self._is_suspended = True
+            self._lane.busy -= 1
+            self._admission.active -= 1
+            self._admission.waiting -= self._expected
+
+    def on_resume(self) -> None:
+        self._running_since = perf_counter_ns()
+        if self._is_suspended:
+            self._is_suspended = False
+            self._lane.busy += 1
+            self._admission.active += 1
+            self._admission.waiting += self._expected
 
     def end(self, took_us: int) -> None:
         """Finishes the request, and updates the cost estimate if the request ran."""
+        if self._is_suspended:  # it was canceled
+            self.on_resume()
+        self._is_counted = False
         lane, admission, expected_us = self._lane, self._admission, self._expected
         lane.busy -= 1
         lane.took += took_us
         admission.in_flight -= 1
+        admission.active -= 1
         if self._size > _LONG_SIZE_BUCKET:
             admission.waiting_beside -= expected_us
         else:
@@ -172,7 +209,7 @@ class Admission:
 
     The fast path is one lookup and a few comparisons. The full capacity check runs only for large
     bodies or under high load. Long requests have a separate queue, so they cannot starve short
-    ones.
+    ones. ``in_flight`` counts all unfinished requests, and ``active`` those that are not suspended.
     """
 
     def __init__(self, predictor: Predictor, clock: Clock) -> None:
@@ -187,7 +224,7 @@ class Admission:
         self._has_untimed_requests = False
         self.shedding, self.shedding_beside = Shedding(), Shedding()
         self.replica = token_hex(8)
-        self.in_flight = 0
+        self.in_flight = self.active = 0
         self.waiting = self.waiting_beside = 0.0
 
     async def admit(
@@ -222,7 +259,7 @@ class Admission:
             not self.shedding.is_calm
             or size > _LONG_SIZE_BUCKET
             or queued_us + expected_us > budget
-            or self.in_flight >= _SOFT_LIMIT
+            or self.active >= _SOFT_LIMIT
             or length > MAX_BODY
         ):
             try:
@@ -245,7 +282,7 @@ class Admission:
         """Returns a request's expected cost (µs). Raises if the request must be rejected."""
         size = length.bit_length()
         expected_us, queued_us = lane.costs[size], self._queued_work(size)
-        if queued_us + expected_us > remaining_us or self.in_flight >= _SOFT_LIMIT:
+        if queued_us + expected_us > remaining_us or self.active >= _SOFT_LIMIT:
             self._check_capacity(
                 lane, length, remaining_us, queued_us, expected_us, self._clock.now()
             )
@@ -326,7 +363,7 @@ class Admission:
         rank = priority_rank(
             lane.tier, lane.is_over_share(1 / max(len(self._active_lanes), 1), now)
         )
-        is_full = self.in_flight >= _SOFT_LIMIT + _SOFT_LIMIT * (RANK_COUNT - rank) // RANK_COUNT
+        is_full = self.active >= _SOFT_LIMIT + _SOFT_LIMIT * (RANK_COUNT - rank) // RANK_COUNT
         if is_full:
             shedding.close(rank, now)
         active_shedder = shedding if is_full or rank >= shedding.open(now) else None

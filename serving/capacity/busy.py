@@ -1,7 +1,7 @@
 """Measures event loop utilization and request queueing time.
 
-The loop handles one request at a time. While it is blocked by a long request or an unresponsive
-store, other requests use up their deadlines in socket buffers, and finished responses are not sent.
+The loop handles one request at a time. While it is blocked by a long request, other requests use up
+their deadlines in socket buffers, and finished responses are not sent.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ class BusyLoop:
     """Tracks the event loop's load with minimal overhead.
 
     ``answering`` is the total time (ns) spent serving requests. ``refused`` is the estimated time
-    that rejected requests would have taken.
+    that rejected requests would have taken. ``model_queue_ns`` is the total time that requests
+    waited in model batch queues, and ``model_busy_ns`` the time that those batches ran.
     """
 
     def __init__(self) -> None:
         self._busy_until = self._max_wait_ns = 0
         self.answering = self.refused = 0
+        self.model_queue_ns = self.model_busy_ns = 0
         self.is_stuck = False
 
     def record_work(self, start_ns: int, end_ns: int) -> None:
@@ -88,8 +90,8 @@ LoadSample = Sequence[int]
 def utilization(before: LoadSample, after: LoadSample) -> float:
     """Returns a process's utilization between two samples.
 
-    Busy time is the greater of CPU time and time spent serving requests (including store waits),
-    plus the estimated cost of rejected requests.
+    Busy time is the greater of CPU time and time spent serving requests, plus the estimated
+    cost of rejected requests.
     """
     elapsed_ns, cpu_ns, serving_ns, rejected_ns = (
         b - a for a, b in zip(before, after, strict=True)

@@ -1,13 +1,15 @@
 """A fast path that serves short requests as soon as they are read, bypassing ASGI.
 
 A request qualifies if its body is short and no earlier request on the connection is waiting for a
-response. The handler can still fall back to the ASGI path, for example to load a model.
+response. The handler can still fall back to the ASGI path, for example to load a model. A request
+that waits for a store or a model batch is suspended, and holds up only its own connection.
 
 Clients tend to repeat the same headers, so parsed headers are cached.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from time import perf_counter_ns
@@ -17,11 +19,12 @@ from urllib.parse import unquote
 import httptools
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE
 
+from tondo.features.system import fibers
 from tondo.serving.admission import LONG
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.inputs.call import Call
 from tondo.serving.web.response_buffering import CoalescingHttpProtocol
-from tondo.serving.web.shell import FastPathMiddleware, Headers
+from tondo.serving.web.shell import FastPathMiddleware, Headers, Response
 
 _CACHE_SIZE = 4_096
 _END_OF_HEADERS = b"\r\n\r\n"
@@ -38,11 +41,20 @@ class ShortRequests(CoalescingHttpProtocol):
     """Whether this is the first request in the received data. Later ones must yield to the loop."""
     _extra_scope: Sequence[tuple[str, object]] = ()
     """Extra scope entries that the handler sets for a request on the ASGI path."""
-    _data = b""
+    _suspended_request: Call | None = None
+    _held_data = b""
+    """What the client sent while a request was suspended."""
+    _is_shutting_down = False
+    _body_bytes_before_read: int | None = None
+    _data = _previous_tail = b""
     _last_active_at = 0.0
 
     def data_received(self, data: bytes) -> None:
         """Handles bytes received on the connection."""
+        if self._suspended_request is not None:
+            self._held_data += data
+            self.flow.pause_reading()
+            return
         request = (
             self._parse_cached_request(data)
             if self._is_between_requests and self._can_respond()
@@ -50,6 +62,11 @@ class ShortRequests(CoalescingHttpProtocol):
         )
         if request is not None and self._try_serve_inline(request):
             return
+        partial = self._short_request
+        self._body_bytes_before_read = None if partial is None else len(partial.body)
+        self._previous_tail = (
+            b"" if self._is_between_requests else (self._previous_tail + self._data[-3:])[-3:]
+        )
         self._data, self._is_first_in_read = data, request is None
         super().data_received(data)
 
@@ -82,7 +99,7 @@ class ShortRequests(CoalescingHttpProtocol):
         request, self._is_between_requests = self._short_request, True
         if request is not None:
             self._is_first_in_read = False
-            if self._try_serve_inline(request):
+            if self._is_last_in_read(request) and self._try_serve_inline(request):
                 self._short_request = None
                 self._cache_headers(request)
                 return
@@ -91,6 +108,9 @@ class ShortRequests(CoalescingHttpProtocol):
 
     def shutdown(self) -> None:
         """Closes the connection after the current request."""
+        if self._suspended_request is not None:
+            self._is_shutting_down = True
+            return
         if self._short_request is not None:
             self._start_asgi_request(self._short_request.headers)
         super().shutdown()
@@ -99,15 +119,40 @@ class ShortRequests(CoalescingHttpProtocol):
         """Serves a request inline. Returns False if it needs the ASGI path."""
         self._last_active_at = self.loop.time()
         request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
-        response = FastPathMiddleware.at_once and FastPathMiddleware.at_once(request)
+        response = FastPathMiddleware.at_once and fibers.start(FastPathMiddleware.at_once, request)
         if response is None:
             self._extra_scope = request.more_scope
             return False
+        if isinstance(response, tuple):
+            self._send(response)
+        else:
+            self._suspended_request = request
+            response.add_done_callback(self._finish_suspended)
+        return True
+
+    def _finish_suspended(self, outcome: asyncio.Future[Response | None]) -> None:
+        self._suspended_request, self._last_active_at = None, self.loop.time()
+        if self.transport.is_closing():
+            return
+        try:
+            response = outcome.result()
+            assert response is not None, "a request that has waited cannot start again"
+        except BaseException:
+            self.transport.close()
+            raise
+        self._send(response)
+        if self._is_shutting_down:
+            self.transport.close()
+        elif self._held_data:
+            data, self._held_data = self._held_data, b""
+            self.flow.resume_reading()
+            self.data_received(data)
+
+    def _send(self, response: Response) -> None:
         self.server_state.total_requests += 1
         self.transport.write(self._encode_response(*response))
         if self.timeout_keep_alive_task is None:
             self.timeout_keep_alive_handler()
-        return True
 
     def _parse_cached_request(self, data: bytes) -> Call | None:
         """Parses ``data`` if it is exactly one request with cached headers, else returns None."""
@@ -128,6 +173,16 @@ class ShortRequests(CoalescingHttpProtocol):
             _header_cache[head] = _RequestHead(
                 self.root_path + path, query, request.headers, length
             )
+
+    def _is_last_in_read(self, request: Call) -> bool:
+        """Whether no pipelined request follows, whose response could overtake this one's."""
+        if self._body_bytes_before_read is not None:
+            return len(self._data) == len(request.body) - self._body_bytes_before_read
+        # If the headers began in an earlier read, their end may be split between the two.
+        window = self._previous_tail + self._data
+        return window.find(_END_OF_HEADERS) + len(_END_OF_HEADERS) + len(request.body) == len(
+            window
+        )
 
     def _can_respond(self) -> bool:
         """Whether the connection is ready to send a response."""
@@ -181,8 +236,10 @@ class ShortRequests(CoalescingHttpProtocol):
 
     def timeout_keep_alive_handler(self) -> None:
         """Closes the connection if it has been idle for long enough."""
-        is_idle = self._short_request is None and (
-            self.cycle is None or self.cycle.response_complete
+        is_idle = (
+            self._short_request is None
+            and self._suspended_request is None
+            and (self.cycle is None or self.cycle.response_complete)
         )
         idle_since = self._last_active_at if is_idle else self.loop.time()
         remaining_s = idle_since + self.timeout_keep_alive - self.loop.time()

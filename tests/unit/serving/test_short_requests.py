@@ -168,7 +168,7 @@ def test_a_short_request_takes_no_task(served: Served) -> None:
     pieces = [whole[i : i + 40] for i in range(0, len(whole), 40)]
     received = served.exchange(whole, *pieces, whole + whole, request(close=True))
     assert [status for status, _, _ in answers(received)] == [200] * 5
-    assert served.usual == [PREDICT] * 2  # the second of two, and the one that closes
+    assert served.usual == [PREDICT] * 3  # the two pipelined requests, and the one that closes
 
 
 def test_what_has_to_wait_takes_the_usual_way(served: Served) -> None:
