@@ -107,6 +107,7 @@ lake:
 
 online:
   cache_s: 60.0                 # how long a replica caches features; 0: no caching
+  cache_bytes: 400000000        # memory for cached features in each replica
   cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
   cache_redis_password_file: "" # file with the shared cache's password
   cache_deadline_s: 0.1         # a slower shared cache is bypassed

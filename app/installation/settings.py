@@ -329,6 +329,7 @@ class OnlineSettings(_SettingsGroup):
     """Settings for the online store and its caches."""
 
     cache_s: Annotated[float, Field(ge=0, allow_inf_nan=False)]
+    cache_bytes: Annotated[int, Field(ge=0)]
     cache_redis_url: Annotated[str, Field(pattern=r"^((redis|rediss|unix)://.*)?$")]
     cache_redis_password_file: _AbsolutePath
     cache_deadline_s: Seconds

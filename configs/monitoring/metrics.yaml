@@ -14,6 +14,7 @@ Replicas:
   tondo_busy_share: {by: [WorkerId], unit: percentunit, says: Load as a fraction of one core}
   tondo_models_loaded: {by: [WorkerId], unit: short, says: Models in memory}
   tondo_model_bytes: {by: [WorkerId], unit: bytes, says: Memory of the loaded models}
+  tondo_feature_cache_bytes: {by: [WorkerId], unit: bytes, says: Estimated memory of the cached features}
   tondo_model_cache_total: {by: [event], unit: ops, says: Models loaded and unloaded}
   tondo_haproxy_restarts_total: {by: [], unit: short, says: HAProxy processes that died and were replaced}
   tondo_reconcile_actions_total: {by: [action], unit: ops, says: Control loop actions}

@@ -6,11 +6,16 @@ The cache stores partial aggregates rather than final values, so windows keep sl
 from __future__ import annotations
 
 import threading
+import weakref
+from collections import OrderedDict
 from dataclasses import dataclass, field
+from operator import attrgetter
 from zlib import crc32
 
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER, OpenCell
+from tondo.features.algebra.values import Value
+from tondo.features.compiled import native
 from tondo.features.durations import FOREVER
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import CacheOrigin, Version
@@ -20,10 +25,12 @@ CacheKey = tuple[int, bytes]
 
 _NEGATIVE_TTL_DIVISOR = 10
 _JITTER_STEPS = 1_024
-_NO_VERSION = (0, NEVER)
+_NO_VERSION = (0, NEVER, 0)
+_EVICTION_STEP_BYTES = 100_000
+DEFAULT_CACHE_BYTES = 400_000_000
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # never modified, but a frozen one takes three times as long to create
 class MemoizedValues:
     """Memoized feature values, valid for query times in [``begins``, ``ends``), in µs.
 
@@ -50,6 +57,8 @@ class CachedEntity:
         memo: The values most recently computed from the cells.
         floor: The exclusive lower bound on query times that the cells can serve.
         since: When the cells were originally read from the store.
+        size: The estimated memory use in bytes, including the memo.
+        read_number: Orders reads by their start, since they can finish in any order.
     """
 
     cells: tuple[OpenCell, ...]
@@ -59,6 +68,8 @@ class CachedEntity:
     fetched: int
     origin: CacheOrigin | None = None
     memo: MemoizedValues | None = None
+    size: int = 0
+    read_number: int = 0
     floor: int = field(init=False)
     since: int = field(init=False)
     expires: int = field(init=False, default=0)
@@ -73,29 +84,67 @@ class CachedEntity:
         return self.position is not NOWHERE
 
 
+_ENTRY_TYPES = (CachedEntity, MemoizedValues, OpenCell, Value, Position, CacheOrigin)
+
+
+def hide_from_collector(part: CachedEntity | MemoizedValues) -> None:
+    """Excludes cached data from cyclic garbage collection. Reference counting still frees it.
+
+    A full cache has millions of objects and no cycles. Scanning them would stop the replica for
+    most of a second.
+    """
+    if native is not None:
+        native.untrack(part, _ENTRY_TYPES)
+
+
+class CacheBudget:
+    """A memory limit that several caches share.
+
+    The largest cache gives up its oldest entries, so a scan of one service does not evict the
+    entities of smaller ones.
+    """
+
+    def __init__(self, max_bytes: int = DEFAULT_CACHE_BYTES) -> None:
+        self.max_bytes = max_bytes
+        self.used_bytes = 0
+        self.lock = threading.Lock()
+        self.caches = weakref.WeakSet[CellCache]()
+
+    def make_room(self) -> None:
+        """Evicts entries until there is a little free space. The caller must hold ``lock``."""
+        caches = list(self.caches)
+        self.used_bytes = sum(cache.size for cache in caches)  # some may have been discarded
+        step = min(_EVICTION_STEP_BYTES, self.max_bytes // 100)
+        while (excess := self.used_bytes - self.max_bytes) > 0:
+            max(caches, key=attrgetter("size")).evict(excess + step)
+
+
 class CellCache:
     """Caches entries by view and key, with a jittered TTL (a tenth of it for absent entities).
 
-    An entry never outlives its origin, so the TTLs of stacked caches do not add up. Beyond
-    ``capacity``, the oldest entry is evicted. Expired entries are retained as a fallback for store
+    An entry never outlives its origin, so the TTLs of stacked caches do not add up. Beyond the
+    ``budget``, the oldest entry is evicted. Expired entries are retained as a fallback for store
     outages. Once a view has a new version, entries from the old version are fresh only for query
     times before the new version's cut.
     """
 
-    def __init__(self, ttl_us: int, capacity: int = 50_000) -> None:
+    def __init__(self, ttl_us: int, budget: CacheBudget | None = None) -> None:
         self.is_used = ttl_us > 0
         self._life = ttl_us
-        self._capacity = capacity
-        self._entries: dict[CacheKey, CachedEntity] = {}
-        self._current_versions: dict[int, tuple[int, int]] = {}
-        self._lock = threading.Lock()
+        self._budget = budget or CacheBudget()
+        self._entries: OrderedDict[CacheKey, CachedEntity] = OrderedDict()
+        self._current_versions: dict[int, tuple[int, int, int]] = {}
+        self._lock = self._budget.lock
+        self.size = 0
+        with self._lock:
+            self._budget.caches.add(self)
 
     def get_fresh(self, key: CacheKey, now: int, q: int) -> CachedEntity | None:
         """Returns the entry if it has not expired and is valid for the query time ``q``."""
         entry = self._entries.get(key)
         if entry is None or not entry.fetched <= now < entry.expires or q <= entry.floor:
             return None
-        version_number, cut = self._current_versions.get(key[0], _NO_VERSION)
+        version_number, cut, _ = self._current_versions.get(key[0], _NO_VERSION)
         return entry if entry.position.version == version_number or q < cut else None
 
     def any(self, key: CacheKey) -> CachedEntity | None:
@@ -105,11 +154,24 @@ class CellCache:
     def clear(self) -> None:
         """Removes all entries, including expired ones."""
         with self._lock:
-            self._entries = {}
+            self._entries = OrderedDict()
+            self._grow(-self.size)
 
-    def record_version(self, view: int, version: Version) -> None:
+    def evict(self, size: int) -> None:
+        """Removes the oldest ``size`` bytes. The caller must hold the budget's lock."""
+        freed = 0
+        while freed < size and self._entries:
+            freed += self._entries.popitem(last=False)[1].size
+        self._grow(-freed)
+
+    def _grow(self, size: int) -> None:
+        self.size += size
+        self._budget.used_bytes += size
+
+    def record_version(self, view: int, version: Version, read_number: int = 0) -> None:
         """Records a view's current version; call it before the view's first ``put``."""
-        self._current_versions[view] = version.number, version.cut
+        if read_number >= self._current_versions.get(view, _NO_VERSION)[2]:
+            self._current_versions[view] = version.number, version.cut, read_number
 
     def put(self, key: CacheKey, entry: CachedEntity, stale_from: int = FOREVER) -> None:
         """Caches an entry. The view's current version must already be recorded.
@@ -117,7 +179,8 @@ class CellCache:
         ``stale_from`` (µs) is when the entry exceeds the service's staleness limit. The entry
         expires by then, unless it was already stale when read from the store.
         """
-        if not self.is_used:
+        entry.size += len(key[1])
+        if not self.is_used or entry.size > self._budget.max_bytes:
             return
         ttl_us = jittered_ttl(self._life, key[1], is_known=bool(entry.cells))
         entry.expires = entry.fetched + ttl_us
@@ -125,11 +188,17 @@ class CellCache:
             entry.expires = min(entry.expires, entry.origin.until)
         if entry.since < stale_from:
             entry.expires = min(entry.expires, stale_from)
+        hide_from_collector(entry)
         with self._lock:
-            self._entries.pop(key, None)
-            if len(self._entries) >= self._capacity:
-                del self._entries[next(iter(self._entries))]
+            old_entry = self._entries.get(key)
+            if old_entry is not None:
+                if old_entry.read_number > entry.read_number:
+                    return
+                self._entries.move_to_end(key)
             self._entries[key] = entry
+            self._grow(entry.size - (old_entry.size if old_entry else 0))
+            if self._budget.used_bytes > self._budget.max_bytes:
+                self._budget.make_room()
 
 
 def jittered_ttl(ttl_us: int, key: bytes, *, is_known: bool, spread: int = 10) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import operator
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,7 +14,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
-from tondo.features.online.cache import CachedEntity, CellCache
+from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.outage import FallbackPolicy
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
@@ -53,7 +54,7 @@ class FeatureReader:
     time. An unavailable store is never mistaken for "no events". The reader first falls back to
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
-    has one. ``tiers`` counts the entities that each tier served.
+    has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
     """
 
     def __init__(
@@ -65,13 +66,15 @@ class FeatureReader:
         clock: Clock,
         snapshot: OnlineReads | None = None,
         tiers: Counter[str] | None = None,
+        budget: CacheBudget | None = None,
     ) -> None:
         self._store = store
         self._snapshot = snapshot
         self._tier_counts = Counter[str]() if tiers is None else tiers
         self._clock = clock
         self._is_replay = plan.clock == "replay"
-        self._cache = CellCache(cache_us)
+        self._cache = CellCache(cache_us, budget)
+        self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
         self._key_names = [view.view.entity.keys for view in plan.views]
         self._max_staleness = plan.max_staleness
@@ -114,6 +117,7 @@ class FeatureReader:
             if batch is not None:
                 self._tier_counts[TIER_CACHE] += len(rows) * len(self._views)
                 return batch
+        mask = self._mask
         results = self._read_cached(rows, clock_times, q)
         misses = [i for i, result in enumerate(results) if result is None]
         self._tier_counts[TIER_CACHE] += (len(rows) - len(misses)) * len(self._views)
@@ -123,6 +127,8 @@ class FeatureReader:
                 misses, self._load_entries([rows[i] for i in misses], *times), strict=True
             ):
                 results[i] = self._build_result(rows[i], q[i], clock_times[i], entries)
+            if mask is not self._mask:  # even the cache hits may predate an erasure
+                return self.read(rows, q)
         return results  # type: ignore[return-value]
 
     def _read_cached(
@@ -209,10 +215,8 @@ class FeatureReader:
         for query_time, lookups in lookups_by_time.items():
             mask = self._mask
             self._fetch(lookups, query_time, clock_times, entries)
-            while mask is not self._mask:  # the cells may predate an erasure that just finished
-                mask = self._mask
+            if mask is not self._mask:  # the cells may predate an erasure that just finished
                 self._cache.clear()
-                self._fetch(lookups, query_time, clock_times, entries)
         return entries
 
     def _fetch(
@@ -224,7 +228,8 @@ class FeatureReader:
     ) -> None:
         entity_keys = {(self._views[view_index].id, key): None for _, view_index, key in lookups}
         results: Mapping[tuple[str, bytes], EntityCells | None] = {}
-        for view in self._record_versions({view_index for _, view_index, _ in lookups}):
+        read_number = next(self._read_numbers)
+        for view in self._record_versions({index for _, index, _ in lookups}, read_number):
             entity_keys = {entity: None for entity in entity_keys if entity[0] != view}
         with suppress(Unavailable):
             results = self._read_store(list(entity_keys), query_time) if entity_keys else {}
@@ -233,14 +238,14 @@ class FeatureReader:
             if (view_index, key) not in entries_by_entity:
                 result = results.get((self._views[view_index].id, key))
                 entries_by_entity[view_index, key] = self._decode_and_cache(
-                    view_index, key, result, clock_times[i]
+                    view_index, key, result, clock_times[i], read_number
                 )
             entry = entries_by_entity[view_index, key]
             entries[i][view_index] = (
                 (entry, TIER_STORE) if entry else self._fallback_entry(view_index, key, query_time)
             )
 
-    def _record_versions(self, views: Iterable[int]) -> list[str]:
+    def _record_versions(self, views: Iterable[int], read_number: int) -> list[str]:
         """Records each view's current version in the cache; returns the unavailable views' ids.
 
         This is needed during a replay, where reads may return the previous version.
@@ -250,7 +255,7 @@ class FeatureReader:
             for view_index in views:
                 try:
                     for version in self._store.versions(self._views[view_index].id)[:1]:
-                        self._cache.record_version(view_index, version)
+                        self._cache.record_version(view_index, version, read_number)
                 except Unavailable:  # other views may be in another store
                     unavailable_views.append(self._views[view_index].id)
         return unavailable_views
@@ -272,7 +277,7 @@ class FeatureReader:
             }
 
     def _decode_and_cache(
-        self, view_index: int, key: bytes, result: EntityCells | None, now: int
+        self, view_index: int, key: bytes, result: EntityCells | None, now: int, read_number: int
     ) -> CachedEntity | None:
         if result is None:
             return None
@@ -284,7 +289,8 @@ class FeatureReader:
             entry = self._apply_mask(view_index, key, entry)
         if entry is not None and result.version is not None:
             if not self._is_replay:
-                self._cache.record_version(view_index, result.version)
+                self._cache.record_version(view_index, result.version, read_number)
+            entry.read_number = read_number
             self._cache.put(
                 (view_index, key), entry, entry.through + self._freshness_limits[view_index]
             )

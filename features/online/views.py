@@ -22,11 +22,11 @@ from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references, time_dependent_features
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.online.cache import CachedEntity, MemoizedValues
+from tondo.features.online.cache import CachedEntity, MemoizedValues, hide_from_collector
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.online.view_ids import view_id
-from tondo.features.values.dtypes import DType
+from tondo.features.values.dtypes import DType, is_list
 from tondo.features.values.keys import key_reader
 
 Row = Mapping[str, Any]
@@ -36,6 +36,11 @@ UNKNOWN_VALUE = Value(None, "error")
 ABSENT_VALUE = Value(None, "absent")
 EMPTY_VALUE = Value(None, "empty")
 _EMPTY_ROW: Row = {}
+
+# The memory of a cache entry's Python objects. Measuring each entry would be too slow.
+_ENTRY_BYTES, _CELL_BYTES, _MEMO_BYTES, _GROUP_BYTES, _VALUE_BYTES = 600, 400, 450, 170, 110
+_DECODED_FACTOR = 8
+"""The size of a cell with its decoded maps or events, relative to its encoded size."""
 
 
 class ViewReader:
@@ -70,6 +75,8 @@ class ViewReader:
         self._compile_derived_features([slot.name for _, slot in self._ordered_slots], plan)
         self.unknown: list[ValueAndState] = [UNKNOWN_VALUE] * len(self.names)
         self.null: list[ValueAndState] = [ABSENT_VALUE] * len(self.names)
+        self._memo_bytes = _MEMO_BYTES + _GROUP_BYTES * len(groups) + _VALUE_BYTES * len(self.names)
+        self._factor = max([_size_factor(plan.dtypes[name]) for name in self.names], default=1)
         self._last_freshness: tuple[Version | None, tuple[Head, ...], Freshness]
         self._last_freshness = None, (), (NOWHERE, NEVER, NEVER)
         self._absent_values = self._add_time_independent(
@@ -99,10 +106,20 @@ class ViewReader:
         version = result.version
         if version is None:
             return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
-        blobs = [result.tail, *result.heads]
-        cells = tuple([OpenCell(self._slots, blob) for blob in blobs if blob is not None])
+        cells, size = [], _ENTRY_BYTES
+        for blob in (result.tail, *result.heads):
+            if blob is not None:
+                cell = OpenCell(self._slots, blob)
+                cells.append(cell)
+                size += _CELL_BYTES + len(blob) * (
+                    _DECODED_FACTOR if cell.waiting else self._factor
+                )
+        if cells:
+            size += self._memo_bytes
         position, newest_time, watermark = self._compute_freshness(version, result.positions)
-        return CachedEntity(cells, position, newest_time, watermark, now, result.origin)
+        return CachedEntity(
+            tuple(cells), position, newest_time, watermark, now, result.origin, None, size
+        )
 
     def _compute_freshness(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """Computes a version's position and freshness, memoizing the last result."""
@@ -152,6 +169,7 @@ class ViewReader:
             )
         # Replaced, never modified: several threads may read the same entry.
         entry.memo = memo = self._compute_memo(memo, entry.cells, query_time)
+        hide_from_collector(memo)
         return memo.values
 
     def _compute_memo(
@@ -249,6 +267,15 @@ def append_derived_values(
     """Computes derived features in order and appends them to ``values``."""
     for feature in features:
         values.append(feature.value(values, row, query_time))
+
+
+def _size_factor(dtype: DType) -> int:
+    """Returns the memory that one byte of a cell can take once such a feature is decoded."""
+    if dtype in ("bool", "int", "float", "time"):
+        return 1
+    if dtype == "str":
+        return 2
+    return 4 if is_list(dtype) else _DECODED_FACTOR  # stored list items include their times
 
 
 def _group_readers(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:

@@ -23,6 +23,7 @@ from tondo.app.streams.service.event_sources import ValidatingEventSink
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
+from tondo.features.online.cache import CacheBudget
 from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
@@ -87,6 +88,7 @@ class ReplicaLoader:
     _: KW_ONLY
     cache_us: int
     shared_us: int
+    cache_budget: CacheBudget = field(default_factory=CacheBudget)
     outage: OnlineReads | None = None
     inputs: InputCounts | None = None
     tiers: Counter[str] = field(default_factory=Counter)
@@ -184,6 +186,7 @@ class ReplicaLoader:
             clock=self.clock,
             snapshot=self.outage,
             tiers=self.tiers,
+            budget=self.cache_budget,
         )
 
 
@@ -219,6 +222,7 @@ def create_replica(
         platform.clock,
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
+        cache_budget=CacheBudget(settings.online.cache_bytes),
         outage=_open_outage_snapshots(platform),
         inputs=input_counts,
         locate=_package_locator(platform.artifacts())
@@ -236,6 +240,7 @@ def create_replica(
         ModelMemoryMetrics(cache.counts, exporter).flush,
         lambda: exporter.level(UTILIZATION_METRIC, utilization_meter()),
         lambda: panels.in_flight(app.admission.in_flight),
+        lambda: exporter.level("tondo_feature_cache_bytes", loader.cache_budget.used_bytes),
         input_counts.flush,
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.export_responses,

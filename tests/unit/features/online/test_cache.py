@@ -18,7 +18,7 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.online import Position
-from tondo.features.online.cache import CachedEntity, CellCache
+from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Version
@@ -96,9 +96,9 @@ def lives(cache: CellCache, key: bytes, fetched: int, most: int) -> int:
     return high - fetched
 
 
-def cache_of(*views: int, life: int = LIFE, capacity: int = 1_000) -> CellCache:
+def cache_of(*views: int, life: int = LIFE, capacity: int = 1_000_000) -> CellCache:
     """An empty cache that has seen the first versions of these views, or of one."""
-    cache = CellCache(life, capacity)
+    cache = CellCache(life, CacheBudget(capacity))
     for view in views or (0,):
         cache.record_version(view, Version("v", 1, 0))
     return cache
