@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
 from typing import Any
@@ -20,13 +20,15 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.online.tiers import Breaker
+from tondo.features.system import fibers
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
 from tondo.serving.capacity.node_pools import SERVING_NODE_SELECTOR
 
 _CONCURRENCY = 32
 _MAX_TIMEOUT_S = 0.4
-"""The maximum timeout for a cache call, which blocks other requests."""
+"""The maximum timeout for a cache call, after which the store is read directly."""
+_LOOKUP_THREAD = ThreadPoolExecutor(1, "tondo:find-cache")
 
 OnlineReadsFactory = Callable[[], OnlineReads]
 
@@ -84,10 +86,10 @@ class Shard:
     def _call(self, method: str, *arguments: Any) -> Any:
         try:
             if self._actor is None:
-                self._actor = _get_actor(self._name)
-            # ray.get would log a warning, because replicas block their event loop here on purpose.
+                lookup = _LOOKUP_THREAD.submit(_get_actor, self._name)
+                self._actor = fibers.wait_for_thread(lookup, self._timeout_s())
             result_ref = getattr(self._actor, method).remote(*arguments)
-            return result_ref.future().result(timeout=self._timeout_s())
+            return fibers.wait_for_thread(result_ref.future(), self._timeout_s())
         except Exception as error:
             cause = getattr(error, "cause", None)
             if isinstance(cause, FeatureError):
@@ -136,9 +138,15 @@ class CachePool(OnlineReads):
             )
             return cells
 
-        # The threads need the request's deadline, which is in the context.
-        calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
-        results = (self._threads.map if len(keys_by_shard) > 1 else map)(_run_in_context, calls)
+        results: Iterable[Sequence[EntityCells | None]]
+        if len(keys_by_shard) <= 1:
+            results = map(read_shard, keys_by_shard)
+        elif fibers.can_wait():
+            results = fibers.gather(read_shard, keys_by_shard)
+        else:
+            # The threads need the request's deadline, which is in the context.
+            calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
+            results = self._threads.map(_run_in_context, calls)
         cells: dict[EntityKey, EntityCells | None] = {}
         for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
             cells |= zip(keys, shard_cells, strict=True)

@@ -201,7 +201,7 @@ class Platform:
 
     def cached_reads(self, store: OnlineReads) -> OnlineReads:
         """Wraps an online store reader in the configured shared cache tiers."""
-        from tondo.features.online.tiers import CachedReads
+        from tondo.features.online.tiers import BatchedTier, CachedReads
 
         settings, reader = self.settings.online, store
         if settings.cache_actors:
@@ -213,7 +213,7 @@ class Platform:
         tier = self.shared_cache()
         if tier is not None:
             ttl_us = int(settings.shared_cache_s * SECOND)
-            reader = CachedReads(reader, tier, self.clock, name="L2", life_us=ttl_us)
+            reader = CachedReads(reader, BatchedTier(tier), self.clock, name="L2", life_us=ttl_us)
         return reader
 
     def shared_cache(self) -> RedisTier | None:
@@ -244,7 +244,7 @@ class Platform:
         return PlacedReads(stores, self._placement())
 
     def _backend_reads(self, name: str) -> OnlineReads:
-        from tondo.features.online.tiers import Breaker, DeadlineReads, GuardedReads
+        from tondo.features.online.tiers import BatchedReads, Breaker, DeadlineReads, GuardedReads
 
         if name == "embedded":
             return self.online_backend(name)
@@ -258,7 +258,9 @@ class Platform:
             probes=2,
         )
         clients = redis_readers_by_timeout(settings) if name == "redis" else ()
-        return GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
+        return BatchedReads(
+            GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
+        )
 
     def missed_writes_by_data_center(self) -> dict[str, tuple[str, ...]]:
         """Returns the views with missed writes in each Cassandra data center.

@@ -118,14 +118,16 @@ class Breaker:
                 self._last_probe_time = now - self._probe_interval_us
 
     def _run_and_record(self, work: Callable[[], Result], threshold_us: int) -> Result:
-        start, failure = self._clock.now(), None
+        start, failure, was_open = self._clock.now(), None, self.is_open
         try:
             return work()
         except Exception as error:
             failure = error if self._is_failure(error) else None
             raise
         finally:
-            self.note(failure, self._clock.now() - start, threshold_us)
+            # Concurrent calls fail together. Only probes say anything new once the breaker is open.
+            if was_open or not self.is_open:
+                self.note(failure, self._clock.now() - start, threshold_us)
 
     def _should_open(self) -> bool:
         is_failing = self._consecutive_failures >= self._max_failures

@@ -34,6 +34,10 @@ class Deadline:
                 "Increase the timeout, or send fewer rows per request.",
             )
 
+    def detached(self) -> Deadline:
+        """Returns the same deadline without the request's callbacks."""
+        return self if self is NO_DEADLINE else Deadline(self._clock, self.until)
+
     def on_suspend(self) -> None:
         """Called when the request starts to wait and leaves the event loop to others."""
 

@@ -12,15 +12,16 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextvars import copy_context
 from typing import Any, TypeVar
 
 from greenlet import getcurrent, greenlet
 
-from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
 
 T = TypeVar("T")
+Item = TypeVar("Item")
 _MAX_IDLE_FIBERS = 256
 _SUSPENDED = object()
 
@@ -106,6 +107,20 @@ def wait_for_thread(future: concurrent.futures.Future[T], timeout_s: float | Non
     )
     _suspend(finished, timeout_s, current_deadline())
     return future.result(0)
+
+
+def gather(function: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+    """Calls a function for each item concurrently, from a fiber. Raises the first error."""
+    outcomes = [start(_call_as_part, function, item) for item in items]
+    if pending := [outcome for outcome in outcomes if isinstance(outcome, asyncio.Future)]:
+        wait(asyncio.gather(*pending))
+    return [each.result() if isinstance(each, asyncio.Future) else each for each in outcomes]
+
+
+def _call_as_part(function: Callable[[Item], T], item: Item) -> T:
+    """Calls a function under the request's deadline, without suspending the request itself."""
+    set_deadline(current_deadline().detached())
+    return function(item)
 
 
 def _run_calls() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from secrets import token_hex
 from time import perf_counter_ns
@@ -14,6 +13,7 @@ from tondo.features.errors import BadInput, DeadlinePassed
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.system.request_caller import CURRENT_CALLER
+from tondo.features.system.worker_pool import WorkerPool
 from tondo.serving.admission.lane import Lane, OutcomeCounters
 from tondo.serving.admission.shedding import (
     RANK_COUNT,
@@ -45,9 +45,7 @@ _LENGTH_HEADER = b"content-length"
 LONG = 32 * 1024 - 1
 """The body size (bytes) above which a request runs in a worker thread."""
 _LONG_SIZE_BUCKET = LONG.bit_length()
-_LONG_REQUEST_POOL = ThreadPoolExecutor(
-    2, thread_name_prefix="tondo:long", initializer=unpin_thread
-)
+_LONG_REQUEST_POOL = WorkerPool(2, "tondo:long", unpin_thread)
 T = TypeVar("T")
 
 

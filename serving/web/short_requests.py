@@ -119,7 +119,8 @@ class ShortRequests(CoalescingHttpProtocol):
         """Serves a request inline. Returns False if it needs the ASGI path."""
         self._last_active_at = self.loop.time()
         request.came = BUSY_LOOP.came(self._socket, perf_counter_ns())
-        response = FastPathMiddleware.at_once and fibers.start(FastPathMiddleware.at_once, request)
+        serve = FastPathMiddleware.at_once
+        response = None if serve is None else fibers.start(serve, request)
         if response is None:
             self._extra_scope = request.more_scope
             return False

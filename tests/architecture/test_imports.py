@@ -45,6 +45,7 @@ ONLY_HERE_MAY = {
     "features/on_ray": {"ray"},
     "features/system/ray_internals": {"ray"},
     "features/values/yaml_text": {"yaml"},
+    "features/system/fibers": {"greenlet"},
     "features/system/process_tree": {"psutil"},
     "features/offline/iceberg": {"pyiceberg", "sqlalchemy"},
     "features/outside/delta": {"deltalake"},

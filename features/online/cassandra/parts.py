@@ -28,9 +28,12 @@ _WRITE_CELL = Statement(
     "VALUES (?, ?, ?, ?, ?) USING TIMESTAMP ?"
 )
 _READ_CELLS = Statement(
-    "SELECT part, cell FROM {keyspace}.cells "
+    "SELECT entity, part, cell FROM {keyspace}.cells "
     "WHERE entity = ? AND (feature_view, version, part) IN ?"
 )
+_READ_CELLS_OF_MANY = Statement(_READ_CELLS.cql.replace("entity = ?", "entity IN ?"))
+_ENTITIES_PER_QUERY = 16
+"""The driver's cost is mostly per query. Longer lists would overload the coordinator."""
 _READ_CELL = Statement(f"SELECT cell FROM {{keyspace}}.cells {_WHERE_CELL}")
 _CELL_EXISTS = Statement(f"SELECT part FROM {{keyspace}}.cells {_WHERE_CELL}")
 _DELETE_CELL = Statement(f"DELETE FROM {{keyspace}}.cells USING TIMESTAMP ? {_WHERE_CELL}")
@@ -124,14 +127,22 @@ class PartStore:
     def read(
         self, data_centre: str, places: Mapping[bytes, Sequence[PartKey]]
     ) -> dict[tuple[bytes, str], bytes]:
-        """Returns the stored cells by (key, part name), using one query per entity."""
-        queries = [(partition_key(key), list(parts)) for key, parts in places.items()]
-        results = self._database.at(data_centre, _READ_CELLS, queries)
-        return {
-            (key, part): cell
-            for key, rows in zip(places, results, strict=True)
-            for part, cell in rows
-        }
+        """Returns the stored cells by (key, part name), using concurrent queries."""
+        keys = {partition_key(key): key for key in places}
+        entities_by_parts: dict[tuple[PartKey, ...], list[bytes]] = {}
+        for entity, key in keys.items():
+            entities_by_parts.setdefault(tuple(places[key]), []).append(entity)
+        if len(entities_by_parts) == len(keys):  # the driver sends these straight to a replica
+            lookups = [(entity, list(parts)) for parts, (entity,) in entities_by_parts.items()]
+            results = self._database.at(data_centre, _READ_CELLS, lookups)
+        else:
+            queries = [
+                (entities[start : start + _ENTITIES_PER_QUERY], list(parts))
+                for parts, entities in entities_by_parts.items()
+                for start in range(0, len(entities), _ENTITIES_PER_QUERY)
+            ]
+            results = self._database.at(data_centre, _READ_CELLS_OF_MANY, queries)
+        return {(keys[entity], part): cell for rows in results for entity, part, cell in rows}
 
     def _scan_layer(self, view: str, layer: TailFile) -> Iterator[tuple[bytes, bytes]]:
         """Yields each partition key and stored cell of an inherited layer once."""

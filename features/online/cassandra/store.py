@@ -1,6 +1,6 @@
 """A horizontally scalable online store on Cassandra, using quorum reads and writes.
 
-Each entity is one partition and is read with one query. Versions are updated by compare-and-set on
+Each entity is one partition and is read by one query. Versions are updated by compare-and-set on
 the view's ledger, and a tail or head is visible once the ledger references it. Head write
 timestamps increase with the log offset, so writes may arrive out of order. Unreferenced parts are
 deleted key by key after a grace period that lets in-flight reads finish.

@@ -10,13 +10,13 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
 from tondo.features.system.breaker import Breaker
-from tondo.features.system.deadline import NO_DEADLINE, current_deadline
+from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 
 Result = TypeVar("Result")
 _MAX_THREADS = 16
 _MAX_WAIT_US = 800 * MILLISECOND
-"""The maximum wait for a store regardless of the deadline, to limit head-of-line blocking."""
-_BATCH_SIZE = 500
+"""The maximum wait for a store regardless of the deadline, after which a fallback is used."""
+BATCH_SIZE = 500
 """The maximum number of entities per read; a healthy store returns them well within the timeout."""
 
 
@@ -35,7 +35,7 @@ class GuardedReads(OnlineReads):
         return self._breaker.call(lambda: self._store.versions(view))
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
-        return _read_in_batches(
+        return read_in_batches(
             entities, lambda batch: self._breaker.call(lambda: self._store.read(batch, at))
         )
 
@@ -60,7 +60,7 @@ class DeadlineReads(OnlineReads):
         return self._call_with_deadline(lambda store: store.versions(view))
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
-        return _read_in_batches(
+        return read_in_batches(
             entities, lambda batch: self._call_with_deadline(lambda store: store.read(batch, at))
         )
 
@@ -68,7 +68,7 @@ class DeadlineReads(OnlineReads):
         deadline = current_deadline()
         if deadline is NO_DEADLINE:
             return run_query(self._store)
-        remaining_us = min(deadline.left() * 4 // 5, _MAX_WAIT_US)
+        remaining_us = store_timeout_us(deadline)
         for timeout_us, store in self._limited:
             if timeout_us <= remaining_us:
                 return run_query(store)
@@ -78,19 +78,30 @@ class DeadlineReads(OnlineReads):
                 return future.result(remaining_us / SECOND)
             except TimeoutError:
                 future.cancel()
-        raise DeadlinePassed(
-            "the online store did not respond within the request's deadline",
-            "Check the online store's health and network latency.",
-        )
+        raise store_timeout_error()
 
 
-def _read_in_batches(
+def store_timeout_us(deadline: Deadline) -> int:
+    """Returns how long a request may wait for a store, leaving time to use a fallback."""
+    return min(deadline.left() * 4 // 5, _MAX_WAIT_US)
+
+
+def store_timeout_error() -> DeadlinePassed:
+    """Returns the error for a read that exceeded ``store_timeout_us``."""
+    return DeadlinePassed(
+        "the online store did not respond within the request's deadline",
+        "Check the online store's health and network latency.",
+    )
+
+
+def read_in_batches(
     entities: Sequence[EntityKey],
     read: Callable[[Sequence[EntityKey]], Sequence[EntityCells | None]],
 ) -> Sequence[EntityCells | None]:
-    if len(entities) <= _BATCH_SIZE:
+    """Reads at most ``BATCH_SIZE`` entities per call."""
+    if len(entities) <= BATCH_SIZE:
         return read(entities)
     batches = (
-        entities[start : start + _BATCH_SIZE] for start in range(0, len(entities), _BATCH_SIZE)
+        entities[start : start + BATCH_SIZE] for start in range(0, len(entities), BATCH_SIZE)
     )
     return [result for batch in batches for result in read(batch)]

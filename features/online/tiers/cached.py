@@ -33,6 +33,7 @@ from tondo.features.online.store import (
     OnlineReads,
     Version,
 )
+from tondo.features.system import fibers
 from tondo.features.system.breaker import Breaker
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
@@ -95,6 +96,7 @@ _FETCH_TIME_STRUCT = struct.Struct("<q")
 _LENGTH_STRUCT = struct.Struct("<i")
 _ABSENT_LENGTH = _LENGTH_STRUCT.pack(-1)
 _CACHE_KEY_BYTES = 20
+_STALL_US = SECOND // 50
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
@@ -130,23 +132,34 @@ class CachedReads(OnlineReads):
         self._life = life_us
         self._breaker = breaker or Breaker(clock)
         self._versions: dict[str, tuple[int, tuple[Version, ...]]] = {}
+        self._refresh_times: dict[str, int] = {}
         self._single_flight: SingleFlight[bytes, EntityCells] = SingleFlight()
 
     def versions(self, view: str) -> tuple[Version, ...]:
         """Returns a view's versions, refreshing them at most once per second.
 
-        If the refresh fails, cached versions are used for up to the cache TTL, which is safe
-        because versions are immutable. Otherwise raises Unavailable.
+        If the refresh fails or stalls, cached versions are used for up to the cache TTL, which is
+        safe because versions are immutable. Otherwise raises Unavailable.
         """
         now = self._clock.now()
         cached_versions = self._versions.get(view)
         if cached_versions is None or not 0 <= now - cached_versions[0] < SECOND:
+            is_usable = cached_versions is not None and now - cached_versions[0] < self._life
+            if cached_versions is not None and is_usable and self._is_refresh_stalled(view, now):
+                return cached_versions[1]
+            self._refresh_times.setdefault(view, now)
             try:
                 cached_versions = self._versions[view] = now, self._backend.versions(view)
             except Unavailable:
-                if cached_versions is None or now - cached_versions[0] >= self._life:
+                if cached_versions is None or not is_usable:
                     raise
+            finally:
+                self._refresh_times.pop(view, None)
         return cached_versions[1]
+
+    def _is_refresh_stalled(self, view: str, now: int) -> bool:
+        """Whether another request is stuck refreshing the versions, which hits need not await."""
+        return now - self._refresh_times.get(view, now) > _STALL_US
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         versions = self._versions_at({view for view, _ in entities}, at)
@@ -315,8 +328,10 @@ class SingleFlight(Generic[Key, Value]):
         claims, in_flight = self._claim(keys)
         values = dict(self._fetch_claimed(claims, fetch)) if claims else {}
         # Wait only after fetching: two threads may need each other's keys.
-        for key, future in in_flight.items():
-            values[key] = _landed(future)
+        values |= dict.fromkeys(in_flight)
+        with contextlib.suppress(TimeoutError):
+            for key, future in in_flight.items():
+                values[key] = _wait_for_fetch(future)
         unresolved_keys = [key for key in in_flight if values[key] is None]
         return values | dict(fetch(unresolved_keys)) if unresolved_keys else values
 
@@ -355,11 +370,8 @@ class SingleFlight(Generic[Key, Value]):
         return values
 
 
-def _landed(future: Future[Value | None]) -> Value | None:
-    """Waits for another thread's fetch; returns None if the deadline is about to pass."""
+def _wait_for_fetch(future: Future[Value | None]) -> Value | None:
+    """Waits for another request's fetch. Raises TimeoutError if the deadline is about to pass."""
     deadline = current_deadline()
     timeout_s = None if deadline is NO_DEADLINE else deadline.left() * 4 // 5 / SECOND
-    try:
-        return future.result(timeout_s)
-    except TimeoutError:
-        return None
+    return fibers.wait_for_thread(future, timeout_s)

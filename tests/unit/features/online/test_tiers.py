@@ -24,7 +24,7 @@ from tondo.features.online.store import EntityCells, Head, Version
 from tondo.features.online.tiers import Breaker, CachedReads, GuardedReads, MemoryTier
 from tondo.features.online.tiers.cached import (
     SingleFlight,
-    _landed,
+    _wait_for_fetch,
     cache_key,
     pack_result,
     unpack_result,
@@ -249,9 +249,9 @@ def waiters(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
 
     def counted(flight: Future[int | None]) -> int | None:
         count.release()
-        return _landed(flight)
+        return _wait_for_fetch(flight)
 
-    monkeypatch.setattr("tondo.features.online.tiers.cached._landed", counted)
+    monkeypatch.setattr("tondo.features.online.tiers.cached._wait_for_fetch", counted)
     return count
 
 

@@ -1,0 +1,155 @@
+"""Combines the reads of concurrent requests into one round trip, off the event loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import chain, islice
+from typing import Generic, NamedTuple, TypeVar
+
+from tondo.features.durations import SECOND
+from tondo.features.errors import DamagedData, Unavailable
+from tondo.features.online.store import EntityCells, EntityKey, OnlineReads, Version
+from tondo.features.online.tiers.breaker import (
+    BATCH_SIZE,
+    read_in_batches,
+    store_timeout_error,
+    store_timeout_us,
+)
+from tondo.features.online.tiers.cached import CacheItem, CacheTier
+from tondo.features.system import fibers
+from tondo.features.system.batcher import Batcher
+from tondo.features.system.deadline import NO_DEADLINE, current_deadline
+from tondo.features.system.worker_pool import call_server
+
+Item = TypeVar("Item")
+Result = TypeVar("Result")
+Cells = Sequence[EntityCells | None]
+
+_MAX_ROUND_TRIPS = 16
+_HOLD_S = 0.003
+"""How long misses are collected while an earlier round trip is unanswered."""
+MAX_WAITING_REQUESTS = 4_096
+
+
+class _Read(NamedTuple):
+    entities: Sequence[EntityKey]
+    at: int
+
+
+class _RoundTrips(Generic[Item, Result]):
+    """Batches the calls of fibers within their deadlines. Other callers block on their own call.
+
+    ``run`` returns a result or an error for each item.
+    """
+
+    def __init__(self, run: Callable[[list[Item]], Sequence[Result | Exception]]) -> None:
+        self._run = run
+        threads = ThreadPoolExecutor(_MAX_ROUND_TRIPS, "tondo:store")
+        self._batcher = Batcher(
+            run, threads, max_size=BATCH_SIZE, max_running=_MAX_ROUND_TRIPS, hold_s=_HOLD_S
+        )
+
+    def call(self, item: Item, size: int) -> Result:
+        if fibers.can_wait():
+            result = self._wait_for_batch(item, size)
+        else:
+            (result,) = call_server(lambda: self._run([item]))
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def _wait_for_batch(self, item: Item, size: int) -> Result | Exception:
+        if self._batcher.waiters >= MAX_WAITING_REQUESTS:
+            raise Unavailable(
+                f"{MAX_WAITING_REQUESTS:,} requests are already waiting for the online store",
+                "Check the online store's health and network latency.",
+            )
+        deadline = current_deadline()
+        timeout_s = None if deadline is NO_DEADLINE else store_timeout_us(deadline) / SECOND
+        try:
+            return self._batcher.call(item, size, timeout_s)
+        except TimeoutError:
+            raise store_timeout_error() from None
+
+
+class BatchedReads(OnlineReads):
+    """Reads a store once for many requests. Each gets what a read of its own would return.
+
+    ``store`` must use the query time only to select versions, so it cannot be a cache.
+    """
+
+    def __init__(self, store: OnlineReads) -> None:
+        self._store = store
+        self._reads = _RoundTrips[_Read, Cells](self._read_all)
+        self._version_lists = _RoundTrips[str, tuple[Version, ...]](self._list_versions)
+
+    def versions(self, view: str) -> tuple[Version, ...]:
+        return self._version_lists.call(view, 1)
+
+    def read(self, entities: Sequence[EntityKey], at: int) -> Cells:
+        return read_in_batches(entities, lambda part: self._reads.call(_Read(part, at), len(part)))
+
+    def _list_versions(self, views: list[str]) -> list[tuple[Version, ...] | Exception]:
+        versions: dict[str, tuple[Version, ...] | Exception] = {}
+        for view in dict.fromkeys(views):
+            try:
+                versions[view] = self._store.versions(view)
+            except (DamagedData, Unavailable) as error:
+                versions[view] = error
+        return [versions[view] for view in views]
+
+    def _read_all(self, reads: list[_Read]) -> Sequence[Cells | Exception]:
+        latest_time = max([read.at for read in reads])
+        try:
+            cells = self._store.read([e for read in reads for e in read.entities], latest_time)
+        except DamagedData as error:
+            if len(reads) == 1:
+                return [error]
+            middle = len(reads) // 2  # damage must fail only the requests that read it
+            return [*self._read_all(reads[:middle]), *self._read_all(reads[middle:])]
+        parts = _split(cells, [len(read.entities) for read in reads])
+        results: list[Cells | Exception] = [*parts]
+        # A version that is right for the latest time is right for every time since its cutoff.
+        newest_cut = _newest_cut(cells)
+        too_early = [
+            index
+            for index, read in enumerate(reads)
+            if read.at < newest_cut and read.at < min(latest_time, _newest_cut(parts[index]))
+        ]
+        if too_early:
+            retried = self._read_all([reads[index] for index in too_early])
+            for index, result in zip(too_early, retried, strict=True):
+                results[index] = result
+        return results
+
+
+class BatchedTier(CacheTier):
+    """Reads or writes a shared cache once for many requests."""
+
+    def __init__(self, tier: CacheTier) -> None:
+        self._tier = tier
+        self._gets = _RoundTrips[Sequence[bytes], list[bytes | None]](self._get_all)
+        self._puts = _RoundTrips[Sequence[CacheItem], None](self._put_all)
+
+    def get(self, names: Sequence[bytes]) -> list[bytes | None]:
+        return self._gets.call(names, len(names))
+
+    def put(self, items: Sequence[CacheItem]) -> None:
+        self._puts.call(items, len(items))
+
+    def _get_all(self, lookups: list[Sequence[bytes]]) -> list[list[bytes | None]]:
+        return _split(self._tier.get([*chain(*lookups)]), map(len, lookups))
+
+    def _put_all(self, writes: list[Sequence[CacheItem]]) -> list[None]:
+        self._tier.put([*chain(*writes)])
+        return [None] * len(writes)
+
+
+def _newest_cut(cells: Cells) -> float:
+    return max([each.version.cut for each in cells if each and each.version], default=float("-inf"))
+
+
+def _split(values: Iterable[Result], sizes: Iterable[int]) -> list[list[Result]]:
+    remaining = iter(values)
+    return [[*islice(remaining, size)] for size in sizes]
