@@ -42,6 +42,14 @@ def total_cpu_seconds(group: ProcessGroup) -> float:
     return sum(cpu_time.user + cpu_time.system for cpu_time in times)
 
 
+def steal_time_s() -> float:
+    """Returns this virtual machine's CPU steal time since boot, in seconds.
+
+    High steal time makes tail latencies unreliable.
+    """
+    return float(getattr(psutil.cpu_times(), "steal", 0.0))
+
+
 def serving_processes(cluster: Cluster) -> dict[str, ProcessGroup]:
     """Returns the local serving processes, grouped into ``replicas`` and ``haproxy``."""
     processes = cluster_processes(cluster)

@@ -30,6 +30,7 @@
 #define MAX_SAMPLES (1u << 24)
 #define BUFFER 65536
 #define WORD "word"
+#define LEVEL "\"degradation\":{\"level\":"
 #define LAST_CHUNK "0\r\n\r\n"
 #define PATIENCE_US 30000000u /* without any answer, once all requests of an open loop fell due */
 
@@ -51,7 +52,7 @@ static int poller;
 
 typedef struct { uint32_t *us; size_t count; } Samples;
 static Samples latencies, first_words, gaps;
-static size_t errors, reconnects, expected_words, whole;
+static size_t errors, reconnects, expected_words, whole, degraded;
 static uint64_t answered; /* time of the last answer */
 static volatile sig_atomic_t stopped;
 
@@ -222,6 +223,9 @@ static void on_readable(Connection *c) {
     }
     if (c->status != 200) errors++;
     else whole += c->words == expected_words;
+    c->in[c->held] = 0;
+    const char *level = strstr(c->in, LEVEL);
+    degraded += level && level[sizeof LEVEL - 1] != '0';
     answered = now_us();
     add(&latencies, answered - c->started);
     go_on(c);
@@ -306,6 +310,7 @@ int main(int argc, char **argv) {
     double seconds = (double)(now_us() - start) / 1e6;
     printf("{\"connections\":%zu,\"seconds\":%.3f,\"requests\":%zu,\"errors\":%zu,\"reconnects\":%zu,\"requests_per_s\":%.1f",
            connection_count, seconds, latencies.count, errors, reconnects, (double)latencies.count / seconds);
+    printf(",\"degraded\":%zu", degraded);
     print_quantiles("", &latencies);
     if (expected_words) {
         printf(",\"whole\":%zu", whole);

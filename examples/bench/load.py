@@ -105,6 +105,16 @@ def measure_peak_throughput(
     return run_open_loop(client, target, OpenLoopLoad(_UNLIMITED_RATE, requests, connections))
 
 
+def require_complete(stats: Json) -> Json:
+    """Returns a load test's results. Raises Unavailable if any response took a shortcut."""
+    if stats["errors"] or stats["degraded"]:
+        raise Unavailable(
+            f"{stats['errors']} requests failed and {stats['degraded']} were degraded",
+            "Run the benchmark again on an idle machine.",
+        )
+    return stats
+
+
 @contextmanager
 def background_load(
     client: Path, target: LoadTarget, load: OpenLoopLoad

@@ -25,7 +25,7 @@ from tondo.app.cluster.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.replica import NullExporter
-from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes
+from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes, steal_time_s
 from tondo.examples.bench.deployed import deployed_target, require_cluster
 from tondo.examples.bench.load import (
     MAX_CONNECTIONS,
@@ -49,6 +49,8 @@ from tondo.examples.bench.report import (
     run_in_new_process,
 )
 from tondo.examples.bench.rows import infer_targets, measure_formats, predict_targets, repeat_rows
+from tondo.examples.bench.store_misses import measure_stores
+from tondo.examples.bench.tail_latency import Server, compare_with_bare
 from tondo.examples.demo.stage import FAMILY
 from tondo.serving.models.desired import load_state
 from tondo.training.package import Package, input_names, load_package
@@ -56,6 +58,8 @@ from tondo.training.package.runtimes import FILES
 
 REQUEST_COUNT = 270_336
 """The default request count, which is large enough for a stable p99."""
+_TAIL_REQUESTS = 20_000
+"""Ten seconds, so that every run includes a commit of the prediction log."""
 _DURATION_S = 3.0
 _BATCH_SIZE = 10_000
 _MODEL_COUNT = 2_500
@@ -84,6 +88,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
                     client, name, baseline.target, process, load_results[name]
                 )
         groups = serving_processes(cluster)  # look up late: route changes restart HAProxy
+        bare = baselines["bare"]
+        with run_server(bare.command, bare.ready) as process:
+            ours = Server(tondo_target, [*groups["replicas"], *groups["haproxy"]])
+            tail_values, tail_ratios = compare_with_bare(
+                client, ours, Server(bare.target, [process]), _TAIL_REQUESTS
+            )
         values |= measure_sustained_load(client, tondo_target, groups, request_count)
         rss_sizes = [process.memory_info().rss for process in groups["replicas"]]
         values["replica_memory_bytes"] = max(rss_sizes)
@@ -91,6 +101,9 @@ def run(platform: Platform, size: int | None = None) -> Json:
         with run_two_tiers(folder / "tiers", _BATCH_SIZE) as tiers:
             values |= measure_flood(client, tiers, p99_requests)
         values |= measure_replica_scaling(client, folder / "counts", p99_requests)
+        store_values, store_ratios = measure_stores(
+            client, folder / "stores", platform.settings.online, p99_requests
+        )
     multi_model_stats = run_in_new_process(measure_models, max(100, round(scale * _MODEL_COUNT)))[
         "values"
     ]
@@ -106,6 +119,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
                 for connections, result in results.items()
             },
             **values,
+            **tail_values,
+            **store_values,
             "requests": sum(stats["requests"] for stats in tondo_runs)
             + values["open_loop_requests"],
             "errors": sum(stats["errors"] for stats in tondo_runs) + values["open_loop_errors"],
@@ -116,6 +131,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
         },
         ratios={
             **_baseline_ratios(load_results),
+            **tail_ratios,
+            **store_ratios,
             "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
             / values["tier1_p99_alone_ms"],
             "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]
@@ -232,9 +249,9 @@ def measure_sustained_load(
         groups,
     )
     rate = peak_load.measured["requests_per_s"] / 2
-    steal_s = _steal_time_s()
+    steal_s = steal_time_s()
     half_load = run_open_loop(client, target, OpenLoopLoad(rate, requests))
-    steal_s = _steal_time_s() - steal_s
+    steal_s = steal_time_s() - steal_s
     cpu_us = {name: peak_load.us_per_request(name) for name in groups}
     return {
         "open_loop_requests": half_load["requests"],
@@ -248,14 +265,6 @@ def measure_sustained_load(
         "cpu_us_per_prediction": round(sum(cpu_us.values()), 1),
         **{f"{name}_cpu_us_per_prediction": us for name, us in cpu_us.items()},
     }
-
-
-def _steal_time_s() -> float:
-    """Returns this virtual machine's CPU steal time since boot, in seconds.
-
-    High steal time makes tail latencies unreliable.
-    """
-    return float(getattr(psutil.cpu_times(), "steal", 0.0))
 
 
 def _baseline_ratios(load_results: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:

@@ -17,6 +17,7 @@ from tondo.examples.bench.processes import HOST, run_server
 from tondo.examples.bench.synthetic_features import flights_plan, populate_store, request_rows
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.store import OnlineStore
 from tondo.features.system.clock import SystemClock
 from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.policy import ServingPolicy
@@ -36,10 +37,12 @@ _EVENT_COUNT = 20_000
 _TIERS = (1, 4)
 
 
-def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
+def write_installation(
+    folder: Path, store: OnlineStore | None = None, views: int | None = None
+) -> Sequence[Mapping[str, object]]:
     """Writes features and the models ``tier-1`` and ``tier-4``; returns request rows for them."""
-    home, plan = Home(folder), flights_plan()
-    populate_store(LmdbStore(home.online), plan, _EVENT_COUNT, SystemClock().now())
+    home, plan = Home(folder), flights_plan(views)
+    populate_store(store or LmdbStore(home.online), plan, _EVENT_COUNT, SystemClock().now())
     package = write_model(folder / "package", plan)
     models = [
         DesiredModel(f"tier-{tier}", 1, str(package.path), package.digest, tier=tier)
@@ -51,16 +54,18 @@ def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
 
 
 @contextmanager
-def run_replica(folder: Path, *prefix: str) -> Iterator[str]:
+def run_replica(folder: Path, *prefix: str, **variables: str) -> Iterator[str]:
     """Runs a replica in a subprocess with ``folder`` as its home, and yields its URL.
 
-    ``prefix`` is an optional wrapper command, such as ``nice``.
+    ``prefix`` is an optional wrapper command, such as ``nice``. ``variables`` are settings.
     """
     port = find_free_port()
     command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
     url = f"http://{HOST}:{port}"
     readiness_url = f"{url}/v2/health/ready"
-    with run_server(command, readiness_url, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
+    with run_server(
+        command, readiness_url, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off", **variables
+    ):
         yield url
 
 
