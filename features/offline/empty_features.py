@@ -104,22 +104,25 @@ def outdated_features(
 
     Without a stream, only events that were available before ``cutoff`` are served. All in UTC µs.
     """
-    window_starts = {}
+    starts = window_starts(view, now)
+    latest_time = _latest_event_time(view, lake, cutoff, max(starts.values())) if starts else None
+    return [] if latest_time is None else expired_features(view, latest_time, now), latest_time
+
+
+def expired_features(view: FeatureView, event_time: int, now: int) -> list[str]:
+    """Returns the features that no longer include an event from ``event_time`` (UTC µs)."""
+    return [name for name, start in window_starts(view, now).items() if event_time < start]
+
+
+def window_starts(view: FeatureView, now: int) -> dict[str, int]:
+    """Returns the earliest event time (UTC µs) of each feature that has a window or a TTL."""
+    starts = {}
     for name, aggregation in view.aggregations.items():
         if (window := aggregation.window) is not None:
-            window_starts[name] = window_start(now, window, resolve_hop(window, view.hop))
+            starts[name] = window_start(now, window, resolve_hop(window, view.hop))
         elif view.ttl is not None:
-            window_starts[name] = now - view.ttl
-    latest_time = (
-        _latest_event_time(view, lake, cutoff, max(window_starts.values()))
-        if window_starts
-        else None
-    )
-    return [
-        name
-        for name, start in window_starts.items()
-        if latest_time is not None and latest_time < start
-    ], latest_time
+            starts[name] = now - view.ttl
+    return starts
 
 
 def _latest_event_time(view: FeatureView, lake: Lake, cutoff: int, threshold: int) -> int | None:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from tondo.app.catalog.definitions import service_view_names
+from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
-from tondo.features.offline.empty_features import format_names_with_verb, outdated_features
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.empty_features import format_names_with_verb
+from tondo.features.online.store import Version
 
 
 def stale_data_warnings(
-    library: Library, view: FeatureView, lake: Lake, cutoff: int, now: int
+    library: Library, view: FeatureView, events: NewestEvents, version: Version, now: int
 ) -> list[str]:
-    """Warns if a view materialized at ``cutoff`` has features that are empty for every entity.
+    """Warns if a view's online version has features that are empty for every entity.
 
     The check is skipped if all of the view's services use ``clock="replay"``, because their
     requests specify a timestamp.
@@ -22,7 +23,7 @@ def stale_data_warnings(
     clocks = {each.clock for each in library.services() if view.name in service_view_names(each)}
     if clocks == {"replay"}:
         return []
-    names, newest_at = outdated_features(view, lake, cutoff, now)
+    names, newest_at = events.outdated_features(view, version, now)
     if not names or newest_at is None:
         return []
     age = now - newest_at

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 from collections import defaultdict
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -20,6 +20,7 @@ from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.foreign_versions import check_can_replace
 from tondo.app.data.service.materialization_review import review_stored_rows
+from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move, unknown_placed_views
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
@@ -94,11 +95,10 @@ def materialize_with_older_versions(
     older_results = [
         materialize(platform, view, cutoff, on_progress, full=full) for view in older_views
     ]
-    now, lake = platform.clock.now(), with_manifest_cache(platform.lake())
+    lake = with_manifest_cache(platform.lake())
     base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
-    warnings = stale_data_warnings(platform.library(), main_view, lake, cutoff, now)
     warnings = [
-        *warnings,
+        *_stale_view_warnings(platform, platform.library(), main_view, lambda: lake),
         *result.get("remarks", ()),
         *review_stored_rows(main_view, lake, base_cut),
     ]
@@ -332,14 +332,22 @@ def unmaterialized_views(online_store: OnlineStore, plan: ServicePlan) -> list[s
 
 def stale_service_warnings(platform: Platform, service: str) -> list[str]:
     """Returns warnings for a service's online views whose data is older than their windows."""
-    library, store, warnings = platform.library(), platform.online(), list[str]()
+    library, warnings = platform.library(), list[str]()
     with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
         views = {view_id(each.view): each.view for each in resolve(library, service).views}
-        for name, view in views.items():
-            if versions := store.versions(name):
-                lake, now = platform.lake(), platform.clock.now()
-                warnings += stale_data_warnings(library, view, lake, versions[0].cut, now)
+        for view in views.values():
+            warnings += _stale_view_warnings(platform, library, view, platform.lake)
     return warnings
+
+
+def _stale_view_warnings(
+    platform: Platform, library: Library, view: FeatureView, open_lake: Callable[[], Lake]
+) -> list[str]:
+    versions = platform.online().versions(view_id(view))
+    if not versions:
+        return []
+    events = NewestEvents(platform.home.run / "newest-events", open_lake)
+    return stale_data_warnings(library, view, events, versions[0], platform.clock.now())
 
 
 def flush_to_lake(platform: Platform, library: Library) -> dict[str, int]:

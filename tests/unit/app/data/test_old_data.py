@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
 import pytest
 
 import tondo.features as f
+from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.features.durations import DAY
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import Lake, source_table_spec
 from tondo.features.offline.memory import MemoryLake
+from tondo.features.online.store import Version
 
 SOURCE = f.Source("sales", table="lake.sales", event_time="at", schema={"k": str, "at": "time"})
 VIEW = f.FeatureView(
@@ -40,11 +43,12 @@ def lake() -> Lake:
     return lake
 
 
-def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake) -> None:
+def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake, tmp_path: Path) -> None:
     """From the moment at which the newest event leaves each; also if the cut leaves it out."""
 
     def remarks(day: int, cut: int | None = None) -> str:
-        return " ".join(stale_data_warnings(LIBRARY, VIEW, lake, (cut or day) * DAY, day * DAY))
+        events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, (cut or day) * DAY)
+        return " ".join(stale_data_warnings(LIBRARY, VIEW, events, version, day * DAY))
 
     assert remarks(107) == ""
     assert "is 8 days old (1970-04-11T00:00:00Z), so v:week is empty" in remarks(108)
@@ -52,10 +56,35 @@ def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake) -> None:
     assert "100 days old" in remarks(101, cut=50)
 
 
-def test_old_data_is_expected_in_a_replay(lake: Lake) -> None:
+def test_old_data_is_expected_in_a_replay(lake: Lake, tmp_path: Path) -> None:
     """Its requests name their own time."""
     library = f.Library.from_definitions([f.FeatureService("s", [VIEW], clock="replay")])
-    assert stale_data_warnings(library, VIEW, lake, 500 * DAY, 500 * DAY) == []
+    events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, 500 * DAY)
+    assert stale_data_warnings(library, VIEW, events, version, 500 * DAY) == []
+
+
+def test_the_lake_is_opened_only_when_the_cached_time_cannot_decide(lake, tmp_path):
+    """That is at first, when the data seems to have expired, and if the file is damaged."""
+    opened_on = []
+
+    def outdated(day):
+        events = NewestEvents(tmp_path, lambda: opened_on.append(day) or lake)
+        return events.outdated_features(VIEW, Version("v", 1, 101 * DAY), day * DAY)[0]
+
+    assert [outdated(day) for day in (101, 107, 108, 140)] == [[], [], ["week"], ["week", "month"]]
+    (tmp_path / "v.json").write_text("{")
+    assert outdated(141) == ["week", "month"]
+    assert opened_on == [101, 108, 141]
+
+
+def test_a_stream_that_resumes_is_no_longer_reported(lake, tmp_path):
+    """Its new events are served without a new version."""
+    view = replace(VIEW, source=replace(SOURCE, stream="sales"))
+    events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, 101 * DAY)
+    assert events.outdated_features(view, version, 110 * DAY)[0] == ["week"]
+    rows = [{"k": "a", "at": 109 * DAY}]
+    lake.append(SOURCE.table, pa.Table.from_pylist(rows, source_table_spec(SOURCE).schema))
+    assert events.outdated_features(view, version, 110 * DAY)[0] == []
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "csv", "arrow"])
