@@ -7,7 +7,7 @@ http:
   host: 127.0.0.1               # any address but loopback is reachable from outside
   port: 8000                    # predictions, events, control API, console and gateway
   auth: "on"                    # whether requests need a key; "off" only on loopback
-  api: auto                     # the control API; auto starts it on first use if host is loopback
+  api: auto                     # the control API; on loopback, auto collects metrics from first use
 
 sign_on:
   issuer: ""                    # the OpenID Connect provider, exactly as it appears in its tokens

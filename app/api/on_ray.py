@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Iterator, Mapping
+import time
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import httpx
 import ray
 from ray import serve
-from ray.serve.config import AutoscalingConfig
 
-from tondo.app.api.application import build_app
 from tondo.app.api.auth_middleware import AsgiApp, Receive, Scope, Send
 from tondo.app.api.problems import API_PREFIX
 from tondo.app.api.readiness import wait_for_route
@@ -25,16 +23,13 @@ from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import home_placement
 from tondo.features.system.clock import Clock
-from tondo.features.system.ray_internals import bind_to_node_address
+from tondo.features.system.fast_imports import fast_imports
+from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications
 
 _SCRAPE_INTERVAL_S = 30.0
 """The metrics scrape interval. Each scrape costs Ray 0.4 s of CPU time."""
 _START_TIMEOUT_S = 120.0
-_ON_DEMAND_OPTIONS: Mapping[str, Any] = {
-    "autoscaling_config": AutoscalingConfig(
-        min_replicas=0, max_replicas=1, upscale_delay_s=0, downscale_delay_s=1e9
-    )
-}
+_POLL_INTERVAL_S = 0.1
 _log = logging.getLogger("tondo.api")
 
 
@@ -49,15 +44,36 @@ class FullPathMiddleware:
         await self._app({**scope, "root_path": ""}, receive, send)
 
 
+class FirstRequestMiddleware:
+    """ASGI middleware that sets an event once the application has handled a request."""
+
+    def __init__(self, app: AsgiApp, event: threading.Event) -> None:
+        self._app, self._event = app, event
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handles one ASGI connection."""
+        await self._app(scope, receive, send)
+        if scope["type"] == "http":
+            self._event.set()
+
+
 class ApiReplica:
     """The control API's Serve deployment: one process, separate from prediction replicas."""
 
     def __init__(self, home: str) -> None:
         bind_to_node_address()
+        with fast_imports():
+            # Not at the top, because `tondo up` imports this module and needs none of the routes.
+            from tondo.app.api.application import build_app
+
         platform = open_primary_platform(home)
         app = build_app(platform)
-        self._app = FullPathMiddleware(app)
-        scrape_loop = partial(_run_scrape_loop, app.state.metrics, platform.clock)
+        # On a laptop, spend no CPU time on charts until somebody uses the API.
+        should_scrape, http_settings = threading.Event(), platform.settings.http
+        if http_settings.api == "on" or not http_settings.is_local:
+            should_scrape.set()
+        self._app = FirstRequestMiddleware(FullPathMiddleware(app), should_scrape)
+        scrape_loop = partial(_run_scrape_loop, app.state.metrics, platform.clock, should_scrape)
         threading.Thread(target=scrape_loop, name="tondo:metrics", daemon=True).start()
 
     def __serve_build_asgi_app__(self) -> object:
@@ -65,8 +81,9 @@ class ApiReplica:
         return self._app
 
 
-def _run_scrape_loop(recent_metrics: RecentMetrics, clock: Clock) -> None:
-    """Scrapes every node's Prometheus metrics in an endless loop."""
+def _run_scrape_loop(recent_metrics: RecentMetrics, clock: Clock, start: threading.Event) -> None:
+    """Scrapes every node's Prometheus metrics in an endless loop, once ``start`` is set."""
+    start.wait()
     timer = threading.Event()
     while True:  # scrape before sleeping, because the first sample is the baseline
         try:
@@ -83,15 +100,11 @@ def _scrape_nodes() -> Iterator[str]:
             yield from httpx.get(url, timeout=_SCRAPE_INTERVAL_S, trust_env=False).text.splitlines()
 
 
-def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
-    """Deploys the control API and waits until the proxy routes requests to it.
-
-    If ``is_on_demand`` is true, the replica starts on the first request and then stays up. A
-    startup timeout only logs a warning, because it must not block prediction serving.
-    """
+def deploy_api(cluster: Cluster) -> None:
+    """Deploys or updates the control API, without waiting for it."""
     deployment = serve.deployment(
         name="Api",
-        **(_ON_DEMAND_OPTIONS if is_on_demand else {"num_replicas": 1}),
+        num_replicas=1,
         max_ongoing_requests=1_000,  # most requests are long polls
         max_queued_requests=1_000,
         max_surge_percent=100,  # the new version is ready before the old one stops
@@ -105,9 +118,21 @@ def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
         wait_for_ingress_deployment_creation=False,
         wait_for_applications_running=False,
     )
-    if not wait_for_route(cluster.http, API_PREFIX, _START_TIMEOUT_S):
-        _log.warning(
-            "the control API is not available at %s after %g s. Run: tondo status",
-            cluster.http,
-            _START_TIMEOUT_S,
-        )
+
+
+def await_api(cluster: Cluster) -> None:
+    """Waits until the control API is running and the proxy routes requests to it.
+
+    A failure only logs a warning, because it must not block prediction serving.
+    """
+    deadline = time.monotonic() + _START_TIMEOUT_S
+    while (status := _api_status()) == "DEPLOYING" and time.monotonic() < deadline:
+        time.sleep(_POLL_INTERVAL_S)
+    remaining_s = deadline - time.monotonic()
+    if status != "RUNNING" or not wait_for_route(cluster.http, API_PREFIX, remaining_s):
+        _log.warning("the control API is not available at %s. Run: tondo status", cluster.http)
+
+
+def _api_status() -> str:
+    status: str = get_serve_applications().get(API_APP_NAME, {}).get("status", "")
+    return status

@@ -19,17 +19,23 @@ from typing import Any, Protocol
 _HAPROXY_RULES_PATH = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK_BY_WILDCARD = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Maps wildcard bind addresses to loopback addresses."""
+_HAPROXY_START_S = 0.08
+"""The time within which a new HAProxy process usually listens."""
 
 HEAD_PROGRAM = """
-import sys
-sys.modules["ray.serve.scripts"] = None
+import gc, sys
+for commands in ("serve.scripts", "util.state.state_cli", "dashboard.modules.job.cli"):
+    sys.modules[f"ray.{commands}"] = None
+gc.disable()
 from ray.scripts import scripts
+gc.freeze()
+gc.enable()
 scripts.get_ray_client_dependency_error = lambda: ImportError("not used")
 scripts.main()
 """
-"""Runs the ``ray`` CLI with the Serve commands and Ray Client disabled.
+"""Runs the ``ray`` CLI with Ray Client and the Serve, state and job commands disabled.
 
-The Serve commands add 70 MB to the head process. The Ray Client server opens an extra port, and on
+Those commands delay the start and add 70 MB. The Ray Client server opens an extra port, and on
 a slow machine it times out after 30 s and stops the head. Ray skips that server only if its
 dependencies are missing.
 """
@@ -100,6 +106,14 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
                 tasks.add(task := asyncio.create_task(supervise(process)))
                 task.add_done_callback(tasks.discard)
             return process
+
+        async def _wait_for_hap_availability(
+            self, proc: Any, *arguments: Any, **options: Any
+        ) -> None:
+            # Serve sleeps for 0.5 s if its first check fails, and no replica can start meanwhile.
+            if self._proc is None:
+                await asyncio.sleep(_HAPROXY_START_S)
+            await super()._wait_for_hap_availability(proc, *arguments, **options)
 
         async def _graceful_reload(self) -> None:
             async with self._replace_lock:

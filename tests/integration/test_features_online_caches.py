@@ -21,7 +21,7 @@ from tests.support.features.online_promises import VIEW as VIEW_ID
 from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
-from tondo.app.cluster.service.loop.on_ray import build_cache
+from tondo.app.cluster.service.actor_factories import build_cache
 from tondo.app.cluster.service.replica import create_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.diagnostics.service.doctor import run_doctor_checks

@@ -117,12 +117,11 @@ def test_the_first_screen_leads_to_an_answer(shop: Installation, printed: list[s
 
 
 def test_processes_start_when_they_are_needed(shop: Installation, printed: list[str]) -> None:
-    """The control API with its first request, a second replica for a model of tier 2."""
+    """The control API with the platform, a second replica for a model of tier 2."""
     api = "ServeReplica:tondo-api:Api"
-    assert (len(shop.pids(REPLICA)), len(shop.pids(api))) == (1, 0)
+    assert (len(shop.pids(REPLICA)), len(shop.pids(api))) == (1, 1)
     with shop.client() as client:
         assert client.get("/api/v1/me", timeout=120).status_code == 200
-    assert len(shop.pids(api)) == 1
     project = shop.folder / "project.yaml"
     project.write_text(f"{project.read_text()}spec: {{tier: 2}}\n")
     shop.tondo("apply", ".", "--yes")

@@ -27,6 +27,10 @@ def test_services_come_back_after_a_crash(tmp_path):
         platform.tondo("up")
         with platform.client() as client:
             assert "/api" in client.get("/-/routes").json(), "up must wait for the control API"
+        assert (
+            platform.ray("api/serve/applications/")["applications"]["tondo-api"]["status"]
+            == "RUNNING"
+        )
         for service in ("llm", "mlflow"):
             platform.tondo(service, "start")
         wait_until(lambda: statuses() == (200, 200), 30, "both services answer")

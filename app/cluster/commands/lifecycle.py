@@ -10,6 +10,7 @@ import typer
 
 from tondo.app.client.next_hint import suggest_next_command
 from tondo.app.client.session import platform, use_config
+from tondo.app.installation.entry_point import fast_command_imports
 from tondo.app.terminal.output import echo, print_note
 from tondo.app.terminal.progress import progress
 
@@ -29,10 +30,10 @@ def up(
 
     Services that are already running are left alone.
     """
-    from tondo.app.cluster.service.starting import up as bring_up
-
     use_config(config)
-    with progress("up") as on_progress:
+    with fast_command_imports(), progress("up") as on_progress:
+        from tondo.app.cluster.service.starting import up as bring_up
+
         summary = bring_up(platform(), address, on_progress)
     echo(summary)
     cluster = platform().cluster()

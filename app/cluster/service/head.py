@@ -16,7 +16,7 @@ from tondo.app.access.keys import write_private_file
 from tondo.app.access.provider_secrets import save_provider_secrets
 from tondo.app.cluster.service.ports import find_free_port
 from tondo.app.errors import Unavailable
-from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster, silence_ray_logs
+from tondo.app.installation.cluster import LOOPBACK_ONLY_ENV, Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CLUSTER_VARIABLE
 from tondo.features.system.child_process import with_tondo_on_path
@@ -33,6 +33,7 @@ _OVERRIDABLE_VARIABLES = (
     "RAY_SERVE_METRICS_EXPORT_INTERVAL_MS",
     "RAY_SERVE_REQUEST_LATENCY_BUCKETS_MS",
     "RAY_TRAIN_ENABLE_STATE_TRACKING",
+    "RAY_prestart_worker_first_driver",
     "RAY_worker_maximum_startup_concurrency",
     "RAY_worker_niceness",
 )
@@ -89,6 +90,8 @@ def head_environment(platform: Platform, cluster_id: str) -> dict[str, str]:
         # Tondo has many actors that reserve no CPU. Ray logs a warning when the number of workers
         # exceeds four times this value.
         "RAY_worker_maximum_startup_concurrency": str(platform.settings.ray.num_cpus),
+        # Otherwise the first connection waits for one worker process per CPU, needed or not.
+        "RAY_prestart_worker_first_driver": "0",
         # `down` flushes memory to disk before it stops Ray; a drain would only add a delay.
         "RAY_GRACEFUL_SHUTDOWN_DRAIN_TIMEOUT_S": "0",
         "RAY_PROMETHEUS_HOST": platform.settings.metrics.prometheus_url,
@@ -133,7 +136,6 @@ def head_command(platform: Platform) -> list[str]:
 def ensure_token() -> None:
     """Creates Ray's auth token file with owner-only permissions, if no token is configured."""
     os.environ.update(client_environment())
-    silence_ray_logs()
     has_custom_token = "RAY_AUTH_TOKEN" in os.environ or "RAY_AUTH_TOKEN_PATH" in os.environ
     default_path = Path.home() / ".ray" / "auth_token"
     if (

@@ -13,7 +13,7 @@ from tondo.features.system.progress import ProgressCallback
 def up(platform: Platform, address: str | None, report: ProgressCallback) -> str:
     """Starts any platform processes that are not running; returns a summary."""
     with audit_failures(platform, PLATFORM_KIND, "settings", "start"):  # such as a port in use
-        summary = core_processes.up(platform, address, report, _serve_api)
+        summary = core_processes.up(platform, address, report, _await_api, alongside=_deploy_api)
     return _resume_and_summarize(platform, summary, "tondo up")
 
 
@@ -26,7 +26,8 @@ def restart(platform: Platform, report: ProgressCallback) -> str:
 
 def serve_all(platform: Platform, cluster: Cluster) -> None:
     """Starts the control API and redeploys the optional services that are running."""
-    _serve_api(platform, cluster)
+    _deploy_api(platform, cluster)
+    _await_api(platform, cluster)
     replace_running_services(platform, cluster)
 
 
@@ -39,10 +40,16 @@ def _resume_and_summarize(platform: Platform, summary: str, command: str) -> str
     return "\n".join([summary, *lines])
 
 
-def _serve_api(platform: Platform, cluster: Cluster) -> None:
-    # Imported late because Ray reads its settings at import time.
-    from tondo.app.api.on_ray import serve_api
+def _deploy_api(platform: Platform, cluster: Cluster) -> None:
+    if platform.settings.http.api != "off":
+        # Imported late because Ray reads its settings at import time.
+        from tondo.app.api.on_ray import deploy_api
 
-    http_settings = platform.settings.http
-    if http_settings.api != "off":
-        serve_api(cluster, is_on_demand=http_settings.api == "auto" and http_settings.is_local)
+        deploy_api(cluster)
+
+
+def _await_api(platform: Platform, cluster: Cluster) -> None:
+    if platform.settings.http.api != "off":
+        from tondo.app.api.on_ray import await_api
+
+        await_api(cluster)

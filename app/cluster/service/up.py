@@ -13,8 +13,7 @@ from typing import Any
 from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
-from tondo.app.backup.service.standby import is_standby_enabled, promote_to_primary
+from tondo.app.cluster.service.control_factory import load_control_plane
 from tondo.app.cluster.service.down import tear_down_cluster
 from tondo.app.cluster.service.head import (
     await_head,
@@ -33,6 +32,7 @@ from tondo.app.installation.cluster import (
     haproxy_binary,
     read_cluster,
     running_cluster,
+    silence_ray_logs,
     write_cluster,
 )
 from tondo.app.installation.compose import Platform
@@ -66,23 +66,23 @@ _VERSION_MISMATCH = "Version mismatch"
 
 
 def up(
-    platform: Platform, address: str | None, report: ProgressCallback, also: StartHook | None = None
+    platform: Platform,
+    address: str | None,
+    report: ProgressCallback,
+    also: StartHook | None = None,
+    alongside: StartHook | None = None,
 ) -> str:
     """Starts any processes that are not running, then calls ``also``; returns a summary.
+
+    ``alongside`` deploys applications that start together with the predictors, and must not wait.
 
     Raises SettingsError if a client library is missing, Conflict if a port is in use, and
     Unavailable if a component fails to start. On failure, a cluster that Tondo started is shut
     down.
     """
     with lifecycle_lock(platform, "tondo up"):
-        if is_standby_enabled(platform.settings) and (
-            platform.home.copied.exists() or not platform.home.keys.exists()
-        ):
-            if address:
-                _check_home_node(platform.home, _new_cluster(platform, address))
-                sync_home(platform.home)
-            # Take over the home from the failed node.
-            promote_to_primary(platform.home, platform.settings)
+        if platform.home.copied.exists() or not platform.home.keys.exists():
+            _take_over_home(platform, address)
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_fully_up(platform.home, platform.settings, cluster):
@@ -99,7 +99,7 @@ def up(
             )
         try:
             with _audit(platform, "start"):
-                _bring_up(platform, cluster, report)
+                _bring_up(platform, cluster, report, alongside)
                 if also is not None:
                     also(platform, cluster)
         except BaseException:
@@ -170,6 +170,18 @@ def _reconnect(cluster: Cluster) -> Any:
         ) from error
 
 
+def _take_over_home(platform: Platform, address: str | None) -> None:
+    """Restores a failed node's home from its standby copy, if the settings provide for one."""
+    # Imported late, because Ray cannot start until this module has loaded.
+    from tondo.app.backup.service.standby import is_standby_enabled, promote_to_primary
+
+    if is_standby_enabled(platform.settings):
+        if address:
+            _check_home_node(platform.home, _new_cluster(platform, address))
+            sync_home(platform.home)
+        promote_to_primary(platform.home, platform.settings)
+
+
 def _check_home_node(home: Home, cluster: Cluster) -> None:
     """Raises Conflict if the home directory is stored on a different node."""
     connect(cluster)
@@ -201,6 +213,8 @@ def _start_cluster(platform: Platform, report_progress: ProgressCallback) -> Clu
 
 
 def _join_cluster(platform: Platform, address: str) -> Cluster:
+    from tondo.app.backup.service.standby import is_standby_enabled
+
     cluster, has_standby = _new_cluster(platform, address), is_standby_enabled(platform.settings)
     if has_standby:
         _check_home_node(platform.home, cluster)
@@ -241,13 +255,21 @@ def _new_cluster(platform: Platform, address: str) -> Cluster:
     )
 
 
-def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCallback) -> None:
+def _bring_up(
+    platform: Platform,
+    cluster: Cluster,
+    report_progress: ProgressCallback,
+    alongside: StartHook | None = None,
+) -> None:
     """Starts the control actor and the predictors on a cluster; the control loop starts the rest.
 
     Raises Unavailable if one of them does not start.
     """
+    # Imported while the head starts, which keeps only one core busy.
+    silence_ray_logs()
     from tondo.actors.control.loop import start_control
-    from tondo.app.cluster.service.loop.on_ray import build_plane, deploy_serving, start_serve
+    from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
+    from tondo.app.cluster.service.loop.on_ray import deploy_serving, start_serve
 
     if cluster.is_managed:
         await_head(platform.home.ray_log, cluster)
@@ -255,7 +277,7 @@ def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCal
     ray = connect(cluster)
     report_progress("starting the control actor", 2, _STEP_COUNT)
     _migrate_stores(platform)
-    plane_factory = partial(build_plane, cluster.home)
+    plane_factory = partial(load_control_plane, cluster.home)
     interval_s, placement = platform.settings.control.interval_s, home_placement(platform.home)
     actor = start_control(plane_factory, interval_s=interval_s, placed=placement)
     start_serve(platform.home, platform.settings)  # while the actor starts
@@ -270,6 +292,8 @@ def _bring_up(platform: Platform, cluster: Cluster, report_progress: ProgressCal
         raise Unavailable(message, "Run the command again with --debug.") from error
     checkpoint_audit_logs(platform)
     report_progress("starting the predictors", 3, _STEP_COUNT)
+    if alongside is not None:
+        alongside(platform, cluster)
     deploy_serving(platform, cluster)
     ray.get(actor.wake.remote())
     report_progress("done", _STEP_COUNT, _STEP_COUNT)

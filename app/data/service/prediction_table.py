@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cached_property
 
 import pyarrow as pa
 
@@ -52,6 +54,25 @@ class LakePredictions:
             table = f"{table}_v{hashlib.sha256(columns.encode()).hexdigest()[:8]}"
         self.lake.create(TableSpec(table, schema))
         return table
+
+
+class LazyPredictions:
+    """A PredictionTable that opens the lake on first use, which keeps it out of startup."""
+
+    def __init__(self, open_lake: Callable[[], Lake]) -> None:
+        self._open_lake = open_lake
+
+    def has_batch(self, table: str, digest: str) -> bool:
+        """Checks whether the batch with this digest is already in one of the family's tables."""
+        return self._predictions.has_batch(table, digest)
+
+    def append(self, table: str, records: pa.Table, digest: str) -> None:
+        """Appends a batch and records its digest for deduplication."""
+        self._predictions.append(table, records, digest)
+
+    @cached_property
+    def _predictions(self) -> LakePredictions:
+        return LakePredictions(self._open_lake())
 
 
 def _column_types(schema: pa.Schema) -> dict[str, str]:

@@ -9,6 +9,7 @@ import typer
 
 from tondo.app.client.session import current_client
 from tondo.app.errors import Usage
+from tondo.app.installation.entry_point import fast_command_imports
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
@@ -41,15 +42,16 @@ def predict(
     """Send one request to the prediction service."""
     if example == bool(body):
         raise Usage("expected exactly one request", "Pass either --example or --json.")
-    client = current_client()
-    if example:
-        sample = client.example(model)
-        for line in (sample["predict"], *sample.get("remarks", ())):
-            print_note(line)
-        request = sample["request"]
-    else:
-        request = _parse_json(body)
-    response = client.predict_raw(model, request, explain=explain)
+    with fast_command_imports():
+        client = current_client()
+        if example:
+            sample = client.example(model)
+            for line in (sample["predict"], *sample.get("remarks", ())):
+                print_note(line)
+            request = sample["request"]
+        else:
+            request = _parse_json(body)
+        response = client.predict_raw(model, request, explain=explain)
     show_result(response, output, lambda: format_json(response))
 
 

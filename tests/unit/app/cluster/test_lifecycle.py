@@ -418,9 +418,11 @@ def test_the_first_up_makes_a_token_without_a_word(tmp_path: Path) -> None:
 import logging, sys
 from tondo.app.cluster.service.head import ensure_token
 from tondo.app.installation import entry_point
+from tondo.app.installation.cluster import silence_ray_logs
 entry_point.is_command = True
 logging.getLogger("tondo").setLevel(int(sys.argv[1]))
 ensure_token()
+silence_ray_logs()
 from ray import serve
 logging.getLogger("ray.serve").warning("of Serve")
 """

@@ -1,0 +1,24 @@
+"""Speeds up large imports by keeping the garbage collector out of them."""
+
+from __future__ import annotations
+
+import gc
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def fast_imports() -> Iterator[None]:
+    """Pauses garbage collection, then exempts all existing objects from future collections.
+
+    Modules live until the process exits, and scanning them takes a fifth of the import time. Use
+    this only while one of Tondo's own processes starts, never in a user's program.
+    """
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        gc.freeze()
+        if was_enabled:
+            gc.enable()
