@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 import ray
@@ -41,12 +40,12 @@ from tondo.app.backup.service.standby import (
 )
 from tondo.app.catalog.deployment_status import ReplicaModelReport, ReplicaReports
 from tondo.app.catalog.store import Catalog
+from tondo.app.cluster.service.actor_factories import build_cache, open_predictions
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
-from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
 from tondo.app.deployments.service.takeover import describe_input_drift
@@ -59,14 +58,13 @@ from tondo.app.installation.actor_names import (
     STREAM_ACTOR_PREFIX,
 )
 from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, haproxy_binary
-from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.compose import Platform
 from tondo.app.installation.entry_point import BACKGROUND_FLAG
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.outcomes import JobOutcome, get_job_outcome
 from tondo.app.installation.jobs.ray_jobs import CHORE_KINDS, delete_job, submit, unfinished_jobs
 from tondo.app.installation.jobs.work import OperationStore
 from tondo.app.installation.other_nodes import (
-    HomeFollower,
     HomePublisher,
     nodes_without_home,
     run_periodically,
@@ -85,7 +83,6 @@ from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, rel
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
-from tondo.features.online.store import OnlineReads
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 from tondo.serving import on_ray as predictors
@@ -97,7 +94,6 @@ from tondo.serving.capacity.dedicated_replicas import (
 )
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
-from tondo.serving.logs import log_as_json
 from tondo.serving.models.desired import DesiredState, load_state
 
 _log = logging.getLogger("tondo.control")
@@ -441,24 +437,6 @@ class RayDedicatedReplicas:
         for replica in replicas:
             load_by_model.update(replica)
         return LoadSample(self.platform.clock.now(), settings.min_replicas, load_by_model)
-
-
-def open_predictions(home: str) -> LakePredictions:
-    """Opens the prediction log inside the prediction writer's process.
-
-    On a node that does not share the home, also keeps the local copy of the home in sync.
-    """
-    log_as_json(logging.getLogger("tondo"))
-    platform = platform_at(Path(home))
-    if platform.home.copied.exists():
-        run_periodically(HomeFollower(platform.home).poll)
-    return LakePredictions(platform.lake())
-
-
-def build_cache(home: str) -> OnlineReads:
-    """Builds the cached online reader inside a feature cache actor's process."""
-    log_as_json(logging.getLogger("tondo"))
-    return platform_at(Path(home)).cache_actor_reads()
 
 
 def start_serve(home: Home, settings: Settings) -> None:
