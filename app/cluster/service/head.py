@@ -178,8 +178,6 @@ def await_head(log_path: Path, cluster: Cluster) -> None:
     Raises Unavailable if the process exits or startup times out.
     """
     deadline = time.monotonic() + _START_SECONDS
-    if not is_starting(log_path, cluster):
-        return
     while not _is_head_ready(log_path):
         if not cluster.is_alive():
             raise Unavailable(

@@ -91,7 +91,7 @@ def up(
             raise missing_client
         for message, hint in deprecation_warnings(platform.settings):
             _log.warning("%s. %s", message, hint)
-        start_time = time.monotonic()
+        start_time, is_new = time.monotonic(), cluster is None
         if cluster is None or not cluster.is_managed:  # Ray may have restarted since it was joined
             address = address or (cluster.address if cluster else None)
             cluster = (
@@ -99,7 +99,7 @@ def up(
             )
         try:
             with _audit(platform, "start"):
-                _bring_up(platform, cluster, report, alongside)
+                _bring_up(platform, cluster, report, alongside, is_new=is_new)
                 if also is not None:
                     also(platform, cluster)
         except BaseException:
@@ -260,9 +260,12 @@ def _bring_up(
     cluster: Cluster,
     report_progress: ProgressCallback,
     alongside: StartHook | None = None,
+    *,
+    is_new: bool = False,
 ) -> None:
     """Starts the control actor and the predictors on a cluster; the control loop starts the rest.
 
+    ``is_new`` means that this command launched the head.
     Raises Unavailable if one of them does not start.
     """
     # Imported while the head starts, which keeps only one core busy.
@@ -271,7 +274,7 @@ def _bring_up(
     from tondo.app.audit.service.checkpoints import checkpoint_audit_logs
     from tondo.app.cluster.service.loop.on_ray import deploy_serving, start_serve
 
-    if cluster.is_managed:
+    if cluster.is_managed and (is_new or is_starting(platform.home.ray_log, cluster)):
         await_head(platform.home.ray_log, cluster)
     report_progress("connecting", 1, _STEP_COUNT)
     ray = connect(cluster)

@@ -77,14 +77,18 @@ def test_the_lake_is_opened_only_when_the_cached_time_cannot_decide(lake, tmp_pa
     assert opened_on == [101, 108, 141]
 
 
-def test_a_stream_that_resumes_is_no_longer_reported(lake, tmp_path):
+def test_a_stream_that_resumes_is_no_longer_reported(tmp_path):
     """Its new events are served without a new version."""
-    view = replace(VIEW, source=replace(SOURCE, stream="sales"))
+    source = f.Source(
+        "sales", table="lake.sales", event_time="at", schema={"k": str, "at": "time"}, stream="s"
+    )
+    view, lake, layout = replace(VIEW, source=source), MemoryLake(), source_table_spec(source)
+    lake.create(layout)
     events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, 101 * DAY)
-    assert events.outdated_features(view, version, 110 * DAY)[0] == ["week"]
-    rows = [{"k": "a", "at": 109 * DAY}]
-    lake.append(SOURCE.table, pa.Table.from_pylist(rows, source_table_spec(SOURCE).schema))
-    assert events.outdated_features(view, version, 110 * DAY)[0] == []
+    for day, outdated in ((100, ["week"]), (109, [])):
+        row = {"k": "a", "at": day * DAY, source.available_at: day * DAY}
+        lake.append(source.table, pa.Table.from_pylist([row], layout.schema))
+        assert events.outdated_features(view, version, 110 * DAY)[0] == outdated
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "csv", "arrow"])
