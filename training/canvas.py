@@ -163,7 +163,7 @@ class Resources:
         workers: The number of workers, or a ``(min, max)`` range. With a range, the run uses
             as many as fit and adapts when nodes join or leave.
         cpus: CPUs per worker.
-        gpus: GPUs per worker; may be a fraction.
+        gpus: GPUs per worker; may be a fraction. A run that cannot use them is refused.
         gpu_type: Ray's name for the GPU type, such as ``H100``.
         memory: Memory in bytes.
         spot: True to require spot nodes, False to avoid them, None for any node.

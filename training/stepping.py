@@ -15,6 +15,7 @@ from tondo.training.caching.code import TracedCode
 from tondo.training.caching.keys import Project, frame_digest, model_for_step, step_cache_key
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
+from tondo.training.gpus import call_step
 from tondo.training.progress import Progress
 from tondo.training.spilling import release_freed_memory
 from tondo.training.steps import RunContext
@@ -94,7 +95,7 @@ class Stepper:
         def run_step() -> Any:
             values = [upstream.value for upstream in inputs]
             if resources is None or self.elsewhere is None:
-                return _require_output(name, function, function(context, *values))
+                return _require_output(name, function, call_step(name, function, context, values))
             return _require_output(name, function, self.elsewhere(name, resources, context, values))
 
         return self._load_or_compute(name, code, context, digests, run_step)

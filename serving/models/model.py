@@ -125,6 +125,8 @@ class LoadedModel:
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
     conversions: Mapping[str, Conversion] = field(default_factory=dict)
     """The checks of ``prepare`` by input, for requests that supply the inputs themselves."""
+    gpu_refusal: str = ""
+    """The reason that the model is not on its deployment's GPU. Such a model is never ready."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """Scores a feature matrix. Raises CodeFailed for an invalid probability."""

@@ -122,7 +122,7 @@ class ModelSlots:
         Nothing else would retry them, because the control loop does not send the same state twice.
         """
         statuses = self._statuses()
-        if any(status.needs_retry for status in statuses) and not self._retry_lock.locked():
+        if any(map(self._should_retry, statuses)) and not self._retry_lock.locked():
             threading.Thread(target=self.retry_loads, name="tondo:reload", daemon=True).start()
         return statuses
 
@@ -132,7 +132,9 @@ class ModelSlots:
         The cache applies backoff. A retry does not block new desired states.
         """
         with self._retry_lock:
-            failed_models = {status.name for status in self._statuses() if status.needs_retry}
+            failed_models = {
+                status.name for status in self._statuses() if self._should_retry(status)
+            }
             has_loaded = False
             for model in (
                 model for model in self._desired_state.models if model.name in failed_models
@@ -144,6 +146,14 @@ class ModelSlots:
                     _log.debug("model not reloaded: %s", error, extra={"model": model.name})
             if has_loaded:
                 self.apply(self._desired_state)
+
+    def _should_retry(self, status: SlotStatus) -> bool:
+        """Whether loading again may help, which it does not if only the GPU was refused."""
+        if not status.needs_retry:
+            return False
+        current_model = self._slots.get(status.name, _Slot()).current
+        model = None if current_model is None else self._cache.peek(current_model.key)
+        return model is None or status.reason != model.gpu_refusal
 
     def _statuses(self) -> list[SlotStatus]:
         return [
@@ -181,10 +191,12 @@ class ModelSlots:
             self._preload_runtime(desired_model)
             return _Slot(desired_model)
         try:
-            self._cache.load(desired_model).result()
+            model = self._cache.load(desired_model).result()
         except Exception as error:
             _log.error("model refused", exc_info=error, extra={"model": desired_model.name})
             return replace(slot, reason=format_error_reason(error), transient=is_transient(error))
+        if model.gpu_refusal and old_version is not None and not is_same_version:
+            return replace(slot, reason=model.gpu_refusal, transient=False)
         return _Slot(desired_model, slot.previous if is_same_version else old_version)
 
     def _prune_cache(
@@ -246,7 +258,7 @@ class ModelSlots:
         current_model, previous_model = slot.current, slot.previous
         failure = None if current_model is None else self._cache.failure(current_model.key)
         model = None if current_model is None else self._cache.peek(current_model.key)
-        warning = "" if model is None else model.trouble()
+        warning = "" if model is None else model.gpu_refusal or model.trouble()
         return SlotStatus(
             name=desired_model.name,
             wanted=desired_model.version,
@@ -255,7 +267,8 @@ class ModelSlots:
             previous=previous_model.version if previous_model else None,
             ready=current_model is not None
             and current_model.digest == desired_model.digest
-            and failure is None,
+            and failure is None
+            and not (model and model.gpu_refusal),
             reason=slot.reason or warning if failure is None else format_error_reason(failure),
             loaded=model is not None,
             evidence=self._predictor.evidence(desired_model.name),

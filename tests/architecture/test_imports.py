@@ -79,6 +79,7 @@ ONLY_HERE_MAY = {
     "training/package/runtimes/": {
         *("lightgbm", "onnxmltools", "onnxruntime", "safetensors", "torch", "xgboost"),
     },
+    "training/package/runtimes/onnx": {"onnx"},
     "training/package/memory": {"psutil"},
     "training/package/mlflow": {"yaml"},
     "training/package/onnx_inputs": {"google", "onnx"},

@@ -12,6 +12,7 @@ import pyarrow as pa
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
+from tondo.training.gpus import without_train_resources
 from tondo.training.package import Package, compile_table
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.arrays import Floats
@@ -47,7 +48,7 @@ def build_student(
         {} if served_rows is None else {SERVED_ROWS_KEY: served_rows.num_rows}
     )
     return replace(
-        model,
+        without_train_resources(model),
         framework="xgboost",
         answer=model.answer_kind,
         parameters={**_STUDENT_PARAMETERS, **lineage},

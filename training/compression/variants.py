@@ -14,6 +14,7 @@ from tondo.training.compression.distillation import build_student, distillation_
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.importance import permutation_importances
+from tondo.training.gpus import without_train_resources
 from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS
 from tondo.training.package import Package
 from tondo.training.package.contributions import column_slices, feature_names
@@ -181,7 +182,9 @@ def _build_int8(context: RunContext, model: CanvasModel, package: Package) -> Bu
     )
     parameters = {**model.parameters, "int8": True}
     int8_model = replace(
-        model, parameters=parameters, train=lambda context, dataset: quantized_model
+        without_train_resources(model),
+        parameters=parameters,
+        train=lambda context, dataset: quantized_model,
     )
     return _build_variant(context, int8_model, INT8)
 
@@ -194,7 +197,9 @@ def _build_variant(context: RunContext, model: CanvasModel, name: str) -> BuiltM
     dataset = (model.prepare or steps.prepare)(variant_context)
     fitted_model = (model.train or steps.train)(variant_context, dataset)
     package = (model.assemble or steps.assemble)(variant_context, dataset, fitted_model)
-    return replace(model, train=lambda context, dataset: fitted_model), package
+    return replace(
+        without_train_resources(model), train=lambda context, dataset: fitted_model
+    ), package
 
 
 def _primary_metric(package: Package, split: Split) -> float:

@@ -35,6 +35,7 @@ from tondo.training.on_ray.worker_store import (
     RayWorkerStore,
     WorkerStore,
 )
+from tondo.training.package.devices import CPU, GPU
 from tondo.training.progress import Progress, ProgressReporter, ignore_progress
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.trainers.resumable import (
@@ -240,7 +241,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
         store.write(_ATTEMPTS_KEY, [*attempts, [os.getpid(), start.rounds]])
     # XGBoost and LightGBM would spend seconds importing sklearn, which only estimators need.
     sys.modules.setdefault("sklearn", None)  # type: ignore[arg-type]
-    trainer = local_trainer(config["framework"], "cuda" if config["gpus"] else "cpu")
+    trainer = local_trainer(config["framework"], GPU if config["gpus"] else CPU)
     if config["framework"] == "lightgbm" and world_size > 1:
         job = _with_network_parameters(job)
     # Workers of an earlier attempt may still be shutting down.

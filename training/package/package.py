@@ -23,6 +23,7 @@ from tondo.training.package.columns import (
     compile_rows,
     compile_table,
 )
+from tondo.training.package.devices import CPU
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.input_checks import with_row_checks, with_table_checks
 from tondo.training.package.manifest import Manifest, parse_manifest
@@ -66,9 +67,9 @@ class Package:
         """The names of nested packages: the query and item towers of a two-tower model."""
         return tuple(sorted(path.name for path in self.path.iterdir() if path.is_dir()))
 
-    def open_runtime(self) -> Runtime:
-        """Loads the model with the runtime that the parity check chose."""
-        return open_runtime(self.manifest.parity.served, self.path, self.manifest.answer)
+    def open_runtime(self, device: str = CPU) -> Runtime:
+        """Loads the model with the runtime that the parity check chose. Raises GpuRefused."""
+        return open_runtime(self.manifest.parity.served, self.path, self.manifest.answer, device)
 
     @contextmanager
     def share_runtime(self, runtime: Runtime) -> Iterator[None]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import Any
 
 import lightgbm
@@ -20,6 +21,7 @@ from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.kinds import OUTPUT_KINDS
 from tondo.training.metrics import HIGHER_IS_BETTER, METRIC_FUNCTIONS, Outcomes
+from tondo.training.package.devices import CPU, GPU, training_refusal
 from tondo.training.package.reasons import summarize_error
 from tondo.training.trainers.loading import collect_rows, is_on_disk, mask_categories, sort_by_group
 from tondo.training.trainers.port import FittedModel, TrainingJob
@@ -47,6 +49,7 @@ _NON_SAMPLING_PARAMETERS = frozenset(
         *("objective", "learning_rate", "eta", "num_leaves", "max_depth", "max_bin"),
         *("min_data_in_leaf", "min_child_samples", "min_sum_hessian_in_leaf", "min_child_weight"),
         *("lambda_l1", "reg_alpha", "lambda_l2", "reg_lambda", "min_gain_to_split", "cat_smooth"),
+        "device_type",
     }
 )
 """Parameters that never cause random sampling. Any other parameter might."""
@@ -58,6 +61,9 @@ _DATA_DEPENDENT_PARAMETERS = frozenset(
     }
 )
 """Parameters that depend on the real columns or labels, so a dry run cannot check them."""
+_DEVICE_ALIASES = ("device_type", "device")
+_GPU_DEVICES = (GPU, "gpu")
+"""LightGBM's names for its CUDA and OpenCL implementations."""
 _BOOSTING_ALIASES, _NON_RESUMABLE_BOOSTING = (
     ("boosting", "boosting_type", "boost"),
     ("dart", "rf", "random_forest"),
@@ -70,9 +76,35 @@ class LightGBMTrainer(ResumableTrainer):
     For on-disk data, only the bins are held in memory, about one byte per value.
     """
 
+    def select_device(self, parameters: Mapping[str, Any]) -> str:
+        names = (str(parameters[name]).lower() for name in _DEVICE_ALIASES if parameters.get(name))
+        device = next(names, self.device)
+        if device == self.device == CPU:
+            return CPU
+        if device == CPU:
+            raise training_refusal("the parameters set device='cpu'", "Remove that parameter.")
+        # LightGBM would only warn about this, and use the CPU.
+        if device == GPU and (parameters.get("linear_tree") or parameters.get("linear_trees")):
+            raise training_refusal("LightGBM has no linear trees for CUDA", "Remove linear_tree.")
+        try:
+            _train_one_round({"device_type": device})
+        except lightgbm.basic.LightGBMError as error:
+            raise training_refusal(
+                f"LightGBM cannot use one: {summarize_error(error)}",
+                "Install a CUDA build of LightGBM, or an OpenCL driver for device_type='gpu'.",
+            ) from None
+        return device
+
+    def _with_device(self, job: TrainingJob) -> TrainingJob:
+        if (device := self.select_device(job.parameters)) == CPU:
+            return job
+        others = {name: v for name, v in job.parameters.items() if name not in _DEVICE_ALIASES}
+        return replace(job, parameters={**others, "device_type": device})
+
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
+        job = self._with_device(job)
         parameters = _build_parameters(job, 0)
         train_rows = collect_rows(
             job, mask_categories(read(job.train, shard, shards), job.categories)
@@ -91,6 +123,7 @@ class LightGBMTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
+        job = self._with_device(job)
         checkpoint = Checkpoint() if _must_restart(job) else start
         with _translate_lightgbm_errors(job.name):
             while not should_stop(checkpoint, job):
@@ -270,15 +303,20 @@ def try_parameters(text: str) -> bytes:
         name: value
         for name, value in orjson.loads(text).items()
         if name not in _DATA_DEPENDENT_PARAMETERS
+        and not (name in _DEVICE_ALIASES and value in _GPU_DEVICES)  # only workers have a GPU
     }
-    matrix = np.arange(400.0).reshape(200, 2)
-    rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=params)
     with _translate_lightgbm_errors():
         try:
-            lightgbm.train({**params, "num_threads": 1, "verbosity": 0}, rows, 1)
+            _train_one_round(params)
         except (TypeError, ValueError) as error:  # its Python code reads some parameters itself
             raise lightgbm.basic.LightGBMError(error) from None
     return b""
+
+
+def _train_one_round(parameters: dict[str, Any]) -> None:
+    matrix = np.arange(400.0).reshape(200, 2)
+    rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=parameters)
+    lightgbm.train({**parameters, "num_threads": 1, "verbosity": 0}, rows, 1)
 
 
 @contextmanager

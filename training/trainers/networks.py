@@ -17,6 +17,7 @@ from tondo.features.errors import BadInput
 from tondo.training.dataset import ReadParts, TrainingRows, read_parts, read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.package.answer import Answer
+from tondo.training.package.devices import CPU, training_refusal
 from tondo.training.package.runtimes import FILES
 from tondo.training.package.runtimes.int8 import MIN_INT8_WEIGHTS, quantize_module
 from tondo.training.package.runtimes.network import Network
@@ -52,8 +53,12 @@ class NetworkTrainer(ResumableTrainer):
     framework: ClassVar[str]
     """The framework name, which determines the accepted parameters."""
 
-    def __init__(self, device: str = "cpu") -> None:
-        self._device = device
+    def select_device(self, parameters: Mapping[str, Any]) -> str:
+        if self.device != CPU and not torch.cuda.is_available():
+            raise training_refusal(
+                "PyTorch cannot find one", "Check the driver, and that PyTorch is a CUDA build."
+            )
+        return self.device
 
     @abstractmethod
     def build_architecture(self, job: TrainingJob, columns: int) -> Architecture:
@@ -79,6 +84,7 @@ class NetworkTrainer(ResumableTrainer):
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
         """Loads all rows on every worker, because a shuffled batch can include any row."""
+        self.select_device(job.parameters)
         train_rows, validation_rows = (
             collect_rows(job, read(file, 0, 1)) for file in (job.train, job.validate)
         )
@@ -95,7 +101,7 @@ class NetworkTrainer(ResumableTrainer):
         settings, (train_rows, validation_rows, _) = self._resolve_settings(job), rows
         with _use_threads_and_seed(job):
             network = self.network(job, self.build_architecture(job, train_rows.matrix.shape[1]))
-            network = self.initialize(network, job, train_rows).to(self._device)
+            network = self.initialize(network, job, train_rows).to(self.device)
             optimizer = torch.optim.AdamW(
                 [param for param in network.parameters() if param.requires_grad],
                 lr=settings["learning_rate"],
@@ -103,7 +109,7 @@ class NetworkTrainer(ResumableTrainer):
                 fused=True,
             )
             loop_class = TwoTowerLoop if job.answer.kind == "retrieval" else TrainingLoop
-            loop = loop_class(job, settings["batch_size"], self._device)
+            loop = loop_class(job, settings["batch_size"], self.device)
             examples = self.examples(network, train_rows), self.examples(network, validation_rows)
             try:
                 return loop.train(network, optimizer, *examples, start, save, is_urgent)
@@ -155,11 +161,6 @@ def quantize_network(fitted_model: FittedModel) -> FittedModel:
     wrapper = Architecture("int8", {"columns": architecture.arguments["columns"], **inner_spec})
     tensors = {f"network.{name}": tensor for name, tensor in module.state_dict().items()}
     return replace(fitted_model, model=save(tensors, wrapper.metadata()), expected=None)
-
-
-def select_device(gpus: float) -> str:
-    """Returns "cuda" if GPUs are requested and available, otherwise "cpu"."""
-    return "cuda" if gpus and torch.cuda.is_available() else "cpu"
 
 
 def output_arguments(answer: Answer) -> dict[str, Any]:

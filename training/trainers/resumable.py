@@ -16,6 +16,7 @@ import orjson
 from tondo.features.errors import DamagedData
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.metrics import HIGHER_IS_BETTER
+from tondo.training.package.devices import CPU
 from tondo.training.progress import Progress, ProgressReporter
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 
@@ -82,7 +83,21 @@ class LoadedRows(NamedTuple):
 
 
 class ResumableTrainer(Trainer, ABC):
-    """An in-process trainer that produces a byte-identical model when resumed."""
+    """An in-process trainer that produces a byte-identical model when resumed.
+
+    ``device`` is "cuda" if a GPU was requested. It is checked when the rows are loaded, because a
+    trainer may be created on one machine and sent to another.
+    """
+
+    def __init__(self, device: str = CPU) -> None:
+        self.device = device
+
+    @abstractmethod
+    def select_device(self, parameters: Mapping[str, Any]) -> str:
+        """Returns the library's name for the device to train on with these parameters.
+
+        Raises GpuRefused if a GPU was requested, but training would run on the CPU.
+        """
 
     @abstractmethod
     def load_rows(
@@ -141,7 +156,7 @@ def should_stop(checkpoint: Checkpoint, job: TrainingJob) -> bool:
     return len(values) - 1 - best_round(values, job.metric) >= job.early_stopping
 
 
-def local_trainer(framework: str, device: str = "cpu") -> ResumableTrainer:
+def local_trainer(framework: str, device: str = CPU) -> ResumableTrainer:
     """Returns the in-process trainer for a framework, importing only that library."""
     if framework == "torch":
         from tondo.training.trainers.torch import TorchTrainer
@@ -154,7 +169,7 @@ def local_trainer(framework: str, device: str = "cpu") -> ResumableTrainer:
     if framework == "lightgbm":
         from tondo.training.trainers.lightgbm import LightGBMTrainer
 
-        return LightGBMTrainer()
+        return LightGBMTrainer(device)
     from tondo.training.trainers.xgboost import LocalTrainer
 
-    return LocalTrainer()
+    return LocalTrainer(device=device)

@@ -27,6 +27,7 @@ from tondo.training.package.output_matching import levels_warning
 from tondo.training.package.own_code import estimator as served
 from tondo.training.package.parity import FLOAT32_TOLERANCE, max_score_difference
 from tondo.training.package.reasons import summarize_error
+from tondo.training.trainers.estimators.devices import check_estimator_device
 from tondo.training.trainers.estimators.dumping import dump_estimator
 from tondo.training.trainers.estimators.forms import (
     InputForm,
@@ -108,6 +109,7 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
             f"fit_sklearn: {estimator!r} is not an estimator",
             "Pass an instance, such as LogisticRegression().",
         )
+    check_estimator_device(estimator)
     start_time, train_split, name = time.perf_counter(), dataset.train, type(estimator).__name__
     uses_names, answer = _selects_by_name(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")

@@ -69,7 +69,7 @@ class TextTrainer(NetworkTrainer):
         network.eval()
         with torch.no_grad():
             for batch in torch.argsort(mask.sum(1)).split(_BATCH_SIZE):
-                hidden_states = network.read(tokens[batch].to(self._device))
+                hidden_states = network.read(tokens[batch].to(self.device))
                 vectors[batch, : hidden_states.shape[1]] = hidden_states.cpu()
         return Examples(vectors, rows)
 

@@ -28,6 +28,7 @@ from tondo.features.errors import BadInput
 from tondo.features.values.naming import did_you_mean
 from tondo.training.dataset import ReadParts, TrainingRows, read_parts
 from tondo.training.errors import TrainingError
+from tondo.training.package.devices import CPU, training_refusal
 from tondo.training.progress import ProgressReporter
 from tondo.training.trainers.loading import (
     collect_rows,
@@ -84,13 +85,36 @@ class LocalTrainer(ResumableTrainer):
     Small datasets are cached between jobs, because search trials usually share the same rows.
     """
 
-    def __init__(self, start: Path | None = None, keep: Path | None = None) -> None:
+    def __init__(
+        self, start: Path | None = None, keep: Path | None = None, device: str = CPU
+    ) -> None:
+        super().__init__(device)
         self._start, self._keep = start, keep
         self._loaded: tuple[object, LoadedRows] | None = None
 
-    def __reduce__(self) -> tuple[type[LocalTrainer], tuple[Path | None, Path | None]]:
+    def __reduce__(self) -> tuple[type[LocalTrainer], tuple[Path | None, Path | None, str]]:
         """Pickles the trainer without its cached rows."""
-        return type(self), (self._start, self._keep)
+        return type(self), (self._start, self._keep, self.device)
+
+    def select_device(self, parameters: Mapping[str, Any]) -> str:
+        device = str(parameters.get("device") or self.device)
+        if device == self.device == CPU:
+            return CPU
+        if device == CPU:
+            raise training_refusal("the parameters set device='cpu'", "Remove that parameter.")
+        if parameters.get("booster") == "gblinear":
+            raise training_refusal("gblinear is trained only on the CPU", "Use booster='gbtree'.")
+        if _effective_device(device) == CPU:
+            raise training_refusal(
+                "XGBoost cannot find one", "Check the driver, and that XGBoost is a CUDA build."
+            )
+        return device
+
+    def _with_device(self, job: TrainingJob) -> TrainingJob:
+        device = self.select_device(job.parameters)
+        return (
+            job if device == CPU else replace(job, parameters={**job.parameters, "device": device})
+        )
 
     def fit(self, job: TrainingJob, report: ProgressReporter) -> FittedModel:
         start_time = time.perf_counter()
@@ -104,7 +128,7 @@ class LocalTrainer(ResumableTrainer):
         return replace(fitted_model, from_disk=rows.from_disk)
 
     def _load_cached_rows(self, job: TrainingJob) -> LoadedRows:
-        bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin")]
+        bin_settings = [job.parameters.get(name) for name in ("tree_method", "max_bin", "device")]
         files = [(path, path.stat()) for path in (job.train, job.validate)]
         file_stats = [(path, stat.st_mtime_ns, stat.st_size) for path, stat in files]
         cache_key = file_stats, job.threads, [*job.categories], bin_settings
@@ -119,6 +143,7 @@ class LocalTrainer(ResumableTrainer):
     def load_rows(
         self, job: TrainingJob, shard: int = 0, shards: int = 1, read: ReadParts = read_parts
     ) -> LoadedRows:
+        job = self._with_device(job)
         with _translate_xgboost_errors(job):
             parts = mask_categories(read(job.train, shard, shards), job.categories)
             train_rows = collect_rows(job, parts)
@@ -136,7 +161,7 @@ class LocalTrainer(ResumableTrainer):
         save: Callable[[Checkpoint], None],
         is_urgent: UrgencyCheck = never_urgent,
     ) -> Checkpoint:
-        checkpoint, booster = start, None
+        job, checkpoint, booster = self._with_device(job), start, None
         while not _is_finished(checkpoint, job):
             with _translate_xgboost_errors(job):
                 if booster is None or _uses_sampling(job):
@@ -174,6 +199,17 @@ class LocalTrainer(ResumableTrainer):
         )
 
 
+def _effective_device(device: str) -> str:
+    """Returns the device that XGBoost would use. Without a GPU, it only warns and uses the CPU."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", UserWarning)
+        try:
+            return str(_full_config({"device": device})["learner"]["generic_param"]["device"])
+        except xgboost.core.XGBoostError as error:
+            problem = f"XGBoost cannot use {device!r}: {_error_summary(error)}"
+            raise training_refusal(problem, "Check the device's name and driver.") from None
+
+
 def _build_dmatrix(
     job: TrainingJob, rows: TrainingRows, is_training: bool = False
 ) -> xgboost.DMatrix:
@@ -189,7 +225,8 @@ def _build_dmatrix(
         options["enable_categorical"] = True
     if is_binned and "max_bin" in job.parameters:
         options["max_bin"] = job.parameters["max_bin"]
-    if is_on_disk(rows.matrix) and uses_hist:
+    # XGBoost cannot train on a GPU with external memory that was filled from NumPy arrays.
+    if is_on_disk(rows.matrix) and uses_hist and job.parameters.get("device", CPU) == CPU:
         matrix_class = xgboost.ExtMemQuantileDMatrix if is_binned else xgboost.DMatrix
         return matrix_class(_ChunkIterator(job, rows), **options)
     matrix_class = xgboost.QuantileDMatrix if is_binned else xgboost.DMatrix

@@ -47,14 +47,17 @@ class NodeCapacity:
 
 def check_schedulable(model: CanvasModel, nodes: Sequence[NodeCapacity]) -> None:
     """Raises BadInput if a step requests more resources than any node provides."""
-    requirements = {"train": model.resources, **model.step_resources}
-    for step, resources in requirements.items():
+    requirements = [*{"train": model.resources, **model.step_resources}.items()]
+    if model.resources.gpus:  # the workers need theirs even if the step has its own resources
+        requirements.append(("train", model.resources))
+    for step, resources in requirements:
         if not any(node.can_fit(resources) for node in nodes):
             capacities = "; ".join(sorted({node.text() for node in nodes}))
+            alternative = "" if resources.gpus else ", or use --local"
             raise BadInput(
                 f"{model.family}: the step {step} requires {_format_resources(resources)}, "
                 "which no node has",
-                f"Node capacities: {capacities}. Request fewer resources, or use --local.",
+                f"Node capacities: {capacities}. Request fewer resources{alternative}.",
             )
 
 

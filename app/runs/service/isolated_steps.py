@@ -21,7 +21,7 @@ from tondo.app.installation.jobs.submitters import inherited_variables
 from tondo.app.installation.other_nodes import pin_to_home
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_with_limits
-from tondo.app.runs.service.trainers import create_trainer
+from tondo.app.runs.service.trainers import create_trainer, in_process_trainer
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.errors import Unavailable
 from tondo.features.system.child_failure import ChildFailure
@@ -36,6 +36,7 @@ from tondo.training import steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
+from tondo.training.gpus import call_step
 from tondo.training.progress import ignore_progress
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import LazyTrainer
@@ -67,7 +68,7 @@ class IsolatedStepRunner:
         for index, value in enumerate(inputs):
             values.put(f"input-{index}", value)
         request: dict[str, Any] = {"home": str(self.home), "file": str(self.file)}
-        request |= {"run": context.run_id, "step": step, "inputs": len(inputs)}
+        request |= {"run": context.run_id, "step": step, "inputs": len(inputs), "gpus": needed.gpus}
         (folder / _REQUEST_FILE).write_bytes(orjson.dumps(request))
         status, exceeded_limit = self._run_subprocess(needed, folder, f"{step}:{context.run_id}")
         if (folder / _WORKERS_FILE).exists():
@@ -133,14 +134,20 @@ def _run_step(folder: Path, request: Mapping[str, Any]) -> None:
 
     model = replace(load_model(Path(request["file"])), **load_value("settings"))
     platform = open_platform(home=Path(request["home"]))
-    trainer = LazyTrainer(lambda: create_trainer(platform, model, platform.cluster()))
+    has_gpu = bool(request["gpus"])
+    if has_gpu and model.resources.workers == 1:  # a worker would leave this process's GPU idle
+        trainer = LazyTrainer(lambda: in_process_trainer(model, has_gpu=True))
+    else:
+        trainer = LazyTrainer(lambda: create_trainer(platform, model, platform.cluster()))
     frame, clock = load_value("frame"), platform.clock
     context = RunContext(
         model, frame, request["run"], folder.parent, trainer, clock, ignore_progress
     )
     step_function = getattr(model, request["step"]) or getattr(steps, request["step"])
     inputs = [load_value(f"input-{number}") for number in range(request["inputs"])]
-    values.put("output", step_function(context, *inputs))
+    values.put(
+        "output", call_step(request["step"], step_function, context, inputs, has_gpu=has_gpu)
+    )
 
 
 def _main(folder: Path) -> int:

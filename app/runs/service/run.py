@@ -44,6 +44,7 @@ from tondo.app.runs.service.rows import RowSource
 from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.signature_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (
+    check_local_gpu,
     create_trainer,
     in_process_trainer,
     with_import_step,
@@ -66,6 +67,7 @@ from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import frame_for_service
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
+from tondo.training.gpus import check_gpu_requests
 from tondo.training.import_leakage import IMPORTED_KEY
 from tondo.training.label_change import VersionLabel, describe_label_change
 from tondo.training.learnable_rows import check_excluded_columns, with_fixed_split
@@ -196,6 +198,9 @@ class Run:
             check_search(self.request.search, model, self.platform.settings)
         if self.cluster is not None and self.cluster.is_managed:  # an external one may scale up
             check_schedulable(model, live_nodes(connect(self.cluster)))
+        check_gpu_requests(model)
+        if self.cluster is None and self.request.last != "prepare":
+            check_local_gpu(model)
         return self._run_model(model)
 
     def _import_file(self, path: Path) -> TrainingResult:
@@ -303,13 +308,15 @@ class Run:
         trainer: Trainer = LazyTrainer(
             partial(create_trainer, self.platform, self.model, self.cluster)
         )
+        local_trainer = LazyTrainer(partial(in_process_trainer, self.model))
         return RunPorts(
             gallery,
             self.platform.artifacts(),
             trainer,
             self.platform.clock,
             self._report_progress,
-            baseline_trainer=LazyTrainer(partial(in_process_trainer, self.model)),
+            # On a cluster, only the workers have a GPU.
+            baseline_trainer=trainer if self.model.resources.gpus else local_trainer,
             commit=partial(run_folder.commit, self.folder),
             elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
         )

@@ -17,12 +17,14 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
 from tondo.features.language.expressions import col
 from tondo.training.canvas import CanvasModel
+from tondo.training.gpus import without_train_resources
 from tondo.training.import_leakage import CUTOFF_KEY, IMPORTED_KEY
 from tondo.training.package import MatrixColumn, matrix_columns
 from tondo.training.package.answer import SCALAR_KINDS, Answer
 from tondo.training.package.columns import LIST_DTYPES, NUMERIC_DTYPES, STRING_DTYPE, output_types
+from tondo.training.package.devices import CPU, GPU
 from tondo.training.trainers.port import FittedModel, Trainer
-from tondo.training.trainers.resumable import local_trainer
+from tondo.training.trainers.resumable import ResumableTrainer, local_trainer
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
@@ -32,14 +34,19 @@ if TYPE_CHECKING:
     from tondo.training.trainers.native_import import ImportOptions
 
 
-def in_process_trainer(model: CanvasModel) -> Trainer:
-    """Returns an in-process trainer for the model's framework."""
-    device = "cpu"
-    if model.resources.gpus and model.framework in ("torch", "text"):
-        from tondo.training.trainers.networks import select_device
+def in_process_trainer(model: CanvasModel, *, has_gpu: bool = False) -> ResumableTrainer:
+    """Returns an in-process trainer for the model's framework.
 
-        device = select_device(model.resources.gpus)
-    return local_trainer(model.framework, device)
+    It trains on a GPU if the model requests one, or if one is reserved for its process.
+    """
+    return local_trainer(model.framework, GPU if has_gpu or model.resources.gpus else CPU)
+
+
+def check_local_gpu(model: CanvasModel) -> None:
+    """Raises GpuRefused if the built-in train step needs a GPU that this machine lacks."""
+    step_resources = model.step_resources.get("train", model.resources)
+    if model.train is None and (model.resources.gpus or step_resources.gpus):
+        in_process_trainer(model, has_gpu=True).select_device(model.parameters)
 
 
 def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | None) -> Trainer:
@@ -86,7 +93,7 @@ def with_import_step(
     output_names = tuple(filter(None, map(str.strip, request.model_output.split(","))))
     output_options = OutputOptions(model.spine.labels(), output_names)
     options = ImportOptions(request.fill, class_options, mlflow_settings, output_options)
-    return replace(model, train=partial(_import_step, file, options))
+    return replace(without_train_resources(model), train=partial(_import_step, file, options))
 
 
 def _import_step(

@@ -6,6 +6,7 @@ import math
 import os
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
@@ -83,7 +84,8 @@ def tune_model(
         from tondo.training.tuning.choosing import select_hyperparameters
         from tondo.training.tuning.on_ray import Ports, Workers
 
-        search_ports = Ports(in_process_trainer(model), ports.clock, ports.report, select_workers)
+        trainer = in_process_trainer(model, has_gpu=bool(options["num_gpus"]))
+        search_ports = Ports(trainer, ports.clock, ports.report, select_workers)
         return select_hyperparameters(
             model, inputs, _build_search_plan(search, model, settings), search_ports
         )
@@ -136,8 +138,13 @@ def _build_search_plan(search: TuningOptions, model: CanvasModel, settings: Sett
 
 
 def _trial_resources(model: CanvasModel) -> Resources:
-    """Returns the resource request for a trial, which is the same as for the ``train`` step."""
-    return model.step_resources.get("train", model.resources)
+    """Returns the resource request for a trial: that of the ``train`` step, with at most one GPU.
+
+    A trial has no workers, so it takes their GPU if the step has none.
+    """
+    resources = model.step_resources.get("train", model.resources)
+    gpu_request = resources if resources.gpus else model.resources
+    return replace(resources, gpus=min(gpu_request.gpus, 1), gpu_type=gpu_request.gpu_type)
 
 
 def _cost_to_seconds(cost: float | None, resources: Resources, settings: Settings) -> float:

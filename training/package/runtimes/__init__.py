@@ -13,6 +13,7 @@ from tondo.features.errors import DamagedData, Unfinished, is_transient
 from tondo.features.system.extras import install_hint
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.child import BUSY_HINT
+from tondo.training.package.devices import CPU, GpuRefused, serving_refusal
 from tondo.training.package.reasons import summarize_error
 from tondo.training.package.runtimes.port import Runtime, SortedQuantilesRuntime
 
@@ -30,18 +31,23 @@ _TORCH_SHARED_LIBRARIES = (
     ("libtorch.so", os.RTLD_LOCAL),
 )
 """PyTorch's native libraries, in its load order and modes. They do not call Python."""
+_ESTIMATOR_CLASSES = ("estimator:Estimator", "tondo_estimator:Estimator")
 _SWITCH_INTERVAL_S = 0.0005
 
 
-def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runtime:
+def open_runtime(
+    kind: str, folder: Path, answer: Answer = PROBABILITY, device: str = CPU
+) -> Runtime:
     """Loads the model of a verified package with the given runtime, importing only its library.
 
     ``answer`` selects the outputs of an ONNX model and determines whether quantiles are sorted.
-    Raises DamagedData if the runtime is unknown or rejects the file, and Unfinished if loading
-    times out.
+    Raises DamagedData if the runtime is unknown or rejects the file, Unfinished if loading times
+    out, and GpuRefused if the model would not run on ``device``.
     """
     try:
-        runtime = _create_runtime(kind, folder / FILES[kind], answer)
+        runtime = _create_runtime(kind, folder / FILES[kind], answer, device)
+    except GpuRefused:
+        raise
     except Exception as error:
         message = f"{kind} could not load the model: {summarize_error(error)}"
         if is_transient(error):
@@ -59,7 +65,9 @@ def preload_runtime(folder: Path) -> None:
         _load_torch()
 
 
-def _create_runtime(kind: str, path: Path, answer: Answer) -> Runtime:
+def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runtime:
+    if device != CPU and kind in ("lightgbm", "trees", "xgboost"):
+        raise serving_refusal("tree models are served only on the CPU")
     if kind == "lightgbm":
         from tondo.training.package.runtimes.lightgbm import LightGBMRuntime
 
@@ -67,16 +75,19 @@ def _create_runtime(kind: str, path: Path, answer: Answer) -> Runtime:
     if kind == "onnx":
         from tondo.training.package.runtimes.onnx import OnnxRuntime
 
-        return OnnxRuntime(path, answer)
+        return OnnxRuntime(path, answer, device)
     if kind == "python":
+        from tondo.training.package.own_code.archive import read_metadata
         from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
+        if device != CPU and read_metadata(path)["class"] in _ESTIMATOR_CLASSES:
+            raise serving_refusal("scikit-learn estimators are served only on the CPU")
         return OwnCodeRuntime(path, answer)
     if kind == "torch":
         _load_torch()
         from tondo.training.package.runtimes.torch import TorchRuntime
 
-        return TorchRuntime(path)
+        return TorchRuntime(path, device)
     if kind == "trees":
         from tondo.training.package.runtimes.trees import open_trees
 

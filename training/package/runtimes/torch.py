@@ -10,6 +10,7 @@ from safetensors.torch import load_file
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.devices import CPU, serving_refusal
 from tondo.training.package.file_columns import join_names
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.port import Runtime
@@ -20,32 +21,40 @@ BATCH_ROWS = 16_384
 
 
 class TorchRuntime(Runtime):
-    """Runs a PyTorch model, on a GPU if one is available.
+    """Runs a PyTorch model. Raises GpuRefused if ``device`` is a GPU that PyTorch cannot find.
 
-    It computes in float64 and rounds the scores to float32. Otherwise their last bits would depend
-    on the number of rows.
+    On the CPU, it computes in float64 and rounds the scores to float32. Otherwise their last bits
+    would depend on the number of rows. On a GPU it uses float32, since most are slow in float64.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, device: str = CPU) -> None:
+        if device != CPU and not torch.cuda.is_available():
+            raise serving_refusal(
+                "PyTorch cannot find one", "Check the driver, and that PyTorch is a CUDA build."
+            )
         torch.set_num_threads(1)
-        self._device = "cuda" if torch.cuda.is_available() else "cpu"
-        self._module = load_module(path).to(self._device, torch.float64)
+        self._device = device
+        self._dtype = torch.float64 if device == CPU else torch.float32
+        self._module = load_module(path).to(device, self._dtype)
 
     def predict(self, matrix: Matrix) -> Floats:
         if len(matrix) > BATCH_ROWS:
             starts = range(0, len(matrix), BATCH_ROWS)
             return np.concatenate([self.predict(matrix[i : i + BATCH_ROWS]) for i in starts])
         with torch.inference_mode():
-            rows = torch.from_numpy(matrix.astype(np.float64)).to(self._device)
+            rows = self._to_tensor(matrix)
             scores = self._module(rows).to("cpu", torch.float32)
         return np.asarray(scores.numpy(), dtype=np.float64)
 
     def vectors(self, matrix: Matrix) -> tuple[Floats, Floats]:
         """Returns each row's query and item vectors. Only two-tower models support this."""
         with torch.inference_mode():
-            rows = torch.from_numpy(matrix.astype(np.float64)).to(self._device)
+            rows = self._to_tensor(matrix)
             query, item = self._module.vectors(rows)
         return query.cpu().numpy(), item.cpu().numpy()
+
+    def _to_tensor(self, matrix: Matrix) -> torch.Tensor:
+        return torch.from_numpy(matrix.copy()).to(self._device, self._dtype)
 
 
 def load_module(path: Path) -> torch.nn.Module:

@@ -21,6 +21,7 @@ from ray import tune
 from ray.tune.schedulers import PopulationBasedTraining
 
 from tondo.training.metrics import HIGHER_IS_BETTER
+from tondo.training.package.devices import CPU
 from tondo.training.trainers.settings import parameters_at_round
 from tondo.training.trainers.xgboost import LocalTrainer
 from tondo.training.tuning.fitting import SearchTask, run_trial
@@ -69,7 +70,8 @@ def search_member(
     if not model.exists():
         staging_dir = models / tune.get_context().get_trial_id()
         start = Path(parent.path) if parent_trial and parent_trial.state == DONE else None
-        trainer = LocalTrainer(start, staging_dir)
+        device = task.trainer.device if isinstance(task.trainer, LocalTrainer) else CPU
+        trainer = LocalTrainer(start, staging_dir, device)
         trial = run_trial(replace(task, trainer=trainer), Trial(0, parameters), lambda trial: None)
         staging_dir.mkdir(parents=True, exist_ok=True)
         (staging_dir / _TRIAL_FILE).write_bytes(orjson.dumps(asdict(trial)))
