@@ -28,6 +28,7 @@ from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
 from tondo.features.system.clock import Clock
+from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.capacity.autoscaling import UTILIZATION_METRIC
 from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup, ReplicaPlacement
@@ -51,6 +52,7 @@ from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierRouter
 from tondo.training.package import input_names, load_package, preload_runtime
 from tondo.training.package.columns import category_codes, text_encoders
+from tondo.training.package.devices import CPU, GPU, GpuRefused
 from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import parse_stored_plan
 from tondo.training.package.memory import release_memory
@@ -80,6 +82,7 @@ class ReplicaLoader:
     Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
     shorter streaming window reads ``store`` directly. ``inputs`` tracks model inputs and outputs,
     ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
+    ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
     """
 
     store: OnlineReads
@@ -93,6 +96,7 @@ class ReplicaLoader:
     inputs: InputCounts | None = None
     tiers: Counter[str] = field(default_factory=Counter)
     locate: Callable[[DesiredModel], Path] = _shared_package_path
+    gpu_model: str = ""
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
     _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
         default_factory=weakref.WeakValueDictionary
@@ -111,7 +115,12 @@ class ReplicaLoader:
     def model(self, desired: DesiredModel) -> LoadedModel:
         """Loads, verifies and warms up a model. Raises NotFound or DamagedData."""
         package = load_package(self.locate(desired), desired.digest)
-        runtime = package.open_runtime()
+        device = GPU if strip_arm_suffix(desired.name) == self.gpu_model else CPU
+        try:
+            runtime, gpu_refusal = package.open_runtime(device), ""
+        except GpuRefused as error:
+            # The refusal stops a rollout. A version that already has traffic must keep responding.
+            runtime, gpu_refusal = package.open_runtime(), str(error)
         sample = package.warm(runtime)
         features = self._get_online_features(package.plan)
         manifest = package.manifest
@@ -132,6 +141,7 @@ class ReplicaLoader:
             check=partial(runtime.check, sample),
             checks_scores=True,
             conversions=conversions_by_input(manifest.columns),
+            gpu_refusal=gpu_refusal,
         )
         if self.inputs is None:
             return loaded_model
@@ -195,13 +205,16 @@ def build_replica(home: str, pool: ReplicaGroup) -> Replica:
 
     ``pool`` is the tier or model to serve. Replicas in the lowest tier run at reduced CPU priority.
     """
+    import ray
+
     from tondo.serving.on_ray import RayEventSink, RayExporter
 
     if pool == TIERS[-1]:
         os.nice(_LOW_PRIORITY)
     platform = platform_at(Path(home))
     events = ValidatingEventSink(platform, RayEventSink(EVENT_WRITER_NAME, NAMESPACE))
-    return create_replica(platform, RayExporter(), events, pool)
+    has_gpu = isinstance(pool, str) and bool(ray.get_gpu_ids())
+    return create_replica(platform, RayExporter(), events, pool, has_gpu=has_gpu)
 
 
 def create_replica(
@@ -209,10 +222,13 @@ def create_replica(
     exporter: MetricsExporter,
     events: EventSink | None = None,
     pool: ReplicaGroup = SHARED_GROUP,
+    *,
+    has_gpu: bool = False,
 ) -> Replica:
     """Creates a replica that sends metrics to ``exporter`` and incoming events to ``events``.
 
-    ``pool`` is the tier or model that it is dedicated to, if any.
+    ``pool`` is the tier or model that it is dedicated to, if any. ``has_gpu`` tells whether a GPU
+    is reserved for that model.
     """
     settings, home = platform.settings, platform.home
     store, input_counts = platform.store_reads(), InputCounts()
@@ -225,6 +241,7 @@ def create_replica(
         cache_budget=CacheBudget(settings.online.cache_bytes),
         outage=_open_outage_snapshots(platform),
         inputs=input_counts,
+        gpu_model=str(pool) if has_gpu else "",
         locate=_package_locator(platform.artifacts())
         if settings.storage.url
         else _shared_package_path,
