@@ -38,6 +38,9 @@ class Deadline:
         """Returns the same deadline without the request's callbacks."""
         return self if self is NO_DEADLINE else Deadline(self._clock, self.until)
 
+    def charge(self, work_ns: int) -> None:
+        """Records work that was done for the request while it was suspended."""
+
     def on_suspend(self) -> None:
         """Called when the request starts to wait and leaves the event loop to others."""
 

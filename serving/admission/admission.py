@@ -152,6 +152,9 @@ class Admitted(Deadline):
         if self._size <= _LONG_SIZE_BUCKET:
             BUSY_LOOP.record_work(start_ns, end_ns)
 
+    def charge(self, work_ns: int) -> None:
+        self._lane.took += work_ns // 1_000
+
     def on_suspend(self) -> None:
         if self._is_counted:
             self._record_work()
