@@ -60,6 +60,10 @@ class OverItsShare(Overloaded):
     """A model has reached its limit of in-flight requests."""
 
 
+class ModelQueueFull(Overloaded):
+    """Other requests to a model leave no time for this one. The model itself has not failed."""
+
+
 class TooLargeForQuota(TooLarge, QuotaExceeded):
     """The request alone exceeds the project's daily quota."""
 
@@ -83,6 +87,7 @@ __all__ = [
     "DamagedData",
     "DidNotLoad",
     "Forbidden",
+    "ModelQueueFull",
     "NotFound",
     "OverItsShare",
     "OverQuota",

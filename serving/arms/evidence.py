@@ -5,11 +5,16 @@ from __future__ import annotations
 import logging
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from math import isfinite
 from time import perf_counter_ns
 from typing import Any
 
+from tondo.serving.errors import ModelQueueFull
+
+QUEUED_NS = ContextVar("tondo_queued_ns", default=0)
+"""How long other requests have delayed this one in batch queues. It does not make an arm late."""
 JsonResponse = dict[str, Any]
 _MAX_SCORES = 1_000
 """The number of recent scores that a replica retains per arm."""
@@ -65,20 +70,22 @@ class Evidence:
 
     def observe(self, arm: str, predict: Callable[[], JsonResponse]) -> JsonResponse:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
-        start_ns = perf_counter_ns()
+        start_ns = _unqueued_time_ns()
         response = predict()
         tally = self._tallies[arm]
         tally.requests += 1
         if response["degradation"]["level"]:
             tally.degraded += 1
-        if self._late_us and perf_counter_ns() - start_ns > self._late_us * 1_000:
+        if self._late_us and _unqueued_time_ns() - start_ns > self._late_us * 1_000:
             tally.late += 1
         if not has_finite_predictions(response):
             tally.fail("the model predicts NaN or infinity")
         return response
 
     def fail(self, arm: str, error: Exception) -> None:
-        """Records a failed request for an arm."""
+        """Records a failed request for an arm, unless it failed because of overload."""
+        if isinstance(error, ModelQueueFull):
+            return
         tally = self._tallies[arm]
         tally.requests += 1
         if not tally.reason:
@@ -100,6 +107,10 @@ class Evidence:
             arm: {**tally.counts(), "reason": tally.reason, "scores": [*self._scores[arm]]}
             for arm, tally in list(self._tallies.items())
         }
+
+
+def _unqueued_time_ns() -> int:
+    return perf_counter_ns() - QUEUED_NS.get()
 
 
 def _is_number(score: object) -> bool:

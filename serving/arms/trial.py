@@ -10,9 +10,11 @@ from time import perf_counter_ns
 from typing import Any
 
 from tondo.features.errors import DeadlinePassed
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.evidence import Evidence, JsonResponse, has_finite_predictions
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
+from tondo.serving.errors import ModelQueueFull
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
 
 _PAUSE_FACTOR = 49
@@ -97,6 +99,9 @@ class ActiveSplit:
                     return response
             except NeedsThread:
                 raise
+            except ModelQueueFull:
+                if not current_deadline().left():  # otherwise the current version may have room
+                    raise
             except NotLoaded as not_loaded:
                 self._load(not_loaded.desired)
             except DeadlinePassed as error:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.errors import DidNotLoad, ServingError, UnknownModel
+from tondo.serving.errors import DidNotLoad, ModelQueueFull, ServingError, UnknownModel
 from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.degradation import Degradation, has_no_features
 from tondo.serving.inputs.plan import RequestShape
@@ -17,7 +17,7 @@ from tondo.serving.models.desired import NotLoaded
 from tondo.serving.models.model import HealthProbe, LoadedModel, RespondingVersion, ScoreResult
 
 CONSTANT_FALLBACK = "constant"
-NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, NotLoaded)
+NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, ModelQueueFull, NotLoaded)
 """Errors that do not trigger a fallback."""
 _log = logging.getLogger("tondo.serving")
 FindModel = Callable[[str], LoadedModel]

@@ -19,6 +19,7 @@ from tondo.features.system.breaker import run_in_thread
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import strip_arm_suffix
+from tondo.serving.errors import ModelQueueFull
 from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.model import HealthProbe
 
@@ -86,13 +87,15 @@ class ModelCircuitBreaker:
             perf_counter_ns(),
             False,
         )
+        is_overload = False
         try:
             return function()
         except Exception as error:
             is_bad = _may_be_model_fault(error, check)
+            is_overload = isinstance(error, ModelQueueFull)  # says nothing about the model's health
             raise
         finally:
-            is_suspect = health.note(
+            is_suspect = not is_overload and health.note(
                 is_bad or perf_counter_ns() - start_ns >= slow_threshold_us * 1_000
             )
             if is_suspect and check is None:

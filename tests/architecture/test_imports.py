@@ -128,6 +128,7 @@ ONLY_HERE_MAY = {
     "examples/bench/arms/mlflow_registry": {"mlflow"},
     "examples/bench/arms/nothing_mlserver": {"mlserver"},
     "examples/bench/arms/own_server": {"fastapi", "joblib", "pandas"},
+    "examples/bench/batching": {"safetensors", "torch"},
     "examples/bench/pipelines": {"joblib", "sklearn"},
     "examples/bench/store_misses": {"redis"},
     "examples/bench/synthetic_topic": {"fastavro"},

@@ -28,7 +28,7 @@ def onnx_package(folder: Path, *nodes: Any) -> Package:
     return _package(folder, "onnx", model.SerializeToString())
 
 
-def torch_package(folder: Path, width: int = 4) -> Package:
+def torch_package(folder: Path) -> Package:
     """Packages a perceptron with two hidden layers."""
     import torch
     from safetensors.torch import save
@@ -37,7 +37,7 @@ def torch_package(folder: Path, width: int = 4) -> Package:
     from tondo.training.package.structure.tensors import Architecture
 
     torch.manual_seed(0)
-    arguments: dict[str, Any] = {"columns": 1, "hidden": [width, width], "is_probability": False}
+    arguments: dict[str, Any] = {"columns": 1, "hidden": [4, 4], "is_probability": False}
     model = save(Mlp(**arguments).state_dict(), Architecture("mlp", arguments).metadata())
     return _package(folder, "torch", model)
 

@@ -43,6 +43,13 @@ _BUILT_IN_MODULES = {
 }
 
 
+def is_built_in(module: torch.nn.Module) -> bool:
+    """Whether a module contains no plugin's code."""
+    if isinstance(module, Int8Network):
+        return is_built_in(module.network)
+    return type(module) in _BUILT_IN_MODULES.values()
+
+
 def module_class(name: str) -> type[torch.nn.Module]:
     """Looks up a built-in or plugin module class. Raises DamagedData if not found."""
     plugins = {

@@ -14,6 +14,8 @@ class Runtime(Protocol):
 
     is_apart: bool = False
     """Whether the model runs in a separate process while the calling thread waits."""
+    has_independent_rows: bool = False
+    """Whether a row's score is known not to depend on the other rows of its matrix."""
 
     def predict(self, matrix: Matrix) -> Floats:
         """Scores a batch and returns an array of shape (rows,) or (rows, outputs)."""
@@ -45,6 +47,7 @@ class SortedQuantilesRuntime(Runtime):
         self.unordered = runtime
         self._answer = answer
         self.is_apart = runtime.is_apart
+        self.has_independent_rows = runtime.has_independent_rows
 
     def predict(self, matrix: Matrix) -> Floats:
         return self._answer.sort_quantiles(self.unordered.predict(matrix))

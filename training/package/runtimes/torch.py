@@ -12,8 +12,9 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.devices import CPU, serving_refusal
 from tondo.training.package.file_columns import join_names
-from tondo.training.package.runtimes.modules import module_class
+from tondo.training.package.runtimes.modules import is_built_in, module_class
 from tondo.training.package.runtimes.port import Runtime
+from tondo.training.package.runtimes.transformer import TextNetwork
 from tondo.training.package.structure.tensors import read_architecture
 
 BATCH_ROWS = 16_384
@@ -36,6 +37,9 @@ class TorchRuntime(Runtime):
         self._device = device
         self._dtype = torch.float64 if device == CPU else torch.float32
         self._module = load_module(path).to(device, self._dtype)
+        self.has_independent_rows = is_built_in(self._module)
+        if type(self._module) is TextNetwork:
+            self._module.skips_padding = device == CPU
 
     def predict(self, matrix: Matrix) -> Floats:
         if len(matrix) > BATCH_ROWS:

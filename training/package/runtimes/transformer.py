@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import torch
+from torch.nn import functional
 
 from tondo.training.package.runtimes.network import Network
 
@@ -16,6 +17,9 @@ class TextNetwork(Network):
 
     Each input row contains token IDs padded with NaN. Only the last ``tuned`` layers are trained.
     """
+
+    skips_padding = False
+    """Whether to compute only real tokens. This is for inference, since it omits dropout."""
 
     def __init__(
         self,
@@ -65,19 +69,51 @@ class TextNetwork(Network):
         token_ids = torch.where(mask, tokens, 0.0).clamp(0, self.words.num_embeddings - 1).long()
         positions = (mask.cumsum(1) - 1).clamp(min=0)
         vectors = self.norm(self.words(token_ids) + self.places(positions))
-        for layer in self.lower:
-            vectors = layer(vectors, src_key_padding_mask=~mask)
+        vectors = self._encode(self.lower, vectors, mask)
         return torch.where(mask[..., None], vectors, torch.nan)
 
     def _forward_batch(self, rows: torch.Tensor) -> torch.Tensor:
         vectors = _trim_padding(rows if rows.dim() > 2 else self.read(rows))
         mask = _token_mask(vectors)
         vectors = torch.where(mask[..., None], vectors, 0.0)
-        for layer in self.upper:
-            vectors = layer(vectors, src_key_padding_mask=~mask)
+        vectors = self._encode(self.upper, vectors, mask)
         mean = torch.where(mask[..., None], vectors, 0.0).sum(1) / mask.sum(1, keepdim=True)
         outputs = self.answer(mean)
         return outputs.squeeze(1) if outputs.shape[1] == 1 else outputs
+
+    def _encode(
+        self, layers: torch.nn.ModuleList, vectors: torch.Tensor, mask: torch.Tensor
+    ) -> torch.Tensor:
+        if self.skips_padding and not mask.all():
+            return _encode_packed(layers, vectors, mask)
+        for layer in layers:
+            vectors = layer(vectors, src_key_padding_mask=~mask)
+        return vectors
+
+
+def _encode_packed(
+    layers: torch.nn.ModuleList, vectors: torch.Tensor, mask: torch.Tensor
+) -> torch.Tensor:
+    """Applies encoder layers to the real tokens of all texts, packed into one matrix.
+
+    The linear layers do nearly all the work, and treat each token separately. Only attention needs
+    the texts padded to one length.
+    """
+    text_count, length, width = vectors.shape
+    indexes = mask.flatten().nonzero()[:, 0]
+    tokens = vectors.flatten(0, 1).index_select(0, indexes)
+    padded = vectors.new_zeros(text_count * length, 3 * width)
+    for layer in layers:
+        attention = layer.self_attn
+        projections = functional.linear(tokens, attention.in_proj_weight, attention.in_proj_bias)
+        padded.index_copy_(0, indexes, projections)
+        heads = padded.view(text_count, length, 3, attention.num_heads, -1)
+        query, key, value = heads.permute(2, 0, 3, 1, 4)
+        context = functional.scaled_dot_product_attention(query, key, value, mask[:, None, None])
+        context = context.transpose(1, 2).reshape(-1, width).index_select(0, indexes)
+        tokens = layer.norm1(tokens + attention.out_proj(context))
+        tokens = layer.norm2(tokens + layer.linear2(functional.gelu(layer.linear1(tokens))))
+    return vectors.flatten(0, 1).index_copy(0, indexes, tokens).view(vectors.shape)
 
 
 def _token_mask(rows: torch.Tensor) -> torch.Tensor:
