@@ -18,7 +18,7 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
 from tondo.features.system.deadline import NO_DEADLINE, Deadline
 from tondo.serving.admission import TIMEOUT, Admitted, headers_of
-from tondo.serving.errors import Overloaded
+from tondo.serving.errors import ModelQueueFull, Overloaded
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.body import Request, parse_json, read_request
 from tondo.serving.inputs.call import Call, ServedOperation
@@ -148,21 +148,39 @@ class _NdjsonStream:
     async def _process_lines(self, lines: Sequence[bytes], offset: int) -> list[ResponseLine]:
         """Returns the response lines for a group of lines, numbered from ``offset``."""
         responses: dict[int, ResponseLine] = {}
-        rows: list[NumberedRow] = []
+        clock, group_size = self._handler.predictor.clock, len(lines)
+        progress_at = clock.now()
         try:
-            with await self._admit(sum(map(len, lines))) as admitted_request:
-                for line_number, line in enumerate(lines, offset):
-                    try:
-                        rows.append(NumberedRow(line_number, _parse_line(line)))
-                    except BadInput as error:
-                        responses[line_number] = _error_line(line_number, error)
-                for row_group in _group_by_timestamp(rows):
-                    responses |= await self._predict(admitted_request, row_group)
+            while pending := [
+                item for item in enumerate(lines, offset) if item[0] not in responses
+            ]:
+                try:
+                    await self._process_group(dict(pending[:group_size]), responses)
+                    progress_at = clock.now()
+                except ModelQueueFull:
+                    if clock.now() - progress_at >= _ADMISSION_TIMEOUT:
+                        raise
+                    group_size = max(group_size // 2, 1)  # fewer rows fit into a busy queue sooner
+                    await asyncio.sleep(_RETRY_DELAY_S)
         except Exception as error:
             # If the client's own deadline has passed, that is not our fault.
             self._handler.failed(self._call, error, is_our_fault=self._deadline.left() > 0)
             raise
         return [responses[line_number] for line_number in sorted(responses)]
+
+    async def _process_group(
+        self, lines: Mapping[int, bytes], responses: dict[int, ResponseLine]
+    ) -> None:
+        """Admits numbered lines as one request, and adds their response lines to ``responses``."""
+        rows: list[NumberedRow] = []
+        with await self._admit(sum(map(len, lines.values()))) as admitted_request:
+            for line_number, line in lines.items():
+                try:
+                    rows.append(NumberedRow(line_number, _parse_line(line)))
+                except BadInput as error:
+                    responses[line_number] = _error_line(line_number, error)
+            for row_group in _group_by_timestamp(rows):
+                await self._predict(admitted_request, row_group, responses)
 
     async def _admit(self, size: int) -> Admitted:
         """Waits for admission of a ``size``-byte batch. Raises Overloaded or DeadlinePassed."""
@@ -181,9 +199,12 @@ class _NdjsonStream:
             await asyncio.sleep(_RETRY_DELAY_S)
 
     async def _predict(
-        self, admitted_request: Admitted, rows: Sequence[NumberedRow]
-    ) -> dict[int, ResponseLine]:
-        """Returns response lines by row number, retrying row by row if any row is invalid.
+        self,
+        admitted_request: Admitted,
+        rows: Sequence[NumberedRow],
+        responses: dict[int, ResponseLine],
+    ) -> None:
+        """Adds the rows' lines to ``responses``, retrying row by row if any row is invalid.
 
         Each retry waits for the model to load separately, so completed rows are not scored again.
         """
@@ -197,18 +218,16 @@ class _NdjsonStream:
             )
         except BadInput as error:
             if len(rows) == 1:
-                return {offset: _error_line(offset, error)}
-            row_responses = [await self._predict(admitted_request, [row]) for row in rows]
-            return {
-                number: response
-                for responses in row_responses
-                for number, response in responses.items()
-            }
+                responses[offset] = _error_line(offset, error)
+                return
+            for row in rows:
+                await self._predict(admitted_request, [row], responses)
+            return
         common_fields = {"version": response["model"]["version"]}
         if response["degradation"]["level"]:
             common_fields["degradation"] = response["degradation"]
         row_ids = [request_id, *(f"{request_id}/{i}" for i in range(1, len(rows)))]  # as in the log
-        responses: dict[int, dict[str, object]] = {
+        lines: dict[int, dict[str, object]] = {
             row.number: {
                 "row": row.number,
                 "prediction": score,
@@ -218,9 +237,9 @@ class _NdjsonStream:
             for row, score, row_id in zip(rows, response["predictions"], row_ids, strict=True)
         }
         if "predicted_classes" in response:
-            for line, name in zip(responses.values(), response["predicted_classes"], strict=True):
+            for line, name in zip(lines.values(), response["predicted_classes"], strict=True):
                 line["predicted_class"] = name
-        return dict(responses)
+        responses.update(lines)
 
 
 async def _split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[list[bytes]]:
