@@ -49,6 +49,7 @@ serving:
   max_in_flight: 256            # concurrent requests per replica
   own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"
   log_rate: 1.0                 # fraction of entities whose predictions are logged
+  batch_ms: 50.0                # target duration of a batch of requests to a PyTorch, text or ONNX model; 0: no batching
   model_bytes: 1000000000       # memory for loaded models in each replica
   haproxy_metrics_port: 9101    # Ray binds it to all interfaces
   haproxy_stats_port: 8404      # Ray binds it to all interfaces

@@ -188,6 +188,7 @@ class ServingSettings(_SettingsGroup):
         str, BeforeValidator(_to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
     ]
     log_rate: Annotated[float, Field(ge=0, le=1)]
+    batch_ms: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     model_bytes: Annotated[int, Field(ge=1)]
     haproxy_metrics_port: Port
     haproxy_stats_port: Port

@@ -35,6 +35,7 @@ from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaGroup
 from tondo.serving.handler import RequestHandler
 from tondo.serving.inputs.plan import RequestShape, request_shape
 from tondo.serving.inputs.policy import TIERS
+from tondo.serving.models.batch_profile import with_batching
 from tondo.serving.models.cache import ModelCache, ModelMemoryMetrics
 from tondo.serving.models.desired import DesiredModel
 from tondo.serving.models.model import LoadedModel, RespondingVersion
@@ -97,6 +98,7 @@ class ReplicaLoader:
     tiers: Counter[str] = field(default_factory=Counter)
     locate: Callable[[DesiredModel], Path] = _shared_package_path
     gpu_model: str = ""
+    batch_ms: float = 0
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
     _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
         default_factory=weakref.WeakValueDictionary
@@ -120,7 +122,7 @@ class ReplicaLoader:
             runtime, gpu_refusal = package.open_runtime(device), ""
         except GpuRefused as error:
             # The refusal stops a rollout. A version that already has traffic must keep responding.
-            runtime, gpu_refusal = package.open_runtime(), str(error)
+            runtime, gpu_refusal, device = package.open_runtime(), str(error), CPU
         sample = package.warm(runtime)
         features = self._get_online_features(package.plan)
         manifest = package.manifest
@@ -130,7 +132,7 @@ class ReplicaLoader:
             features.plan,
             features.reader,
             package.prepare,
-            runtime,
+            with_batching(package, runtime, sample, self.batch_ms, device),
             input_names(manifest.columns),
             manifest.answer,
             category_codes(manifest.columns),
@@ -241,6 +243,7 @@ def create_replica(
         cache_budget=CacheBudget(settings.online.cache_bytes),
         outage=_open_outage_snapshots(platform),
         inputs=input_counts,
+        batch_ms=settings.serving.batch_ms,
         gpu_model=str(pool) if has_gpu else "",
         locate=_package_locator(platform.artifacts())
         if settings.storage.url
