@@ -124,6 +124,6 @@ def write_text_installation(folder: Path) -> None:
     )
     package = write_package(folder / "package", content)
     model = DesiredModel("text", 1, str(package.path), package.digest, tier=1)
-    # Tier 1 with a long deadline, so that the replica without batching sheds no load.
+    # Tier 1 and a long deadline minimize the load that the replica without batching sheds.
     policy = ServingPolicy("text", tier=1, deadline_us=30 * SECOND)
     save_state(Home(folder).serving_state, DesiredState((model,), (), 1, (policy,)))
