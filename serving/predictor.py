@@ -42,6 +42,7 @@ from tondo.serving.models.fallback import (
     restrict_request,
 )
 from tondo.serving.models.fallback_counts import FallbackCounts
+from tondo.serving.models.forwarding import Forwarder
 from tondo.serving.models.model import (
     FeatureRowReader,
     HealthProbe,
@@ -135,6 +136,8 @@ class Predictor:
         self._loaded = NOTHING_LOADED
         self._circuit_breaker = ModelCircuitBreaker(clock, NO_POLICIES)
         self.policies: Policies = NO_POLICIES
+        self.forwarder: Forwarder | None = None
+        self._forwarded_models = NO_POLICIES
         self.may_wait = False
         self.degraded = Counter[str]()
         self.fallback_counts = FallbackCounts()
@@ -147,6 +150,8 @@ class Predictor:
     def swap(self, loaded: Loaded, policies: Policies = NO_POLICIES) -> None:
         """Replaces the served models and services, starting with the next request."""
         old_models, new_models = self._loaded.models, loaded.models
+        if self.forwarder is not None:
+            self._forwarded_models = self.forwarder.select({*old_models, *new_models}, policies)
         self._loaded, self.policies = loaded, policies
         self._circuit_breaker = self._circuit_breaker.with_policies(
             policies,
@@ -426,6 +431,8 @@ class Predictor:
         )
         if model is None:
             raise NotLoaded(desired_model)
+        if (policy := self._forwarded_models.get(desired_model.name)) and self.forwarder:
+            return self.forwarder.wrap(model, desired_model, policy)
         if model.kinds and not self.may_wait and desired_model.arm != SHADOW:
             raise NeedsThread(desired_model)
         return model

@@ -389,6 +389,7 @@ class Admission:
         if not self._has_untimed_requests:
             lag_us = min(lag_us, max_wait_us)
         self._has_untimed_requests = False
+        BUSY_LOOP.lag_ns += lag_us * 1_000
         self.shedding.record_wait(lag_us, self._clock.now())
         return lag_us > TARGET_DELAY
 

@@ -32,6 +32,7 @@ class BusyLoop:
         self._busy_until = self._max_wait_ns = 0
         self.answering = self.refused = 0
         self.model_queue_ns = self.model_busy_ns = 0
+        self.lag_ns = 0  # the total time during which requests waited for the loop
         self.is_stuck = False
 
     def record_work(self, start_ns: int, end_ns: int) -> None:
