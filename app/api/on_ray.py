@@ -25,6 +25,7 @@ from tondo.app.installation.other_nodes import home_placement
 from tondo.features.system.clock import Clock
 from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.ray_internals import bind_to_node_address, get_serve_applications
+from tondo.serving.capacity.node_pools import UNRESERVED_NODE_SELECTOR
 
 _SCRAPE_INTERVAL_S = 30.0
 """The metrics scrape interval. Each scrape costs Ray 0.4 s of CPU time."""
@@ -108,7 +109,11 @@ def deploy_api(cluster: Cluster) -> None:
         max_ongoing_requests=1_000,  # most requests are long polls
         max_queued_requests=1_000,
         max_surge_percent=100,  # the new version is ready before the old one stops
-        ray_actor_options={"num_cpus": 0, **home_placement(Home(Path(cluster.home)))},
+        ray_actor_options={
+            "num_cpus": 0,
+            "label_selector": UNRESERVED_NODE_SELECTOR,
+            **home_placement(Home(Path(cluster.home))),
+        },
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(ApiReplica))
