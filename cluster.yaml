@@ -1,7 +1,7 @@
 # Tondo on AWS: `ray up cluster.yaml` in a clone of the repository. docs/production.md says what the
 # account and the servers need. For your own machines, see configs/on-premises.yaml
 cluster_name: tondo
-max_workers: 40
+max_workers: 44
 idle_timeout_minutes: 10
 
 provider:
@@ -21,12 +21,18 @@ available_node_types:
       ImageId: resolve:ssm:/aws/service/deeplearning/ami/x86_64/base-oss-nvidia-driver-gpu-ubuntu-24.04/latest/ami-id
       IamInstanceProfile: {Name: tondo}
       BlockDeviceMappings: [{DeviceName: /dev/sda1, Ebs: {VolumeSize: 300, VolumeType: gp3}}]
-  cpu: # replicas (as many as serving.max_replicas allows), stream actors, lake tasks
+  cpu: # replicas, stream actors, lake tasks
     min_workers: 2
     max_workers: 20
     resources: {CPU: 16}
     labels: {tondo-pool: serving}
     node_config: {<<: *machine, InstanceType: c7i.4xlarge}
+  tier-1: # only replicas of tier 1; to use it, set serving.reserved_nodes and min_workers: 2
+    min_workers: 0
+    max_workers: 4
+    resources: {CPU: 0, tondo-reserved-cpu: 8} # without CPUs, Ray schedules no other work here
+    labels: {tondo-pool: tier-1}
+    node_config: {<<: *machine, InstanceType: c7i.2xlarge}
   gpu: # neural networks; on-demand nodes, because training stops if it loses a worker
     min_workers: 0
     max_workers: 4

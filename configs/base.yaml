@@ -48,6 +48,7 @@ serving:
   replica_cpus: 0.5             # logical CPUs that a replica reserves
   max_in_flight: 256            # concurrent requests per replica
   own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"
+  reserved_nodes: false         # serve tier 1 from the machines of the pool tier-1
   log_rate: 1.0                 # fraction of entities whose predictions are logged
   batch_ms: 50.0                # target duration of a batch of requests to a PyTorch, text or ONNX model; 0: no batching
   model_bytes: 1000000000       # memory for loaded models in each replica

@@ -8,17 +8,19 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import Any
+from dataclasses import asdict
+from typing import Any, cast
 
 import ray
 from ray import serve
 from ray.exceptions import RayError, RayTaskError
 from ray.serve import metrics as serve_metrics
-from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
+from tondo.features.durations import DAY, SECOND
 from tondo.features.system.clock import SystemClock
+from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.system.ray_internals import (
     bind_to_node_address,
     delete_application,
@@ -28,44 +30,53 @@ from tondo.features.system.ray_internals import (
 )
 from tondo.serving.capacity.autoscaling import (
     IMPORTANT_MODEL_METRIC,
+    QUEUE_METRIC,
     UTILIZATION_METRIC,
-    ByBusyTime,
 )
 from tondo.serving.capacity.busy import UtilizationMeter
 from tondo.serving.capacity.cpu_affinity import pin_event_loop, unpin_thread
 from tondo.serving.capacity.dedicated_replicas import (
     DEDICATED_PREFIX,
+    DEFAULT_LIMITS,
     NO_RESOURCES,
     SHARED_GROUP,
     DedicatedAppStatus,
     ReplicaGroup,
+    ReplicaLimits,
     ReplicaResources,
     dedicated_route_prefix,
     tier_path_prefix,
 )
-from tondo.serving.capacity.node_pools import POOL_LABEL, SERVING_NODE_SELECTOR
+from tondo.serving.capacity.demand import Demand
+from tondo.serving.capacity.node_pools import (
+    replica_actor_options,
+)
+from tondo.serving.capacity.on_ray import DedicatedReplicaClient, autoscaling_config
+from tondo.serving.capacity.queueing import QueueMeter
 from tondo.serving.errors import Unavailable
 from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
-from tondo.serving.models.desired import DesiredState
+from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.fallback_counts import FallbackUsage
+from tondo.serving.models.forwarding import Forwarder, score_forwarded
 from tondo.serving.monitoring.input_counts import NamedCounts
 from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 from tondo.serving.prediction_logs.buffer import LogCounts
 from tondo.serving.replica import Replica, Traffic, tune_interpreter
+from tondo.serving.web.demand_recorder import DemandRecorder
 from tondo.serving.web.response_buffering import enable_write_coalescing
-from tondo.serving.web.shell import FastPathMiddleware
+from tondo.serving.web.shell import FastPathApp, FastPathMiddleware
+from tondo.training.package.arrays import Floats, Matrix
 
 APP_NAME = "tondo"
 DEPLOYMENT_NAME = "Predictor"
 ReplicaFactory = Callable[[ReplicaGroup], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
-_DRAIN_TIMEOUT_S = 30
-"""How long a stopping replica may take to drain. This matches the tier 4 deadline."""
+_DRAIN_TIMEOUT_S = 35
+"""How long a replica may take to leave HAProxy, finish a tier 4 request and flush its log."""
+_RPC_GRACE_S = 30.0
 _SHUTDOWN_TIMEOUT_S = 120.0
 """After this long, a replica assumes that the shutdown was aborted and serves again."""
-_AUTOSCALING_WINDOW_S = 15.0
-"""Autoscaling uses the mean load over this time. Replicas report theirs every 10 s."""
 
 _log = logging.getLogger("tondo.serving")
 
@@ -78,10 +89,18 @@ class PredictorReplica:
         bind_to_node_address()
         enable_write_coalescing()
         self._replica = build(group)
+        self._demand = Demand(self._replica.predictor.clock)
+        client = DedicatedReplicaClient(DEPLOYMENT_NAME)
+        self._forwarder = Forwarder(group, client.score, self._demand)
+        self._replica.predictor.forwarder = self._forwarder
+        self._replica.door = DemandRecorder(
+            cast(FastPathApp, self._replica.http), self._replica.app.handler, self._demand
+        )
         self._replica.start()
         tune_interpreter()
         FastPathMiddleware.open(self._replica.http)
         self._utilization = UtilizationMeter()
+        self._queueing = QueueMeter()
         self._started_at = SystemClock().now()
         self._catch_up_task: asyncio.Task[None] | None = None
 
@@ -89,15 +108,25 @@ class PredictorReplica:
         """Closes the replica. Serve calls this after draining, or if initialization failed."""
         if not hasattr(self, "_replica"):
             return
+        # Serve does not count requests on the fast path, but it has already waited for Uvicorn,
+        # which closes each connection after its response.
         if self._replica.rpc is not None:
-            await self._replica.rpc.stop()
+            # Save the log first, in case Serve's timeout ends while gRPC calls are finishing.
+            self._replica.log.writes_through = True
+            await asyncio.to_thread(self._replica.log.flush)
+            await self._replica.rpc.stop(_RPC_GRACE_S)
         await asyncio.to_thread(self._replica.close)
+
+    async def reconfigure(self, config: Mapping[str, Any]) -> None:
+        """Does nothing. Serve requires it of deployments with a ``user_config``."""
 
     def record_autoscaling_stats(self) -> dict[str, float]:
         """Returns load metrics. Serve polls this every few seconds when autoscaling is on."""
         is_important = self._replica.slots.desired.has_important_model
+        queue_load = self._queueing()
         return {
-            UTILIZATION_METRIC: self._utilization(),
+            UTILIZATION_METRIC: max(self._utilization(), queue_load.model_utilization),
+            QUEUE_METRIC: queue_load.pressure,
             IMPORTANT_MODEL_METRIC: float(is_important),
         }
 
@@ -108,6 +137,7 @@ class PredictorReplica:
         """
         loop = asyncio.get_running_loop()
         loop.set_default_executor(ThreadPoolExecutor(initializer=unpin_thread))
+        self._forwarder.start()
         if self._replica.rpc is not None:
             await self._replica.rpc.start()
         pin_event_loop()
@@ -120,6 +150,21 @@ class PredictorReplica:
     async def features(self, *arguments: Any, **options: Any) -> dict[str, object]:
         """Calls ``Replica.features`` for a caller with a Ray handle."""
         return await self._replica.features(*arguments, **options)
+
+    async def score(
+        self, model: DesiredModel, matrix: Matrix, timeout_us: int
+    ) -> Floats | Exception:
+        """Scores another replica's matrix. Errors are returned, to tell them from Ray's own."""
+        clock = self._replica.predictor.clock
+        set_deadline(Deadline(clock, clock.now() + min(timeout_us, DAY)))
+        try:
+            return await score_forwarded(self._replica.slots.cache, model, matrix)
+        except Exception as error:
+            return error
+
+    async def idle_times(self) -> dict[str, int]:
+        """Returns the time (µs) since a request last needed each model's dedicated replicas."""
+        return self._demand.idle_times()
 
     async def set_models(self, state: dict[str, Any]) -> list[dict[str, object]]:
         """Applies a desired state and returns each model's status, including any load error."""
@@ -179,12 +224,12 @@ def deploy(
     replicas: int = 2,
     max_replicas: int = 0,
     redundant_replicas: int = 0,
-    spare_s: float = 300.0,
     num_cpus: float = 0.5,
     max_in_flight: int = 256,
     is_spread: bool = False,
     is_awaited: bool = True,
     needs: ReplicaResources = NO_RESOURCES,
+    limits: ReplicaLimits = DEFAULT_LIMITS,
 ) -> None:
     """Creates or updates one Serve application per replica group.
 
@@ -192,15 +237,29 @@ def deploy(
     is set, the call waits for readiness, except for a model's dedicated replicas. Those receive
     traffic only if ``are_asked`` is set.
 
-    Autoscaling is enabled if ``max_replicas`` exceeds ``replicas``. ``spare_s`` is the downscale
-    delay, and ``redundant_replicas`` is the minimum for tier 1 and 2 models. ``is_spread`` places a
-    fixed-size group on at least two nodes.
+    Autoscaling is enabled if ``max_replicas`` exceeds ``replicas``, and ``redundant_replicas`` is
+    the minimum for tier 1 and 2 models. Bounds in ``limits`` override all three. ``is_spread``
+    places a fixed-size group on at least two nodes.
     """
     places = tuple(places)
+    is_dedicated = any(isinstance(group, str) for group in places)
+    if limits.maximum is not None:
+        # The control loop scales to zero, by removing the application.
+        replicas, max_replicas, redundant_replicas = limits.minimum or 1, limits.maximum, 0
     is_fixed_size = max_replicas <= replicas
+    config = autoscaling_config(
+        replicas, max_replicas, redundant_replicas, limits.delay_us / SECOND
+    )
+    options: dict[str, Any] = {"autoscaling_config": config}
+    if is_dedicated:
+        # These report their load even at a fixed size, because their limits can change in place.
+        options["user_config"] = {"needs": asdict(needs), "limits": asdict(limits)}
+    elif is_fixed_size:
+        options = {"num_replicas": replicas}
     deployment = serve.deployment(
         name=DEPLOYMENT_NAME,
-        **_scaling_options(replicas, max_replicas, redundant_replicas, spare_s),
+        **options,
+        graceful_shutdown_timeout_s=_DRAIN_TIMEOUT_S,
         max_ongoing_requests=max_in_flight,
         max_queued_requests=max_in_flight,
         # A new version of a single replica starts before the old one ends; of several, one by one.
@@ -208,61 +267,14 @@ def deploy(
         max_replicas_per_node=replicas - 1
         if is_spread and is_fixed_size and replicas > 1
         else None,
-        ray_actor_options={"num_cpus": num_cpus, **_actor_options(needs)},
+        ray_actor_options=replica_actor_options(needs, num_cpus),
         health_check_period_s=1,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(PredictorReplica))
     serve.run_many(
         [_build_run_target(deployment, build, group, are_asked) for group in places],
-        wait_for_applications_running=is_awaited
-        and not any(isinstance(group, str) for group in places),
+        wait_for_applications_running=is_awaited and not is_dedicated,
     )
-
-
-def _actor_options(resources: ReplicaResources) -> dict[str, Any]:
-    """Returns a replica's Ray actor options. GPU replicas may also run on training nodes."""
-    options: dict[str, Any] = {"label_selector": SERVING_NODE_SELECTOR}
-    if resources.gpus:
-        selector = {
-            name: rule for name, rule in SERVING_NODE_SELECTOR.items() if name != POOL_LABEL
-        }
-        options |= {"num_gpus": resources.gpus, "label_selector": selector}
-    if resources.gpu_type:
-        options["accelerator_type"] = resources.gpu_type
-    if resources.memory_gb:
-        options["memory"] = resources.memory_gb * 1e9
-    return options
-
-
-def _requested_resources(options: Mapping[str, Any]) -> ReplicaResources:
-    """Returns the resources requested in Ray actor options."""
-    memory_gb = round((options.get("memory") or 0) / 1e9, 6)
-    return ReplicaResources(
-        options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory_gb
-    )
-
-
-def _scaling_options(
-    min_replicas: int, max_replicas: int, redundant_replicas: int, downscale_delay_s: float
-) -> dict[str, Any]:
-    """Returns Serve's options for the replica count and the graceful shutdown timeout."""
-    if max_replicas <= min_replicas:
-        return {"num_replicas": min_replicas, "graceful_shutdown_timeout_s": 2}
-    arguments = {"down_s": downscale_delay_s, "redundant": redundant_replicas}
-    policy = AutoscalingPolicy(policy_function=ByBusyTime, policy_kwargs=arguments)
-    autoscaling_config = AutoscalingConfig(
-        min_replicas=min_replicas,
-        max_replicas=max_replicas,
-        look_back_period_s=_AUTOSCALING_WINDOW_S,
-        # The policy has its own delays.
-        upscale_delay_s=0,
-        downscale_delay_s=0,
-        policy=policy,
-    )
-    return {
-        "autoscaling_config": autoscaling_config,
-        "graceful_shutdown_timeout_s": _DRAIN_TIMEOUT_S,
-    }
 
 
 def _build_run_target(
@@ -318,14 +330,17 @@ def dedicated_app_statuses() -> dict[str, DedicatedAppStatus]:
 def _dedicated_app_status(application: Mapping[str, Any]) -> DedicatedAppStatus:
     deployment = application["deployments"].get(DEPLOYMENT_NAME, {})
     replicas = deployment.get("replicas", ())
-    options = deployment.get("deployment_config", {}).get("ray_actor_options") or {}
+    config = deployment.get("deployment_config", {}).get("user_config") or {}
     running_count = sum(replica["state"] == "RUNNING" for replica in replicas)
     state = ApplicationStatus(application["status"]).value
     return DedicatedAppStatus(
         state,
         running_count,
         application.get("route_prefix") is not None,
-        _requested_resources(options),
+        ReplicaResources(**config.get("needs", {})),
+        ReplicaLimits(**config.get("limits", {})),
+        starting=sum(replica["state"] == "STARTING" for replica in replicas),
+        is_configured=bool(deployment),
     )
 
 
@@ -349,6 +364,23 @@ def quiet_serve_logs() -> None:
 def collect_busy_times(groups: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]:
     """Returns the time (µs) that each replica has spent on each model."""
     return _call_all(groups, timeout_s, "busy")
+
+
+def collect_idle_times(groups: Iterable[int], timeout_s: float = 10.0) -> dict[str, int]:
+    """Returns the time (µs) since a request last needed each model's dedicated replicas."""
+    reports = [report for group in groups for report in _call_group(group, timeout_s, "idle_times")]
+    for model in _models_with_dedicated_replicas():
+        try:
+            reports += _call_group(model, timeout_s, "idle_times")
+        except TimeoutError:  # too busy to respond, so not idle
+            reports.append({model: 0})
+        except Exception as error:
+            _log.debug("dedicated replicas unavailable: %s", error, extra={"model": model})
+    idle_times: dict[str, int] = {}
+    for report in reports:
+        for model, idle_us in report.items():
+            idle_times[model] = min(idle_us, idle_times.get(model, idle_us))
+    return idle_times
 
 
 def collect_outcomes(

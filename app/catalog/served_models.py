@@ -34,6 +34,8 @@ def serving_policies(
             fallback=spec.fallback.model,
             constant=spec.fallback.constant,
             late_us=int(projects[resource.project].slo.p99_ms * MILLISECOND),
+            needs_gpu=spec.needs_gpu,
+            scales_to_zero=spec.min_replicas == 0,
         )
         for model, (resource, spec) in sorted(deployed_models(resources).items())
     )

@@ -29,10 +29,15 @@ from tondo.app.catalog.validation import Refused, validate_model
 from tondo.app.catalog.version_facts import ALLOWED_VALUES, example_variables, referenced_variables
 from tondo.app.errors import BadInput
 from tondo.app.times import format_time, parse_duration_or_zero, parse_time
-from tondo.features.durations import DAY, days, duration, hours, minutes
+from tondo.features.durations import DAY, SECOND, days, duration, hours, minutes
 from tondo.features.values.naming import did_you_mean
 from tondo.features.values.yaml_text import UnquotedScalar, unquoted_to_json
-from tondo.serving.capacity.dedicated_replicas import supports_dedicated_replicas
+from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
+    ReplicaLimits,
+    ReplicaResources,
+    supports_dedicated_replicas,
+)
 from tondo.training.gallery import read_reference
 
 CHAMPION = "champion"
@@ -199,6 +204,8 @@ class QuotaSpec(Spec):
         tier: The most critical tier allowed.
         stored_gb: The maximum total size of the project's lake tables.
         rows_per_day: The maximum number of rows added to those tables per day.
+        serving_cpus: The CPUs that dedicated replicas may reserve at their maximum count.
+        serving_gpus: The GPUs that dedicated replicas may reserve at their maximum count.
     """
 
     given: Name
@@ -214,6 +221,14 @@ class QuotaSpec(Spec):
     trainings: Annotated[int, Field(ge=0)] | None = None
     cpu_hours: Annotated[float, Field(ge=0)] | None = None
     gpu_hours: Annotated[float, Field(ge=0)] | None = None
+    serving_cpus: Annotated[float, Field(ge=0)] | None = None
+    serving_gpus: Annotated[float, Field(ge=0)] | None = None
+
+    @model_serializer(mode="wrap")
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits unset serving limits, so that older stored specs compare equal."""
+        data: dict[str, Any] = write(self)
+        return {n: v for n, v in data.items() if v is not None or not n.startswith("serving_")}
 
     @model_validator(mode="after")
     def _require_a_limit(self) -> QuotaSpec:
@@ -288,6 +303,14 @@ class RolloutSpec(Spec):
         return steps
 
 
+_DEDICATED_REPLICA_FIELDS = (
+    *("min_replicas", "max_replicas", "scale_down_after"),
+    *("cpus", "gpus", "gpu_type", "memory_gb", "node_pool"),
+)
+_MAX_REPLICAS = 1_000
+_LABEL_PATTERN = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?")
+
+
 class DeploymentSpec(Spec):
     """Serves a version of a model family under a public name.
 
@@ -297,6 +320,11 @@ class DeploymentSpec(Spec):
             passed ``tondo features check`` within this period.
         deadline: The default request deadline. If unset, it depends on the project's tier.
         replicas: ``shared``, ``own`` (dedicated) or ``auto`` (dedicated under high load).
+        min_replicas: The minimum number of dedicated replicas. With 0, they stop when idle.
+        max_replicas: The maximum number of dedicated replicas.
+        scale_down_after: How long a dedicated replica keeps running after it was last needed.
+        cpus: The CPUs that each dedicated replica reserves. Fractions are allowed.
+        node_pool: The ``tondo-pool`` label of the nodes for dedicated replicas.
         gpus: The GPUs per dedicated replica. Fractions are allowed.
         gpu_type: The Ray accelerator type for dedicated replicas.
         memory_gb: The memory per dedicated replica.
@@ -311,6 +339,11 @@ class DeploymentSpec(Spec):
     fallback: FallbackSpec = FallbackSpec()
     deadline: Annotated[Duration, Field(gt=0)] | None = None
     replicas: Literal["shared", "own", "auto"] = "shared"
+    min_replicas: Annotated[int, Field(ge=0, le=_MAX_REPLICAS)] | None = None
+    max_replicas: Annotated[int, Field(ge=1, le=_MAX_REPLICAS)] | None = None
+    scale_down_after: Duration | None = None
+    cpus: Annotated[float, Field(ge=0.01, allow_inf_nan=False)] | None = None
+    node_pool: str = ""
     gpus: Annotated[float, Field(ge=0)] = 0
     gpu_type: str = ""
     memory_gb: Annotated[float, Field(ge=0)] = 0
@@ -335,19 +368,68 @@ class DeploymentSpec(Spec):
             raise ValueError("gpus must be a fraction of one GPU or a whole number")
         return gpus
 
+    @field_validator("node_pool")
+    @classmethod
+    def _validate_node_pool(cls, node_pool: str) -> str:
+        if node_pool and not _LABEL_PATTERN.fullmatch(node_pool):
+            raise ValueError(f"{node_pool!r} is not a valid label: use a name such as serving")
+        return node_pool
+
+    @field_validator("scale_down_after")
+    @classmethod
+    def _validate_scale_down_after(cls, delay_us: int | None) -> int | None:
+        if delay_us is not None and delay_us < 10 * SECOND:
+            raise ValueError("must be at least 10s, the interval at which load is measured")
+        return delay_us
+
     @model_validator(mode="after")
     def _validate_hardware(self) -> DeploymentSpec:
         if self.gpu_type and not self.gpus:
             raise ValueError("gpu_type is set but gpus is 0: add gpus: 1")
-        if self.replicas == "shared" and (self.gpus or self.memory_gb):
-            raise ValueError("gpus and memory_gb require dedicated replicas: add replicas: own")
+        names = [name for name in _DEDICATED_REPLICA_FIELDS if self._is_set(name)]
+        if self.replicas == "shared" and names:
+            raise ValueError(f"{names[0]} requires dedicated replicas: add replicas: own")
+        if self.max_replicas is not None and (self.min_replicas or 0) > self.max_replicas:
+            raise ValueError(
+                f"min_replicas ({self.min_replicas}) exceeds max_replicas ({self.max_replicas})"
+            )
+        if self.replicas == "auto" and self.min_replicas == 0:
+            raise ValueError("min_replicas: 0 cannot be combined with auto: use replicas: own")
         return self
+
+    def _is_set(self, name: str) -> bool:
+        return bool(getattr(self, name) != DeploymentSpec.model_fields[name].default)
 
     @model_serializer(mode="wrap")
     def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits unset hardware fields, so that older stored specs compare equal."""
+        """Omits unset fields of dedicated replicas, so that older stored specs compare equal."""
         data: dict[str, Any] = write(self)
-        return {n: v for n, v in data.items() if v or n not in ("gpus", "gpu_type", "memory_gb")}
+        return {
+            name: value
+            for name, value in data.items()
+            if name not in _DEDICATED_REPLICA_FIELDS or self._is_set(name)
+        }
+
+    @property
+    def replica_resources(self) -> ReplicaResources:
+        """The resources of each dedicated replica."""
+        return ReplicaResources(
+            self.gpus, self.gpu_type, self.memory_gb, self.cpus or 0, self.node_pool
+        )
+
+    @property
+    def replica_limits(self) -> ReplicaLimits:
+        """The bounds on dedicated replicas. The platform's apply only without limits or GPUs."""
+        delay_us = self.scale_down_after or DEFAULT_LIMITS.delay_us
+        if self.min_replicas is None and self.max_replicas is None and not self.gpus:
+            return ReplicaLimits(delay_us=delay_us)
+        minimum = 1 if self.min_replicas is None else self.min_replicas
+        return ReplicaLimits(minimum, self.max_replicas or max(minimum, 1), delay_us)
+
+    @property
+    def needs_gpu(self) -> bool:
+        """Whether the model must never be scored on the shared replicas' CPUs."""
+        return self.replicas == "own" and self.gpus > 0
 
     @field_validator("part")
     @classmethod

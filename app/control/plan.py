@@ -26,11 +26,14 @@ from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,
+    check_node_pools,
     check_rollouts,
     missing_rollout_warnings,
+    unused_gpu_warnings,
 )
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.table_size import TableSize
+from tondo.app.quotas.policy.replicas import check_replica_quotas, replica_quota_warnings
 from tondo.app.quotas.policy.resources import check_limits, check_tiers, over_limit_warnings
 from tondo.features.definitions.library import Library
 
@@ -144,6 +147,7 @@ def plan(
     )
     check_limits(old_resources, new_resources)
     check_tiers(old_resources, new_resources)
+    check_replica_quotas(old_resources, new_resources)
     consequences = ImpactAnalyzer(new_resources, sizes or {}, library, hidden_addresses)
     unit_check = UnitChecker(old_resources, new_resources)
     changes, writes = [], list[Put | Delete]()
@@ -173,6 +177,8 @@ def plan(
         *_duplicate_model_warnings(new_resources, desired_by_address, hidden_addresses),
         *unit_check.warnings(hidden_addresses),
         *feature_warnings(desired_by_address.values()),
+        *unused_gpu_warnings(new_resources, desired_by_address),
+        *replica_quota_warnings(visible_resources),
         *over_limit_warnings(visible_resources),
         *_shared_storage_warnings(
             changed_resources,
@@ -192,6 +198,7 @@ def _validate_resources(
     check_fallbacks(resources, library)
     check_chains(resources)
     check_rollouts(resources, library)
+    check_node_pools(resources)
     check_experiments(
         [each for each in resources if each.address not in stopped_experiments], library
     )

@@ -38,6 +38,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import view_version_consumers
 from tondo.app.control.concurrent_changes import plan_against_catalog, reject_stale_plan
 from tondo.app.control.plan import Plan
+from tondo.app.deployments.policy.checks import check_node_pools
 from tondo.app.deployments.policy.state_machine import ROLLOUT_ACTIONS
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
@@ -136,6 +137,7 @@ class ControlService:
         check_tiers(
             active_resources, remaining_resources
         )  # deleting a Project resets its tier to the default
+        check_node_pools(remaining_resources)
         deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted_resources]
         self.catalog.write(deletes, actor, reason)
         return [to_resource_document(stored) for stored in deleted_resources]

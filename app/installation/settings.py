@@ -187,6 +187,7 @@ class ServingSettings(_SettingsGroup):
     own_tiers: Annotated[
         str, BeforeValidator(_to_comma_separated), Field(pattern=r"^([1-4](,[1-4])*)?$")
     ]
+    reserved_nodes: bool
     log_rate: Annotated[float, Field(ge=0, le=1)]
     batch_ms: Annotated[float, Field(ge=0, allow_inf_nan=False)]
     model_bytes: Annotated[int, Field(ge=1)]
@@ -199,7 +200,8 @@ class ServingSettings(_SettingsGroup):
     @property
     def places(self) -> tuple[int, ...]:
         """The replica pools: 0 for the shared pool, plus each tier with dedicated replicas."""
-        return (0, *sorted({int(tier) for tier in self.own_tiers.split(",") if tier}))
+        tiers = {int(tier) for tier in self.own_tiers.split(",") if tier}
+        return (0, *sorted(tiers | {1} if self.reserved_nodes else tiers))
 
     @property
     def redundant_replicas(self) -> int:

@@ -1,4 +1,4 @@
-"""Autoscales replicas by utilization, since request counts are a poor measure of load.
+"""Autoscales replicas by utilization and queueing, since request counts measure load poorly.
 
 Serve's controller calls ``ByBusyTime`` ten times a second. This module is sent to it as pickled
 code, and therefore imports nothing else from Tondo.
@@ -7,7 +7,7 @@ code, and therefore imports nothing else from Tondo.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import pairwise
 from typing import Any
 
@@ -15,6 +15,10 @@ UTILIZATION_METRIC = "tondo_busy_share"
 """The metric that replicas report: the seconds of work that they receive per second."""
 IMPORTANT_MODEL_METRIC = "tondo_has_important_model"
 """The metric that is 1 if a replica serves a model of tier 1 or 2."""
+QUEUE_METRIC = "tondo_queue_pressure"
+"""The metric for queueing, as a multiple of the tolerated amount."""
+_LOW_PRESSURE = 0.25
+"""The queue pressure below which a replica can be removed without being needed again at once."""
 TARGET_LOAD = 0.6
 """The target utilization of a replica, as a fraction of one core. The rest is headroom."""
 
@@ -25,6 +29,16 @@ ReplicaHistory = Sequence[tuple[float, int]]
 def required_replicas(load: float, minimum: int, maximum: int) -> int:
     """Returns the replica count for ``load`` seconds of work per second, within the bounds."""
     return min(max(math.ceil(load / TARGET_LOAD), minimum), maximum)
+
+
+def replicas_for_queueing(pressures: Collection[float]) -> int:
+    """Returns the replica count that queueing requires, given each running replica's pressure.
+
+    Queues grow much faster than load, so their length does not tell how many replicas are missing.
+    One is added at a time.
+    """
+    pressure = sum(pressures) / max(len(pressures), 1)
+    return 0 if pressure < _LOW_PRESSURE else len(pressures) + (pressure >= 1)
 
 
 def update_history(
@@ -80,6 +94,8 @@ class ByBusyTime:
         )
         if any(context.aggregated_metrics.get(IMPORTANT_MODEL_METRIC, {}).values()):
             minimum = max(minimum, self._redundant_replicas)
+        pressures = context.aggregated_metrics.get(QUEUE_METRIC, {})
+        minimum = max(minimum, replicas_for_queueing(pressures.values()))
         # A restarted controller has no history, and assumes that the current number was needed.
         old_history = context.policy_state.get("wishes") or [(now, current_count)]
         count = required_replicas(sum(loads.values()), minimum, maximum)

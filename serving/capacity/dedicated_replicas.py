@@ -7,8 +7,9 @@ from ``/t1`` to ``/t4``; shared replicas use no prefix.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
+from tondo.features.durations import MINUTE
 from tondo.serving.arms.split import strip_arm_suffix
 
 SHARED_GROUP = 0
@@ -55,15 +56,41 @@ _SAFE_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 class ReplicaResources:
     """The resources of each dedicated replica: GPUs (may be fractional) and memory (GB).
 
-    ``gpu_type`` is Ray's accelerator type, such as ``A10G``.
+    ``gpu_type`` is Ray's accelerator type, such as ``A10G``. If ``cpus`` is 0, the platform's
+    default applies. ``node_pool`` restricts the replicas to nodes with that pool label.
     """
 
     gpus: float = 0
     gpu_type: str = ""
     memory_gb: float = 0
+    cpus: float = 0
+    node_pool: str = ""
+
+    def describe(self) -> str:
+        """Lists the resources that are set, as in a deployment's spec."""
+        return ", ".join(
+            f"{name}: {value if isinstance(value, str) else format(value, 'g')}"
+            for name, value in asdict(self).items()
+            if value
+        )
 
 
 NO_RESOURCES = ReplicaResources()
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaLimits:
+    """The bounds on a model's replica count. Both are None if the platform's bounds apply.
+
+    A replica is removed ``delay_us`` after it was last needed.
+    """
+
+    minimum: int | None = None
+    maximum: int | None = None
+    delay_us: int = 5 * MINUTE
+
+
+DEFAULT_LIMITS = ReplicaLimits()
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,12 +99,21 @@ class DedicatedAppStatus:
 
     ``is_asked`` is True if HAProxy routes the model's requests to the dedicated replicas rather
     than the shared replicas. ``needs`` describes the resources that the replicas were started with.
+    It and ``limits`` are unknown until ``is_configured``, shortly after the application is created.
     """
 
     state: str
     running: int = 0
     is_asked: bool = False
     needs: ReplicaResources = NO_RESOURCES
+    limits: ReplicaLimits = DEFAULT_LIMITS
+    starting: int = 0
+    is_configured: bool = True
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether the first replicas are starting, or are waiting for a node."""
+        return self.state == "DEPLOYING" and self.starting > 0 and not self.is_asked
 
     @property
     def is_ready(self) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Any
 
 from tondo.features.durations import MILLISECOND, SECOND
@@ -20,7 +20,8 @@ class ServingPolicy:
 
     If ``deadline_us`` is 0, the tier's default applies. If the model fails, the ``fallback`` model
     is tried, and then ``constant`` is returned. Responses slower than ``late_us`` count as late.
-    ``chain`` is the serialized definition of a model chain.
+    ``chain`` is the serialized definition of a model chain. A model that ``needs_gpu`` is scored
+    only on its dedicated replicas. If it ``scales_to_zero``, replicas record the demand for those.
     """
 
     model: str
@@ -31,6 +32,13 @@ class ServingPolicy:
     constant: float | None = None
     late_us: int = 50 * MILLISECOND
     chain: Mapping[str, Any] | None = None
+    needs_gpu: bool = False
+    scales_to_zero: bool = False
+
+    def data(self) -> dict[str, Any]:
+        """Converts the policy to JSON data. Fields that older replicas lack appear only if set."""
+        optional_fields = ("needs_gpu", "scales_to_zero")
+        return {n: value for n, value in asdict(self).items() if value or n not in optional_fields}
 
     @property
     def budget_us(self) -> int:

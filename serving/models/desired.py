@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -76,7 +76,7 @@ class DesiredState:
             "models": [model.data() for model in self.models],
             "services": list(self.services),
             "generation": self.generation,
-            "policies": [asdict(policy) for policy in self.policies],
+            "policies": [policy.data() for policy in self.policies],
             "splits": [split.data() for split in self.splits],
             "projects": dict(self.projects),
         }

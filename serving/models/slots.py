@@ -104,6 +104,11 @@ class ModelSlots:
         """The latest desired state that this replica has received."""
         return self._desired_state
 
+    @property
+    def cache(self) -> ModelCache:
+        """The cache that holds the loaded models."""
+        return self._cache
+
     def apply(self, desired: DesiredState) -> list[SlotStatus]:
         """Applies a desired state, unless it is outdated, and returns the model statuses."""
         with self._apply_lock:

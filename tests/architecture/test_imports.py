@@ -96,6 +96,7 @@ ONLY_HERE_MAY = {
     "serving/web/response_buffering": {"uvicorn"},
     "serving/web/short_requests": {"httptools", "uvicorn"},
     "serving/on_ray": {"ray"},
+    "serving/capacity/on_ray": {"ray"},
     "serving/prediction_logs/records": {"msgpack"},
     "serving/results": {"typing_extensions"},
     "serving/rpc": {"grpc", "tritonclient"},

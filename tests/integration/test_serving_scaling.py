@@ -6,6 +6,8 @@ import itertools
 import threading
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -18,6 +20,9 @@ from tondo.app.access.keys import ensure_operator_key
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.installation.compose import platform_at
 from tondo.examples.bench.synthetic_replicas import write_installation
+from tondo.features.durations import SECOND
+from tondo.serving.capacity.dedicated_replicas import ReplicaLimits
+from tondo.serving.models.desired import load_state
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(400)]
 MODEL = "tier-1"
@@ -49,6 +54,13 @@ class Clients:
         for thread in self._threads:
             thread.join()
 
+    def post(self, timeout_s: int) -> httpx.Response:
+        """Sends one request."""
+        headers = self._headers | {"X-Request-Timeout-Seconds": str(timeout_s)}
+        return httpx.post(
+            self._url, content=self._body, headers=headers, timeout=timeout_s + 30, trust_env=False
+        )
+
     def _run(self) -> None:
         with httpx.Client(headers=self._headers, timeout=30, trust_env=False) as client:
             while not self._stop.wait(self.pause_s):
@@ -76,7 +88,11 @@ def clients(serve_url: str, tmp_path: Path) -> Iterator[Clients]:
     ensure_operator_key(platform.keys(), platform.home.operator_key)
     key = platform.home.operator_key.read_text().strip()
     deploy(
-        partial(build_replica, str(tmp_path)), replicas=1, max_replicas=2, spare_s=5, num_cpus=0.1
+        partial(build_replica, str(tmp_path)),
+        replicas=1,
+        max_replicas=2,
+        limits=ReplicaLimits(delay_us=5 * SECOND),
+        num_cpus=0.1,
     )
     yield Clients(f"{serve_url}/v1/models/{MODEL}/predict", key, questions)
     serve.delete(app_name(SHARED_GROUP))
@@ -130,3 +146,40 @@ def test_replicas_of_a_model_have_what_it_needs(clients: Clients, tmp_path: Path
     )
     assert dedicated_app_statuses()[MODEL].needs == needs
     remove_dedicated_replicas(MODEL)
+
+
+def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path) -> None:
+    """The shared replica forwards to it, also after it was scaled to zero and started again."""
+    from tondo.serving import on_ray
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP, ReplicaResources
+
+    def wait_until_removed() -> None:
+        wait_until(lambda: not on_ray.dedicated_app_statuses(), 60, "no dedicated replicas")
+
+    wait_until_removed()
+    expected = clients.post(20).json()["predictions"]
+    state = load_state(platform_at(tmp_path).home.serving_state)
+    assert state is not None
+    policies = tuple(replace(policy, needs_gpu=True) for policy in state.policies)
+    on_ray.set_models([SHARED_GROUP], replace(state, policies=policies, generation=2))
+    for _ in range(2):
+        refusal = clients.post(1)
+        assert (refusal.status_code, "needs a GPU" in refusal.text) == (503, True)
+        with ThreadPoolExecutor() as pool:
+            response = pool.submit(clients.post, 90)
+            wait_until(
+                lambda: on_ray.collect_idle_times([SHARED_GROUP]) == {MODEL: 0}, 30, "it waits"
+            )
+            on_ray.deploy(
+                partial(build_replica, str(tmp_path)),
+                (MODEL,),
+                are_asked=False,
+                replicas=4,
+                needs=ReplicaResources(gpus=0.25, cpus=0.1),
+                limits=ReplicaLimits(0, 1),
+            )
+        assert response.result().json()["predictions"] == pytest.approx(expected)
+        status = on_ray.dedicated_app_statuses()[MODEL]
+        assert (status.running, status.starting) == (1, 0)
+        on_ray.remove_dedicated_replicas(MODEL)
+        wait_until_removed()

@@ -25,6 +25,7 @@ from tondo.features.system.ray_internals import (
     get_serve_applications,
     wait_for_proxies,
 )
+from tondo.serving.capacity.node_pools import UNRESERVED_NODE_SELECTOR
 
 APP_NAME = MLFLOW.application
 _POLL_INTERVAL_S = 0.1
@@ -56,7 +57,11 @@ def deploy(home: str, timeout_s: float = math.inf) -> None:
         name="Tracking",
         num_replicas=1,
         max_ongoing_requests=1_000,
-        ray_actor_options={"num_cpus": 0, **home_placement(Home(Path(home)))},
+        ray_actor_options={
+            "num_cpus": 0,
+            "label_selector": UNRESERVED_NODE_SELECTOR,
+            **home_placement(Home(Path(home))),
+        },
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(TrackingReplica))

@@ -22,8 +22,10 @@ from tondo.app.deployments.policy.state_machine import Deployment, advance, desc
 from tondo.app.experiments.policy.arms import ServedArms
 from tondo.serving.arms.split import CURRENT_ARM, Split, serving_name
 from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
     NO_RESOURCES,
     DedicatedAppStatus,
+    ReplicaLimits,
     ReplicaResources,
 )
 
@@ -54,6 +56,7 @@ class DesiredCluster:
         actors: The names of the actors that should be running.
         own: The models that need dedicated replicas.
         arms: The arms of running experiments, keyed by model.
+        idle: The models in ``own`` that are scaled to zero.
     """
 
     deployments: tuple[Deployment, ...] = ()
@@ -61,6 +64,7 @@ class DesiredCluster:
     actors: frozenset[str] = frozenset()
     own: frozenset[str] = frozenset()
     arms: Mapping[str, ServedArms] = field(default_factory=dict)
+    idle: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +135,7 @@ class MoveOwn:
     model: str
     to: ReplicaStage
     needs: ReplicaResources
+    limits: ReplicaLimits = DEFAULT_LIMITS
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +188,10 @@ def reconcile(
     if observed.own is not None:
         for deployment in desired.deployments:
             placement = describe_placement(
-                deployment.model in dedicated_models, observed.own.get(deployment.model)
+                deployment.model in dedicated_models,
+                observed.own.get(deployment.model),
+                is_idle=deployment.model in dedicated_models and deployment.model in desired.idle,
+                needs_gpu=deployment.needs_gpu,
             )
             states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
@@ -191,9 +199,9 @@ def reconcile(
         *_validation_actions(desired, states),
         *_push_actions(served_models, desired.services, observed),
         *_dedicated_replica_actions(
-            dedicated_models,
+            dedicated_models - desired.idle,
             observed.own,
-            {entry.model: entry.needs for entry in reversed(deployments)},
+            {entry.model: entry for entry in reversed(deployments)},
         ),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
@@ -233,16 +241,21 @@ def _push_actions(
 def _dedicated_replica_actions(
     desired_models: frozenset[str],
     app_statuses: Mapping[str, DedicatedAppStatus] | None,
-    requirements: Mapping[str, ReplicaResources],
+    deployments: Mapping[str, Deployment],
 ) -> Iterator[ReconcileAction]:
     if app_statuses is None:
         return
     for model in sorted(desired_models | app_statuses.keys()):
-        resources, replicas = requirements.get(model, NO_RESOURCES), app_statuses.get(model)
-        stage = next_stage(model in desired_models, replicas, resources)
-        if stage is not None:
-            # Running replicas keep their current resources until they stop.
-            yield MoveOwn(model, stage, resources if replicas is None else replicas.needs)
+        deployment, replicas = deployments.get(model), app_statuses.get(model)
+        resources = deployment.needs if deployment else NO_RESOURCES
+        limits = deployment.limits if deployment else DEFAULT_LIMITS
+        stage = next_stage(model in desired_models, replicas, resources, limits)
+        if stage is None:
+            continue
+        if replicas is not None and (model not in desired_models or replicas.needs != resources):
+            # Replicas that are about to stop keep their configuration, so that no new ones start.
+            resources, limits = replicas.needs, replicas.limits
+        yield MoveOwn(model, stage, resources, limits)
 
 
 def _models_to_serve(

@@ -17,6 +17,7 @@ from tondo.app.errors import DefinitionError
 from tondo.features.definitions.library import Library
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CANARY, SHADOW
+from tondo.serving.capacity.node_pools import RESERVED_POOL
 
 
 def check_fallbacks(resources: Sequence[Resource], library: Library) -> None:
@@ -130,6 +131,35 @@ def missing_rollout_warnings(
             yield (
                 f"{resource.address} is in tier {STRICT_TIER} without a rollout: "
                 "new versions will receive all traffic immediately"
+            )
+
+
+def check_node_pools(resources: Sequence[Resource]) -> None:
+    """Raises DefinitionError if a deployment outside tier 1 requests the reserved nodes."""
+    strict_projects = _strict_projects(resources)
+    for resource in resources:
+        if (
+            resource.kind == "Deployment"
+            and resource.spec.get("node_pool") == RESERVED_POOL
+            and resource.project not in strict_projects
+        ):
+            raise DefinitionError(
+                f"{resource.address} uses the node pool {RESERVED_POOL}, "
+                f"but project {resource.project} is not in tier {STRICT_TIER}",
+                "Remove node_pool, or choose another pool.",
+            )
+
+
+def unused_gpu_warnings(
+    resources: Sequence[Resource], changed_addresses: Collection[str]
+) -> Iterator[str]:
+    """Yields a warning for each changed deployment that gets its GPUs only under high load."""
+    for resource in resources:
+        is_changed = resource.kind == "Deployment" and resource.address in changed_addresses
+        if is_changed and resource.spec.get("gpus") and resource.spec["replicas"] == "auto":
+            yield (
+                f"{resource.address} runs on shared CPUs until its load is high: "
+                "to always use a GPU, set replicas: own"
             )
 
 

@@ -13,9 +13,11 @@ from enum import IntEnum
 from tondo.app.catalog.deployment_status import DEDICATED_REPLICAS_READY
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
     DELETING,
     NO_RESOURCES,
     DedicatedAppStatus,
+    ReplicaLimits,
     ReplicaResources,
 )
 
@@ -37,16 +39,22 @@ def next_stage(
     should_run: bool,
     app_status: DedicatedAppStatus | None,
     requirements: ReplicaResources = NO_RESOURCES,
+    limits: ReplicaLimits = DEFAULT_LIMITS,
 ) -> ReplicaStage | None:
     """Returns the next stage for a model's dedicated replicas, or None if no change is due.
 
-    Replicas that were started with different requirements are stopped first.
+    Replicas that were started with different requirements are stopped first. New limits are
+    applied in place, by repeating the current stage.
     """
     if app_status is None:
         return ReplicaStage.THERE if should_run else None
+    if should_run and not app_status.is_configured:
+        return None
     should_run = should_run and app_status.needs == requirements
     if app_status.state == DELETING:
         return None
+    if should_run and app_status.limits != limits:
+        return ReplicaStage.ASKED if app_status.is_asked else ReplicaStage.THERE
     if app_status.is_asked:
         return None if should_run and not app_status.has_failed else ReplicaStage.THERE
     if not should_run:
@@ -54,15 +62,25 @@ def next_stage(
     return ReplicaStage.ASKED if app_status.is_ready else None
 
 
-def describe_placement(should_run: bool, app_status: DedicatedAppStatus | None) -> str:
+def describe_placement(
+    should_run: bool,
+    app_status: DedicatedAppStatus | None,
+    *,
+    is_idle: bool = False,
+    needs_gpu: bool = False,
+) -> str:
     """Describes which replicas serve a model. Returns "" if it only uses shared replicas."""
-    if app_status is None:
-        return "on shared replicas; dedicated replicas are about to start" if should_run else ""
-    if app_status.is_asked:
+    if app_status is not None and app_status.is_asked:
         return DEDICATED_REPLICAS_READY
+    if is_idle:
+        return "scaled to zero; the next request starts a dedicated replica"
+    meanwhile = "requests wait or get the fallback" if needs_gpu else "on shared replicas"
+    if app_status is None:
+        return f"{meanwhile}; dedicated replicas are about to start" if should_run else ""
     if not should_run:
-        return "on shared replicas; dedicated replicas are stopping"
-    return f"on shared replicas until dedicated replicas are ready ({app_status.state.lower()})"
+        return f"{meanwhile}; dedicated replicas are stopping"
+    details = "; ".join(filter(None, (app_status.state.lower(), app_status.needs.describe())))
+    return f"{meanwhile} until dedicated replicas are ready ({details})"
 
 
 @dataclass(frozen=True, slots=True)

@@ -47,7 +47,12 @@ from tondo.app.errors import Conflict
 from tondo.app.retries import backoff_delay
 from tondo.serving.arms.evidence import Tally, merge_tallies
 from tondo.serving.arms.split import serving_name
-from tondo.serving.capacity.dedicated_replicas import NO_RESOURCES, ReplicaResources
+from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
+    NO_RESOURCES,
+    ReplicaLimits,
+    ReplicaResources,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +67,8 @@ class Deployment:
         needs: The requirements for dedicated replicas.
         late_us: The latency above which a new version's response counts as late.
         frozen: Whether new rollouts are blocked.
+        limits: The bounds on the number of dedicated replicas.
+        needs_gpu: Whether only dedicated replicas may score the model.
     """
 
     name: str
@@ -76,6 +83,8 @@ class Deployment:
     needs: ReplicaResources = NO_RESOURCES
     late_us: int = 0
     frozen: bool = False
+    limits: ReplicaLimits = DEFAULT_LIMITS
+    needs_gpu: bool = False
 
 
 ReplicaStates = Sequence[ReplicaReports] | None

@@ -110,6 +110,7 @@ def status(platform: Platform) -> list[StatusRow]:
         _ray_row(cluster),
         _control_row(snapshot),
         *_serving_rows(platform.settings, snapshot),
+        *_dedicated_rows(platform.settings, snapshot, deployments),
         *_api_rows(platform.settings, snapshot),
         *_service_rows(platform.home, snapshot),
         *_actor_rows(platform.settings, library, snapshot),
@@ -245,9 +246,7 @@ def _control_row(snapshot: ClusterSnapshot) -> StatusRow:
 
 def _serving_rows(settings: Settings, snapshot: ClusterSnapshot) -> Iterator[StatusRow]:
     min_replicas, max_replicas = settings.min_replicas, settings.serving.replica_limit
-    desired_replicas = (
-        str(min_replicas) if max_replicas == min_replicas else f"{min_replicas} to {max_replicas}"
-    )
+    desired_replicas = _format_range(min_replicas, max_replicas)
     for tier, (state, running_replicas) in snapshot.serving.items():
         name = f"predictor replicas, tier {tier}" if tier else "predictor replicas"
         reason = (
@@ -261,19 +260,38 @@ def _serving_rows(settings: Settings, snapshot: ClusterSnapshot) -> Iterator[Sta
             "-" if running_replicas is None else str(running_replicas),
             reason,
         )
-    for model, dedicated_app in sorted(snapshot.own.items()):
-        reason = (
-            "" if min_replicas <= dedicated_app.running <= max_replicas else dedicated_app.state
-        )
-        routing_note = "" if dedicated_app.is_asked else "served by the shared replicas"
-        notes = "; ".join(filter(None, (reason, routing_note)))
+
+
+def _dedicated_rows(
+    settings: Settings, snapshot: ClusterSnapshot, deployments: Sequence[StoredResource]
+) -> Iterator[StatusRow]:
+    """Yields a row for each model that has dedicated replicas or is scaled to zero."""
+    resources = (each.resource for each in deployments)
+    models = deployed_models(r for r in resources if r.spec.get("replicas", "shared") != "shared")
+    specs = {model: spec for model, (_, spec) in models.items()}
+    limits = {m: spec.replica_limits for m, spec in specs.items() if spec.min_replicas == 0}
+    limits |= {model: app.limits for model, app in snapshot.own.items() if app.is_configured}
+    for model in sorted(limits):
+        minimum, maximum = limits[model].minimum, limits[model].maximum
+        if minimum is None or maximum is None:
+            minimum, maximum = settings.min_replicas, settings.serving.replica_limit
+        app, notes = snapshot.own.get(model), []
+        if app and not max(minimum, 1) <= app.running <= maximum:
+            notes += [app.state, app.needs.describe()]
+        if app and not app.is_asked:
+            needs_gpu = model in specs and specs[model].needs_gpu
+            notes.append("waiting for a GPU" if needs_gpu else "served by the shared replicas")
         yield StatusRow(
             f"predictor replicas, {model}",
-            desired_replicas,
-            str(dedicated_app.running),
-            notes,
+            _format_range(minimum, maximum),
+            str(app.running if app else 0),
+            "; ".join(filter(None, notes)),
             f"models/{model}",
         )
+
+
+def _format_range(minimum: int, maximum: int) -> str:
+    return str(minimum) if minimum == maximum else f"{minimum} to {maximum}"
 
 
 def _api_rows(settings: Settings, snapshot: ClusterSnapshot) -> list[StatusRow]:

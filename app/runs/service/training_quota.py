@@ -18,6 +18,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import current_job_id
 from tondo.app.installation.settings import Settings
+from tondo.app.quotas.policy.replicas import replica_usage
 from tondo.app.quotas.policy.usage import (
     USAGE_WINDOW,
     TrainingUsage,
@@ -134,13 +135,13 @@ def with_usage(platform: Platform, quota: StoredResource) -> StoredResource:
     """Returns the quota with each project's usage in its status."""
     with platform.catalog() as catalog:
         usage = _usage_by_project(platform, catalog, _projects_by_family(catalog))
-        deployment_counts = count_deployments(
-            entry.resource for entry in catalog.list("Deployment")
-        )
+        deployments = list(catalog.resources("Deployment"))
+    deployment_counts = count_deployments(deployments)
     data = data_usage_by_project(platform, quota.resource)
     rows = [
         {"project": project, "deployments": deployment_counts[project], **usage[project].data()}
         | data.get(project, {})
+        | replica_usage(deployments, quota.resource, project)
         for project in sorted({*usage, *deployment_counts, *data})
         if fnmatchcase(project, quota.resource.spec["given"])
     ]

@@ -85,13 +85,17 @@ from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
+from tondo.features.system.ray_internals import delete_application
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
     NO_RESOURCES,
     DedicatedAppStatus,
     ReplicaGroup,
+    ReplicaLimits,
     ReplicaResources,
 )
+from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL, RESERVED_TIER
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
 from tondo.serving.models.desired import DesiredState, load_state
@@ -411,7 +415,13 @@ class RayDedicatedReplicas:
             None if haproxy_binary() is None else _try_serve_call(predictors.dedicated_app_statuses)
         )
 
-    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
+    def move(
+        self,
+        model: str,
+        to: ReplicaStage,
+        needs: ReplicaResources = NO_RESOURCES,
+        limits: ReplicaLimits = DEFAULT_LIMITS,
+    ) -> None:
         """Starts or stops a model's dedicated replicas, or switches their traffic on or off."""
         if to == ReplicaStage.NONE:
             predictors.remove_dedicated_replicas(model)
@@ -423,7 +433,13 @@ class RayDedicatedReplicas:
             (model,),
             receives_traffic=to == ReplicaStage.ASKED,
             resources=needs,
+            limits=limits,
         )
+
+    def idle_times(self) -> Mapping[str, int] | None:
+        """Returns the time (µs) since each model's last request, or None if it is unknown."""
+        pools = self.platform.settings.serving.places
+        return _try_serve_call(predictors.collect_idle_times, pools, _STATUS_TIMEOUT_S)
 
     def work(self) -> LoadSample | None:
         """Returns each model's load across replicas, or None if Serve is not responding."""
@@ -450,22 +466,44 @@ def start_serve(home: Home, settings: Settings) -> None:
 
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
     """Deploys or updates the predictor application behind HAProxy."""
+    if platform.settings.serving.reserved_nodes and cluster.is_managed:
+        raise Unavailable(
+            "serving.reserved_nodes is set, but the platform runs on a single machine",
+            'Remove the setting. To give tier 1 its own replicas, set serving.own_tiers: "1".',
+        )
     start_serve(platform.home, platform.settings)
-    _deploy_predictors(platform, cluster.home, platform.settings.serving.places)
+    for resources, pools in _pools_by_resources(platform.settings).items():
+        _deploy_predictors(platform, cluster.home, pools, resources=resources)
+
+
+def _pools_by_resources(settings: Settings) -> dict[ReplicaResources, tuple[int, ...]]:
+    """Groups the shared and per-tier replica pools by the nodes that they run on."""
+    pools = settings.serving.places
+    if not settings.serving.reserved_nodes:
+        return {NO_RESOURCES: pools}
+    return {
+        NO_RESOURCES: tuple(pool for pool in pools if pool != RESERVED_TIER),
+        ReplicaResources(node_pool=RESERVED_POOL): (RESERVED_TIER,),
+    }
+
+
+def _can_spread(resources: ReplicaResources) -> bool:
+    """Whether at least two nodes are known to fit replicas with these resources."""
+    if resources.node_pool == RESERVED_POOL:
+        return sum(node["Alive"] and RESERVED_CPU in node["Resources"] for node in ray.nodes()) > 1
+    return not resources.node_pool and len(eligible_nodes()) > 1
 
 
 def spread_replicas(platform: Platform) -> bool:
     """Redistributes replicas after a second node joins. Returns True if it redeployed them."""
     settings = platform.settings.serving
     is_fixed_size = platform.settings.min_replicas == settings.replica_limit > 1
-    if (
-        not is_fixed_size
-        or len(eligible_nodes()) < 2
-        or predictors.are_replicas_spread(settings.places)
-    ):
-        return False
-    _deploy_predictors(platform, str(platform.home.root), settings.places, wait=False)
-    return True
+    home, has_redeployed = str(platform.home.root), False
+    for resources, pools in _pools_by_resources(platform.settings).items():
+        if is_fixed_size and _can_spread(resources) and not predictors.are_replicas_spread(pools):
+            _deploy_predictors(platform, home, pools, wait=False, resources=resources)
+            has_redeployed = True
+    return has_redeployed
 
 
 def _deploy_predictors(
@@ -476,6 +514,7 @@ def _deploy_predictors(
     receives_traffic: bool = True,
     wait: bool = True,
     resources: ReplicaResources = NO_RESOURCES,
+    limits: ReplicaLimits = DEFAULT_LIMITS,
 ) -> None:
     settings = platform.settings.serving
     try:
@@ -488,9 +527,12 @@ def _deploy_predictors(
             redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
             max_in_flight=settings.max_in_flight,
-            is_spread=len(eligible_nodes()) > 1,
+            # Serve restarts replicas when their maximum per node changes. With limits that can
+            # change at any time, its own best-effort spreading has to do.
+            is_spread=limits.maximum is None and _can_spread(resources),
             is_awaited=wait,
             needs=resources,
+            limits=limits,
         )
     except RuntimeError as error:
         applications = serve.status().applications.values()
@@ -550,8 +592,8 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
     flush_and_stop(ray_client, platform.settings.serving.places, remove=False)
     _kill_actors(ray_client)
     replicas = RayDedicatedReplicas(platform)
-    for model in replicas.list_replicas() or ():
-        replicas.move(model, ReplicaStage.THERE)
+    for model, app in (replicas.list_replicas() or {}).items():
+        replicas.move(model, ReplicaStage.THERE, app.needs, app.limits)
         replicas.move(model, ReplicaStage.NONE)
 
 
@@ -559,7 +601,10 @@ def _remove_apps_and_actors(ray_client: Any) -> None:
     from tondo.genai_gateway import on_ray as gateway
 
     with suppress(Exception):
-        for name in filter(predictors.is_platform_app, serve.status().applications):
+        names = set(filter(predictors.is_platform_app, serve.status().applications))
+        for name in names - {gateway.APP_NAME}:
+            delete_application(name)  # so that all of them drain at the same time
+        for name in names:
             with suppress(Exception):
                 # Do not wait for LLM streams, which can last an hour.
                 gateway.undeploy() if name == gateway.APP_NAME else serve.delete(name)

@@ -6,7 +6,7 @@ import hashlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import KW_ONLY, asdict, dataclass, field, replace
+from dataclasses import KW_ONLY, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +49,7 @@ from tondo.app.cluster.service.loop.world import (
 )
 from tondo.app.control.service import ControlService
 from tondo.app.deployments.policy.dedicated_replicas import LoadTracker
+from tondo.app.deployments.policy.scale_to_zero import IdleTracker
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.installation.actor_names import (
@@ -63,7 +64,6 @@ from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.durations import MILLISECOND
 from tondo.features.system.clock import Clock
-from tondo.serving.capacity.dedicated_replicas import ReplicaResources
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (
     DesiredModel,
@@ -119,6 +119,7 @@ class ControlPlane:
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
         self._load_tracker = LoadTracker()
+        self._idle_tracker = IdleTracker()
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
@@ -208,6 +209,12 @@ class ControlPlane:
                 {d.model: d.replicas for d in deployments[::-1]}, observed_cluster.own
             ),
             arms=self._experiments.running_arms(),
+            idle=self._idle_tracker.idle_models(
+                {d.model: d.limits for d in deployments[::-1]},
+                observed_cluster.own,
+                self.own.idle_times,
+                self.clock.now(),
+            ),
         )
         timeout_us = self.staging_timeout_us
         return reconcile(
@@ -281,7 +288,7 @@ class ControlPlane:
         elif isinstance(action, StopActor):
             self.world.stop(action.name)
         elif isinstance(action, MoveOwn):
-            self.own.move(action.model, action.to, action.needs)
+            self.own.move(action.model, action.to, action.needs, action.limits)
 
     def _save_progress(self, action: Remember) -> None:
         old_status = self.catalog.get("Deployment", action.deployment).status
@@ -433,7 +440,7 @@ def services_digest(
     projects: Mapping[str, str] | None = None,
 ) -> str:
     """Returns a digest of the feature services, serving policies and project assignments."""
-    content = [list(services), [asdict(policy) for policy in policies], dict(projects or {})]
+    content = [list(services), [policy.data() for policy in policies], dict(projects or {})]
     return hashlib.sha256(to_canonical_json(content)).hexdigest()[:16]
 
 
@@ -465,7 +472,9 @@ def _parse_deployment(
         spec.part,
         spec.rollout,
         replicas=spec.replicas,
-        needs=ReplicaResources(spec.gpus, spec.gpu_type, spec.memory_gb),
+        needs=spec.replica_resources,
+        limits=spec.replica_limits,
+        needs_gpu=spec.needs_gpu,
         late_us=int(project.slo.p99_ms * MILLISECOND),
         frozen=may_freeze and is_budget_spent(spec.served_name, project.slo.availability),
     )

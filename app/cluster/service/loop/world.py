@@ -17,8 +17,10 @@ from tondo.app.errors import Unavailable
 from tondo.features.definitions.sources import Source
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.capacity.dedicated_replicas import (
+    DEFAULT_LIMITS,
     NO_RESOURCES,
     DedicatedAppStatus,
+    ReplicaLimits,
     ReplicaResources,
 )
 from tondo.serving.models.desired import DesiredState
@@ -70,12 +72,22 @@ class DedicatedReplicaManager(Protocol):
         """Returns the dedicated replicas by model, or None if Serve is not responding."""
         ...
 
-    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
+    def move(
+        self,
+        model: str,
+        to: ReplicaStage,
+        needs: ReplicaResources = NO_RESOURCES,
+        limits: ReplicaLimits = DEFAULT_LIMITS,
+    ) -> None:
         """Starts transitioning a model's dedicated replicas to stage ``to``, without blocking."""
         ...
 
     def work(self) -> LoadSample | None:
         """Returns each model's busy time, or None if Serve is not responding."""
+        ...
+
+    def idle_times(self) -> Mapping[str, int] | None:
+        """Returns the time (µs) since each model's last request, or None if it is unknown."""
         ...
 
 
@@ -86,25 +98,40 @@ class MemoryDedicatedReplicas(DedicatedReplicaManager):
         self.state = "RUNNING"
         self.worked: LoadSample | None = None
         self.moves: list[tuple[str, ReplicaStage]] = []
-        self._stages: dict[str, tuple[ReplicaStage, ReplicaResources]] = {}
+        self._stages: dict[str, tuple[ReplicaStage, ReplicaResources, ReplicaLimits]] = {}
+        self.idle: dict[str, int] | None = {}
 
     def list_replicas(self) -> Mapping[str, DedicatedAppStatus]:
         is_up = self.state == "RUNNING"
         return {
             model: DedicatedAppStatus(
-                self.state, int(is_up), stage == ReplicaStage.ASKED, resources
+                self.state,
+                int(is_up),
+                stage == ReplicaStage.ASKED,
+                resources,
+                limits,
+                int(not is_up),
             )
-            for model, (stage, resources) in self._stages.items()
+            for model, (stage, resources, limits) in self._stages.items()
         }
 
-    def move(self, model: str, to: ReplicaStage, needs: ReplicaResources = NO_RESOURCES) -> None:
+    def move(
+        self,
+        model: str,
+        to: ReplicaStage,
+        needs: ReplicaResources = NO_RESOURCES,
+        limits: ReplicaLimits = DEFAULT_LIMITS,
+    ) -> None:
         self.moves.append((model, to))
-        self._stages[model] = to, needs
+        self._stages[model] = to, needs, limits
         if to == ReplicaStage.NONE:
             del self._stages[model]
 
     def work(self) -> LoadSample | None:
         return self.worked
+
+    def idle_times(self) -> Mapping[str, int] | None:
+        return self.idle
 
 
 class MemoryClusterRuntime(ClusterRuntime):
