@@ -148,6 +148,16 @@ def test_replicas_of_a_model_have_what_it_needs(clients: Clients, tmp_path: Path
     remove_dedicated_replicas(MODEL)
 
 
+def _require_gpus(home: Path) -> None:
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
+    from tondo.serving.on_ray import set_models
+
+    state = load_state(platform_at(home).home.serving_state)
+    assert state is not None
+    policies = tuple(replace(policy, needs_gpu=True) for policy in state.policies)
+    set_models([SHARED_GROUP], replace(state, policies=policies, generation=2))
+
+
 def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path) -> None:
     """The shared replica forwards to it, also after it was scaled to zero and started again."""
     from tondo.serving import on_ray
@@ -158,10 +168,7 @@ def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path)
 
     wait_until_removed()
     expected = clients.post(20).json()["predictions"]
-    state = load_state(platform_at(tmp_path).home.serving_state)
-    assert state is not None
-    policies = tuple(replace(policy, needs_gpu=True) for policy in state.policies)
-    on_ray.set_models([SHARED_GROUP], replace(state, policies=policies, generation=2))
+    _require_gpus(tmp_path)
     for _ in range(2):
         refusal = clients.post(1)
         assert (refusal.status_code, "needs a GPU" in refusal.text) == (503, True)
@@ -183,3 +190,19 @@ def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path)
         assert (status.running, status.starting) == (1, 0)
         on_ray.remove_dedicated_replicas(MODEL)
         wait_until_removed()
+
+
+def test_a_fixed_size_replica_finishes_its_requests(clients: Clients, tmp_path: Path) -> None:
+    """A request that waits for a GPU gets the replica's own response, long after the stop began."""
+    from ray import serve
+
+    from tondo.serving.capacity.dedicated_replicas import SHARED_GROUP
+    from tondo.serving.on_ray import app_name, collect_idle_times, deploy
+
+    deploy(partial(build_replica, str(tmp_path)), replicas=1, num_cpus=0.1)
+    _require_gpus(tmp_path)
+    with ThreadPoolExecutor() as pool:
+        response = pool.submit(clients.post, 10)
+        wait_until(lambda: collect_idle_times([SHARED_GROUP]), 30, "the request has arrived")
+        serve.delete(app_name(SHARED_GROUP))
+    assert "needs a GPU" in response.result().text

@@ -66,7 +66,8 @@ def to_doctor_findings(
 
 
 def _finding_state(row: StatusRow) -> str:
-    if row.running in _NOT_RUNNING_STATES:
+    is_scaled_to_zero = row.running == "0" and row.desired.startswith("0 to ")
+    if row.running in _NOT_RUNNING_STATES and not is_scaled_to_zero:
         return BROKEN
     # A process that is up has its counters in ``why``; other rows use it only for problems.
     has_problem = "failing for" in row.why if row.running == UP else bool(row.why)

@@ -89,9 +89,9 @@ class Nodes:
         self._cluster = Cluster(initialize_head=True, head_node_args=head | self._node())
         self.address = str(self._cluster.address)
 
-    def add(self) -> Any:
+    def add(self, **options: Any) -> Any:
         """One more node."""
-        return self._cluster.add_node(**self._node())
+        return self._cluster.add_node(**self._node() | options)
 
     def kill(self, node: Any) -> None:
         """Kill -9 for the raylet of a node; whatever runs there notices that by itself."""

@@ -7,6 +7,7 @@ from typing import Any
 
 from tondo.serving.capacity.autoscaling import (
     IMPORTANT_MODEL_METRIC,
+    QUEUE_METRIC,
     UTILIZATION_METRIC,
     ByBusyTime,
 )
@@ -19,7 +20,9 @@ class Scaled:
         self.policy, self.state = ByBusyTime(up_s=10, down_s=60, redundant=2), dict[str, Any]()
         self.replicas, self.bounds, self.now = replicas, (least, most), 1_000.0
 
-    def after(self, seconds: float, *busy: float, important: float = 0.0) -> int:
+    def after(
+        self, seconds: float, *busy: float, important: float = 0.0, queue: float = 0.0
+    ) -> int:
         """The number of replicas, some time later, when they report to be so busy."""
         self.now += seconds
         seen = SimpleNamespace(
@@ -28,6 +31,7 @@ class Scaled:
             aggregated_metrics={
                 UTILIZATION_METRIC: dict(enumerate(busy)),
                 IMPORTANT_MODEL_METRIC: {0: important},
+                QUEUE_METRIC: dict.fromkeys(range(len(busy)), queue),
             },
             capacity_adjusted_min_replicas=self.bounds[0],
             capacity_adjusted_max_replicas=self.bounds[1],

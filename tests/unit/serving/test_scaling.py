@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,8 @@ from tests.support.serving.scaling import Scaled
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
 from tondo.serving.capacity.autoscaling import ByBusyTime
-from tondo.serving.capacity.busy import BUSY_LOOP, UtilizationMeter, utilization
+from tondo.serving.capacity.busy import BUSY_LOOP, BusyLoop, UtilizationMeter, utilization
+from tondo.serving.capacity.queueing import QueueMeter
 from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 
@@ -28,6 +30,41 @@ def test_load_adds_replicas_and_its_end_takes_them_away() -> None:
     assert scaled.after(2, 0.0, 0.0, 0.0) == 1
     scaled.after(1, 99.0)
     assert scaled.after(10, 99.0) == 8
+
+
+def test_queueing_adds_one_replica_at_a_time_at_low_cpu() -> None:
+    """The next is added only once the last one runs, and none leaves while a queue remains."""
+    scaled = Scaled(most=3)
+    assert [scaled.after(seconds, 0.1, queue=1.5) for seconds in (1, 10, 600)] == [1, 2, 2]
+    assert [scaled.after(600, 0.1, 0.1, queue=0.5) for _ in range(2)] == [2, 2]
+    assert [scaled.after(10, 0.1, 0.1, queue=2) for _ in range(2)] == [2, 3]
+    assert [scaled.after(10, 0.1, 0.1, 0.1, queue=2) for _ in range(2)] == [3, 3]
+    assert [scaled.after(60, 0.1, 0.1, 0.1) for _ in range(2)] == [3, 1]
+
+
+def test_queue_pressure_comes_from_the_loop_and_from_batch_queues() -> None:
+    """Each sample covers the time since the last one."""
+    loop = BusyLoop()
+    meter = QueueMeter(loop, iter(range(0, 10_000, 1_000)).__next__)
+    loop.lag_ns += 250
+    assert meter() == (1, 0)
+    loop.model_queue_ns, loop.model_busy_ns = 750, 900
+    assert [meter(), meter()] == [(1.5, 0.9), (0, 0)]
+
+
+def test_a_busy_loop_counts_as_queueing() -> None:
+    """Admission control reports the lag that it measures."""
+
+    async def run() -> None:
+        before = BUSY_LOOP.lag_ns
+        with Door().enter("m4", 100):
+            busy_until = time.thread_time() + 0.05
+            while time.thread_time() < busy_until:
+                pass
+        await asyncio.sleep(0.001)
+        assert BUSY_LOOP.lag_ns - before > 30_000_000
+
+    asyncio.run(run())
 
 
 def test_an_important_model_gets_a_second_replica_without_load() -> None:

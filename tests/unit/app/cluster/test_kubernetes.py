@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from tondo.app.cluster.service.kubernetes.export import KubernetesExport, export
 from tondo.app.errors import SettingsError
 from tondo.app.installation import node_environment
 from tondo.app.installation.settings import load_settings
+from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL
 from tondo.serving.environment import serve_environment
 
 KUBERAY = "github.com/ray-project/kuberay/ray-operator@v1.5.0"
@@ -145,8 +147,21 @@ def test_the_pools_are_those_of_the_cluster_file(objects: Objects) -> None:
         sizes = group["minReplicas"], group["maxReplicas"]
         assert sizes == (node["min_workers"], node["max_workers"])
         assert int(limits.get("nvidia.com/gpu", 0)) == node["resources"].get("GPU", 0)
-        assert 0.8 * node["resources"]["CPU"] < int(limits["cpu"]) < node["resources"]["CPU"]
+        cpus = node["resources"]["CPU"] or node["resources"][RESERVED_CPU]
+        assert 0.8 * cpus < int(limits["cpu"]) < cpus
     assert found["head"]["rayStartParams"]["num-cpus"] == "0"
+
+
+def test_reserved_pods_offer_no_cpus_and_have_their_own_service(tmp_path: Path) -> None:
+    """KubeRay passes the start parameters through a shell."""
+    settings = load_settings(environ=SERVERS | {"TONDO_SERVING_RESERVED_NODES": "true"})
+    assert settings.serving.places == (0, 1)
+    manifests = yaml.safe_load_all(export(settings, tmp_path).files[0].read_text())
+    objects = {(each["kind"], each["metadata"]["name"]): each for each in manifests}
+    group = groups(objects)[RESERVED_POOL]
+    assert (group["minReplicas"], group["rayStartParams"]["num-cpus"]) == (2, "0")
+    assert json.loads(*shlex.split(group["rayStartParams"]["resources"])) == {RESERVED_CPU: 7}
+    assert objects["Service", "tondo-tier-1"]["spec"]["selector"]["ray.io/group"] == RESERVED_POOL
 
 
 def test_pods_read_the_same_settings(objects: Objects, tmp_path: Path) -> None:
