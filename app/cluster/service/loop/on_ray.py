@@ -490,7 +490,8 @@ def _pools_by_resources(settings: Settings) -> dict[ReplicaResources, tuple[int,
 def _can_spread(resources: ReplicaResources) -> bool:
     """Whether at least two nodes are known to fit replicas with these resources."""
     if resources.node_pool == RESERVED_POOL:
-        return sum(node["Alive"] and RESERVED_CPU in node["Resources"] for node in ray.nodes()) > 1
+        live_nodes = (node for node in ray.nodes() if node["Alive"])
+        return sum(RESERVED_CPU in node["Resources"] for node in live_nodes) > 1
     return not resources.node_pool and len(eligible_nodes()) > 1
 
 
