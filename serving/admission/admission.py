@@ -289,6 +289,11 @@ class Admission:
             )
         return expected_us
 
+    def is_costly(self, path: str, length: int) -> bool:
+        """Whether requests for this path with a body of this length usually take over 1 ms."""
+        lane = self._lanes_by_path.get(path)
+        return lane is None or lane.costs[length.bit_length()] > _CHEAP_REQUEST_US
+
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
         """Records a failed request, unless the client caused the failure."""
         if self.is_at_fault(path, status, headers):

@@ -162,7 +162,11 @@ class PredictionApp:
             return None
         call.operation = OPERATIONS[route.operation]
         is_plain = call.kind not in _NDJSON_MEDIA_TYPES and b"content-encoding" not in call.headers
-        if call.operation.is_cheap or not is_plain or BUSY_LOOP.is_stuck:
+        if call.operation.is_cheap or not is_plain:
+            return None
+        # Costly requests take turns with the loop's other work. Cheap ones must stay here: the ASGI
+        # path doubles their cost, just when a backlog has built up.
+        if BUSY_LOOP.is_stuck and self.admission.is_costly(call.path, len(call.body)):
             return None
         try:
             return _build_http_response(200, self.handler.handle_inline(call), call.id)
