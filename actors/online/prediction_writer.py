@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import threading
@@ -13,6 +14,8 @@ from tondo.actors.detached import detached_actor, node_affinity
 from tondo.serving.prediction_logs.spool import PredictionTable, SpoolCommitter
 
 _NICENESS = 10
+_GC_THRESHOLD = 200_000
+"""More objects than a chunk of decoded records has, so that decoding triggers no collection."""
 ACTOR_NAME = "tondo:predictions"
 PredictionTableFactory = Callable[[], PredictionTable]
 
@@ -27,6 +30,7 @@ class PredictionWriter:
     ) -> None:
         # Predictions have priority; the records are safe on disk.
         os.nice(_NICENESS)
+        gc.set_threshold(_GC_THRESHOLD)
         self._committer = SpoolCommitter(Path(spool), open_table())
         self._commit_lock = threading.Lock()
         self._rows = 0

@@ -13,6 +13,7 @@ import hashlib
 import threading
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import astuple, dataclass
+from functools import lru_cache
 from typing import Any
 
 import msgpack
@@ -251,9 +252,7 @@ def _decode_rows(
                 _to_json({name: row[name] for name in origin.keys}),
                 _to_json({name: row[name] for name in origin.fields}),
                 prediction,
-                _to_json(
-                    {role: serialize_position(*position) for role, position in positions.items()}
-                ),
+                _positions_json(tuple(positions.items())),
                 states or ("value",) * len(values),
                 substitutes or ("none",) * len(values),
             ),
@@ -294,6 +293,11 @@ def _low_cardinality_array(values: Sequence[Any], dtype: pa.DataType) -> pa.Arra
     indexes: dict[Any, int] = {}
     codes = [indexes.setdefault(value, len(indexes)) for value in values]
     return pa.array(list(indexes), type=dtype).take(pa.array(codes))
+
+
+@lru_cache(4_096)
+def _positions_json(positions: tuple[tuple[str, Any], ...]) -> str:
+    return _to_json({role: serialize_position(*position) for role, position in positions})
 
 
 def _to_json(value: object) -> str:
