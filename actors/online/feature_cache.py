@@ -9,7 +9,7 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextvars import Context, copy_context
+from contextvars import copy_context
 from typing import Any
 from zlib import crc32
 
@@ -145,8 +145,8 @@ class CachePool(OnlineReads):
             results = fibers.gather(read_shard, keys_by_shard)
         else:
             # The threads need the request's deadline, which is in the context.
-            calls = [(copy_context(), read_shard, index) for index in keys_by_shard]
-            results = self._threads.map(_run_in_context, calls)
+            calls = [self._threads.submit(copy_context().run, read_shard, i) for i in keys_by_shard]
+            results = map(fibers.wait_for_thread, calls)
         cells: dict[EntityKey, EntityCells | None] = {}
         for keys, shard_cells in zip(keys_by_shard.values(), results, strict=True):
             cells |= zip(keys, shard_cells, strict=True)
@@ -164,13 +164,6 @@ class CachePool(OnlineReads):
         if isinstance(result, FeatureError):
             raise result
         return result
-
-
-def _run_in_context(
-    call: tuple[Context, Callable[[int], Sequence[EntityCells | None]], int],
-) -> Any:
-    context, read_shard, index = call
-    return context.run(read_shard, index)
 
 
 def _get_actor(name: str) -> Any:

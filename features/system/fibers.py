@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 from greenlet import getcurrent, greenlet
 
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
+from tondo.features.system.worker_pool import call_server
 
 T = TypeVar("T")
 Item = TypeVar("Item")
@@ -98,8 +99,10 @@ def wait(future: asyncio.Future[T], timeout_s: float | None = None) -> T:
 
 def wait_for_thread(future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
     """Like ``future.result``, but a fiber is suspended instead of blocking its event loop."""
-    if future.done() or not can_wait():
-        return future.result(timeout_s)
+    if future.done():
+        return future.result()
+    if not can_wait():
+        return call_server(lambda: future.result(timeout_s))
     loop = asyncio.get_running_loop()
     finished: asyncio.Future[None] = loop.create_future()
     future.add_done_callback(

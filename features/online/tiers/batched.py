@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import chain, islice
@@ -103,6 +104,8 @@ class BatchedReads(OnlineReads):
         latest_time = max([read.at for read in reads])
         try:
             cells = self._store.read([e for read in reads for e in read.entities], latest_time)
+        except Unavailable as error:
+            return [copy.copy(error) for _ in reads]
         except DamagedData as error:
             if len(reads) == 1:
                 return [error]

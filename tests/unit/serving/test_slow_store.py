@@ -12,7 +12,6 @@ import uvicorn
 from tests.unit.conftest import BODY
 from tondo.features.errors import Unavailable
 from tondo.features.system import fibers
-from tondo.features.system.worker_pool import call_server
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.web.shell import FastPathMiddleware
@@ -28,7 +27,7 @@ def store(replica, monkeypatch):
 
     def read_slowly(rows, times):
         if rows[0]["carrier"] == "miss" and not reply.done():
-            call_server(lambda: fibers.wait_for_thread(reply, 60))
+            fibers.wait_for_thread(reply, 60)
         return read(rows, times)
 
     monkeypatch.setattr(replica.reader, "read", read_slowly)
