@@ -21,6 +21,7 @@ from tondo.app.installation import entry_point
 from tondo.features.system.ray_internals import hidden_namespace, mute_warnings, prevent_reconnect
 
 NAMESPACE = "tondo"
+JOB_NICENESS_VARIABLE = "_TONDO_JOB_NICENESS"
 _CONNECT_LOCK = threading.Lock()
 LOOPBACK_ONLY_ENV = {
     # Without this, Ray uses the machine's external address even if given 127.0.0.1, and listens on
@@ -141,10 +142,21 @@ def _connect(cluster: Cluster, log_to_driver: bool) -> Any:
             namespace=_namespace(cluster),
             log_to_driver=log_to_driver,
             logging_level=_ray_log_level(),
+            runtime_env=_job_priority(),
         )
         if entry_point.is_command:
             atexit.register(prevent_reconnect)  # it runs before the hook that Ray has registered
     return ray
+
+
+def _job_priority() -> dict[str, Any] | None:
+    """Returns a runtime environment that gives a low-priority job's workers the same priority.
+
+    It cannot be part of the job's submission, because Ray removes the variable there.
+    """
+    if niceness := os.environ.get(JOB_NICENESS_VARIABLE):
+        return {"env_vars": {"RAY_worker_niceness": niceness}}
+    return None
 
 
 def require_connection(cluster: Cluster | None) -> Cluster:

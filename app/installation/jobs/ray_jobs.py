@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
-from tondo.app.installation.cluster import Cluster, silence_ray_logs
+from tondo.app.installation.cluster import JOB_NICENESS_VARIABLE, Cluster, silence_ray_logs
 from tondo.features.system.ray_internals import job_client
 
 _POLL_INTERVAL_S = 0.5
@@ -88,21 +88,25 @@ def submit(
     niceness: int = 0,
     module: str = "tondo",
     variables: Mapping[str, str] | None = None,
+    is_chore: bool = True,
 ) -> str:
     """Submits ``python -m <module>`` as a Ray job and returns its id, which equals ``name``.
 
-    A ``niceness`` of 1 to 19 lowers its CPU priority and marks it as a background job.
+    A ``niceness`` of 1 to 19 lowers the CPU priority of the job and its workers. With ``is_chore``,
+    it also marks the job as routine maintenance.
     """
     import shlex
     import sys
 
     nice_prefix = ["nice", "-n", str(niceness)] if niceness else []
+    if niceness:
+        variables = {**(variables or {}), JOB_NICENESS_VARIABLE: str(niceness)}
     command = shlex.join([*nice_prefix, sys.executable, "-m", module, *arguments])
     with _job_api(cluster, f"job {name}") as job_client:
         job_id: str = job_client.submit_job(
             entrypoint=command,
             submission_id=name,
-            metadata=dict(metadata) | ({_CHORE_KEY: "yes"} if niceness else {}),
+            metadata=dict(metadata) | ({_CHORE_KEY: "yes"} if niceness and is_chore else {}),
             runtime_env={"env_vars": {**cluster.job_environment, **(variables or {})}},
         )
     return job_id

@@ -59,6 +59,8 @@ from tondo.training.provenance import code_state
 
 _MAX_LOCAL_ROWS = 1_000_000
 _TRIALS_FILE, _RESULT_FILE = "search/trials.jsonl", "result.json"
+_NICENESS = 10
+"""Training yields the CPU to predictions on the same machine."""
 _JOB_MODULE = "tondo.app.runs.commands.training_job"
 """The entry point of training jobs, whose logs match the output of ``tondo train``."""
 
@@ -114,7 +116,14 @@ def start(platform: Platform, request: RunRequest) -> None:
         check_training_quota(platform, request.family, request.run_id)
         save_run_request(folder, replace(request, by=request.by or whoami()))
         ray_jobs.submit(
-            cluster, job_id, [str(folder)], metadata, module=_JOB_MODULE, variables=env_vars
+            cluster,
+            job_id,
+            [str(folder)],
+            metadata,
+            niceness=_NICENESS,
+            module=_JOB_MODULE,
+            variables=env_vars,
+            is_chore=False,
         )
     _record_pending(platform, request)
 
