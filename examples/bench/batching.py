@@ -49,7 +49,7 @@ def measure_batching(client: Path, folder: Path, requests: int = 256, rounds: in
     run_in_new_process(write_text_installation, folder)
     with (
         run_replica(folder) as batched_url,
-        run_replica(folder, "env", "TONDO_SERVING_BATCH_MS=0") as unbatched_url,
+        run_replica(folder, TONDO_SERVING_BATCH_MS="0") as unbatched_url,
     ):
         for shortest, longest in _TOKEN_RANGES:
             texts = _random_texts(shortest, longest, requests)

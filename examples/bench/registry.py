@@ -25,6 +25,7 @@ BASELINES = {
     "scale": "one worker process; a tenth of the rows",
     "serving": "uvicorn with ONNX Runtime; stock Ray Serve",
     "startup": "ray start with a minimal Serve application",
+    "stores": "the same platform with the embedded online store",
     "stream": "a plain loop over the same events, without windowing",
     "training": "XGBoost without Ray; Optuna in a plain loop",
     "wide": "a point-in-time join of the same features",

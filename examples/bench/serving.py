@@ -25,6 +25,7 @@ from tondo.app.cluster.service.replica import create_replica
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.arms.replica import NullExporter
+from tondo.examples.bench.batching import measure_batching
 from tondo.examples.bench.cpu import ProcessGroup, measure_cpu, serving_processes, steal_time_s
 from tondo.examples.bench.deployed import deployed_target, require_cluster
 from tondo.examples.bench.load import (
@@ -104,6 +105,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
         store_values, store_ratios = measure_stores(
             client, folder / "stores", platform.settings.online, p99_requests
         )
+        batching = measure_batching(client, folder / "batching")
     multi_model_stats = run_in_new_process(measure_models, max(100, round(scale * _MODEL_COUNT)))[
         "values"
     ]
@@ -121,6 +123,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **values,
             **tail_values,
             **store_values,
+            **batching["values"],
             "requests": sum(stats["requests"] for stats in tondo_runs)
             + values["open_loop_requests"],
             "errors": sum(stats["errors"] for stats in tondo_runs) + values["open_loop_errors"],
@@ -133,6 +136,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             **_baseline_ratios(load_results),
             **tail_ratios,
             **store_ratios,
+            **batching["ratios"],
             "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
             / values["tier1_p99_alone_ms"],
             "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]

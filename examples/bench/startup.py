@@ -5,63 +5,35 @@ The benchmark uses its own home and ports, so it leaves a running platform alone
 
 from __future__ import annotations
 
-import os
 import resource
-import shlex
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
 import psutil
 
-from tondo.app.cluster.service.head import await_head, client_environment
-from tondo.app.cluster.service.ports import find_free_port, required_ports
+from tondo.app.cluster.service.head import await_head
 from tondo.app.cluster.service.processes import cluster_processes, terminate_processes
-from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import open_client
-from tondo.app.installation.settings import load_settings
 from tondo.examples.bench.cpu import total_cpu_seconds
 from tondo.examples.bench.deployed import require_cluster
 from tondo.examples.bench.processes import HOST
 from tondo.examples.bench.registry import BASELINES
 from tondo.examples.bench.report import Json, build_report, resolve_size
-from tondo.features.system.child_process import with_tondo_on_path
+from tondo.examples.bench.sandbox import Sandbox, assign_ports, create_sandbox
 
 _ROUNDS = 3
 _MODEL = "returns"
 _BODY = {"entities": {"customer_id": "c1"}, "request": {"amount": 40.0, "items": 2}}
 _BARE_APP = "tondo.examples.bench.arms.bare_serve"
 Figures = dict[str, float]
-
-
-@dataclass(frozen=True, slots=True)
-class _Sandbox:
-    """A temporary installation with default settings."""
-
-    folder: Path
-    environment: Mapping[str, str]
-
-    def platform(self) -> Platform:
-        return Platform(load_settings(environ=self.environment))
-
-    def run(self, *module_and_arguments: str, subfolder: str = "") -> None:
-        command, folder = [sys.executable, "-m", *module_and_arguments], self.folder / subfolder
-        process = subprocess.run(
-            command, env=self.environment, cwd=folder, capture_output=True, text=True
-        )
-        if process.returncode:
-            reason = " ".join(process.stderr.strip().splitlines()[-2:]) or "no output"
-            message = f"{shlex.join(module_and_arguments)} failed: {reason}"
-            raise Unavailable(message, "Run: tondo doctor")
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -72,7 +44,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     request_count = resolve_size(size, 100, 20, "requests")
     # Ray's sockets are in this folder, and their paths are limited to about 100 characters.
     with tempfile.TemporaryDirectory(prefix="tondo-", dir="/tmp") as folder:
-        sandbox = _create_sandbox(Path(folder))
+        sandbox = create_sandbox(Path(folder))
         sandbox.run("tondo", "init", "shop")
         try:
             sandbox.run("tondo", "deploy", subfolder="shop")
@@ -96,27 +68,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
     )
 
 
-def _create_sandbox(folder: Path) -> _Sandbox:
-    inherited = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
-    variables = [port.variable for port in required_ports(load_settings(environ={}))]
-    environment = {
-        **with_tondo_on_path(inherited),
-        **client_environment(),
-        **_assign_ports(variables),
-        "TONDO_HOME": str(folder / "home"),
-        "TONDO_RAY_TEMP_DIR": str(folder),
-    }
-    return _Sandbox(folder, environment)
-
-
-def _assign_ports(names: Sequence[str]) -> dict[str, str]:
-    ports = set[str]()
-    while len(ports) < len(names):
-        ports.add(str(find_free_port()))
-    return dict(zip(names, ports, strict=True))
-
-
-def _time_platform(sandbox: _Sandbox, request_count: int) -> Figures:
+def _time_platform(sandbox: Sandbox, request_count: int) -> Figures:
     platform, path = sandbox.platform(), f"/v1/models/{_MODEL}/predict"
     start_time, cpu_before = time.perf_counter(), _finished_commands_cpu_s()
     try:
@@ -143,7 +95,7 @@ def _time_platform(sandbox: _Sandbox, request_count: int) -> Figures:
         sandbox.run("tondo", "down")
 
 
-def _time_bare_ray(sandbox: _Sandbox) -> Figures:
+def _time_bare_ray(sandbox: Sandbox) -> Figures:
     log_path = sandbox.folder / "bare-ray.log"
     http_port = sandbox.environment["TONDO_HTTP_PORT"]
     start_time, cpu_before = time.perf_counter(), _finished_commands_cpu_s()
@@ -162,10 +114,10 @@ def _time_bare_ray(sandbox: _Sandbox) -> Figures:
         head.wait()
 
 
-def _start_bare_ray(sandbox: _Sandbox, log_path: Path) -> tuple[subprocess.Popen[bytes], Cluster]:
+def _start_bare_ray(sandbox: Sandbox, log_path: Path) -> tuple[subprocess.Popen[bytes], Cluster]:
     ports = ("port", "dashboard-port", "dashboard-agent-listen-port", "ray-client-server-port")
     options = {
-        **_assign_ports(ports),
+        **assign_ports(ports),
         "node-ip-address": HOST,
         "min-worker-port": 0,
         "max-worker-port": 0,

@@ -15,6 +15,7 @@ import uvicorn
 
 from tests.unit.conftest import BODY, Bench
 from tondo.features.system.deadline import NO_DEADLINE, current_deadline
+from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.capacity.dedicated_replicas import ReplicaPlacement
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
@@ -256,3 +257,17 @@ def test_a_handler_is_asked_only_once(served: Served) -> None:
     assert [status for status, _, _ in answers(received)] == [200] * 6
     assert len(asked) == 5
     assert found == [1, 3, 5, None]
+
+
+def test_only_costly_requests_leave_the_fast_path_after_a_stall(replica, monkeypatch):
+    """The slower path would let the backlog behind a stall grow further."""
+    headers = {b"host": b"localhost", b"content-length": b"%d" % len(WHOLE)}
+    monkeypatch.setattr(BUSY_LOOP, "is_stuck", True)
+
+    async def serve_after(cost_us):
+        for _ in range(30):
+            replica.app.admission.enter(PREDICT, headers).__enter__().end(cost_us)
+        return replica.app.at_once(Call(PREDICT, headers, WHOLE))
+
+    assert asyncio.run(serve_after(200))[0] == 200
+    assert asyncio.run(serve_after(5_000)) is None
