@@ -6,6 +6,7 @@ from tondo.features.errors import (
     BadInput,
     Conflict,
     DamagedData,
+    DeadlinePassed,
     NotFound,
     QuotaExceeded,
     TondoError,
@@ -64,6 +65,18 @@ class ModelQueueFull(Overloaded):
     """Other requests to a model leave no time for this one. The model itself has not failed."""
 
 
+class ModelHung(ServingError, Unavailable):
+    """A model's running batch is far overdue, so it cannot score other requests."""
+
+
+class ForwardQueueFull(ModelQueueFull):
+    """Too many requests are waiting for a model's GPU replicas. Its fallback may respond."""
+
+
+class ForwardTimeout(ServingError, DeadlinePassed):
+    """A model's GPU replicas did not respond in time. Its fallback may still respond."""
+
+
 class TooLargeForQuota(TooLarge, QuotaExceeded):
     """The request alone exceeds the project's daily quota."""
 
@@ -87,6 +100,9 @@ __all__ = [
     "DamagedData",
     "DidNotLoad",
     "Forbidden",
+    "ForwardQueueFull",
+    "ForwardTimeout",
+    "ModelHung",
     "ModelQueueFull",
     "NotFound",
     "OverItsShare",

@@ -14,7 +14,7 @@ from typing import Any
 from tondo.serving.errors import ModelQueueFull
 
 QUEUED_NS = ContextVar("tondo_queued_ns", default=0)
-"""How long other requests have delayed this one in batch queues. It does not make an arm late."""
+"""How long a request has waited in batch queues or for a GPU. It does not make an arm late."""
 JsonResponse = dict[str, Any]
 _MAX_SCORES = 1_000
 """The number of recent scores that a replica retains per arm."""
@@ -70,13 +70,13 @@ class Evidence:
 
     def observe(self, arm: str, predict: Callable[[], JsonResponse]) -> JsonResponse:
         """Calls an arm and counts its response. Errors count only if passed to ``fail``."""
-        start_ns = _unqueued_time_ns()
+        start_ns = unqueued_time_ns()
         response = predict()
         tally = self._tallies[arm]
         tally.requests += 1
         if response["degradation"]["level"]:
             tally.degraded += 1
-        if self._late_us and _unqueued_time_ns() - start_ns > self._late_us * 1_000:
+        if self._late_us and unqueued_time_ns() - start_ns > self._late_us * 1_000:
             tally.late += 1
         if not has_finite_predictions(response):
             tally.fail("the model predicts NaN or infinity")
@@ -109,7 +109,8 @@ class Evidence:
         }
 
 
-def _unqueued_time_ns() -> int:
+def unqueued_time_ns() -> int:
+    """Reads a clock that omits the time that the current request has spent in queues."""
     return perf_counter_ns() - QUEUED_NS.get()
 
 

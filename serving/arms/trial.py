@@ -11,7 +11,12 @@ from typing import Any
 
 from tondo.features.errors import DeadlinePassed
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.arms.evidence import Evidence, JsonResponse, has_finite_predictions
+from tondo.serving.arms.evidence import (
+    Evidence,
+    JsonResponse,
+    has_finite_predictions,
+    unqueued_time_ns,
+)
 from tondo.serving.arms.split import CURRENT_ARM, SHADOW, Assignment, Split, serving_name
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.errors import ModelQueueFull
@@ -91,7 +96,7 @@ class ActiveSplit:
         client's invalid requests could abort a rollout.
         """
         arm, failure = self._assignment.assign_arm(rows, keys), None
-        start_ns = perf_counter_ns()
+        start_ns = unqueued_time_ns()
         if arm != CURRENT_ARM:
             try:
                 response = self._call_arm(arm, ask)
@@ -135,8 +140,8 @@ class ActiveSplit:
         )
 
     def _record_timeout(self, arm: str, error: DeadlinePassed, start_ns: int) -> None:
-        """Counts a timeout as a failure, unless the client's deadline was below the SLO."""
-        if perf_counter_ns() - start_ns >= self.split.late_us * 1_000:
+        """Counts a timeout as a failure, unless the arm itself had less time than the SLO."""
+        if unqueued_time_ns() - start_ns >= self.split.late_us * 1_000:
             self._evidence.fail(arm, error)
 
     def _score_shadow(self, predict: PredictFn, baseline: Sequence[Any]) -> None:

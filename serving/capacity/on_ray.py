@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
+from collections.abc import Callable
 from typing import Any
 
 from ray import serve
@@ -16,7 +17,8 @@ from tondo.serving.arms.split import strip_arm_suffix
 from tondo.serving.capacity.autoscaling import ByBusyTime
 from tondo.serving.capacity.dedicated_replicas import DEDICATED_PREFIX
 from tondo.serving.models.desired import DesiredModel
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.serving.models.forwarding import ForwardReply
+from tondo.training.package.arrays import Matrix
 
 _AUTOSCALING_WINDOW_S = 15.0
 """Autoscaling uses the mean load over this time. Replicas report theirs every 10 s."""
@@ -49,13 +51,15 @@ class DedicatedReplicaClient:
         self._handles: dict[str, Any] = {}
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
 
-    async def score(self, desired: DesiredModel, matrix: Matrix, timeout_us: int) -> Floats:
+    async def score(
+        self, desired: DesiredModel, matrix: Matrix, time_left_us: Callable[[], int]
+    ) -> ForwardReply:
         """Scores a matrix, retrying until a replica responds or the caller cancels the call."""
         handle = await self._get_handle(strip_arm_suffix(desired.name))
         while True:
-            response = handle.remote(desired, matrix, timeout_us)
+            response = handle.remote(desired, matrix, time_left_us())
             try:
-                result: Floats | Exception = await response
+                reply: ForwardReply = await response
             except asyncio.CancelledError:
                 response.cancel()
                 raise
@@ -63,9 +67,7 @@ class DedicatedReplicaClient:
                 _log.debug("dedicated replicas unavailable: %s", error)
                 await asyncio.sleep(_RETRY_INTERVAL_S)
                 continue
-            if isinstance(result, Exception):
-                raise result
-            return result
+            return reply
 
     async def _get_handle(self, model: str) -> Any:
         async with self._locks[model]:  # only one of the waiting requests polls Serve's controller

@@ -7,12 +7,13 @@ request waits for others to arrive. Durations are in nanoseconds.
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, field
+from math import inf
 from time import perf_counter_ns
 
 import numpy as np
@@ -20,15 +21,18 @@ import numpy as np
 from tondo.features.durations import DAY
 from tondo.features.errors import DeadlinePassed
 from tondo.features.system import fibers
-from tondo.features.system.deadline import current_deadline
+from tondo.features.system.deadline import Deadline, current_deadline
 from tondo.serving.arms.evidence import QUEUED_NS
 from tondo.serving.capacity.busy import BUSY_LOOP
 from tondo.serving.capacity.cpu_affinity import unpin_thread
-from tondo.serving.errors import ModelQueueFull
+from tondo.serving.errors import ModelHung, ModelQueueFull
 from tondo.serving.models.model import MatrixScorer
 from tondo.training.package.arrays import Floats, Matrix
 
-MAX_QUEUED_REQUESTS = 256
+MAX_QUEUED_REQUESTS = 4_096
+"""Only bounds memory. Overload is detected by comparing the backlog with each deadline."""
+_MIN_HANG_NS, _HANG_FACTOR = 5e9, 20
+"""A batch has hung once it has run both this long and this many times its estimate."""
 _MIN_SHARED_CALL_NS = 100_000
 """The cost of a call below which sharing it saves less than suspending a request costs."""
 _MAX_LOOP_NS = 1_000_000
@@ -75,6 +79,7 @@ class _Request:
     units: int
     queued_at: int
     expires_at: int
+    deadline: Deadline
     done: asyncio.Future[None]
     is_alone: bool
     started_at: int = 0
@@ -96,12 +101,16 @@ class BatchingScorer:
         self._unit_ns = profile.unit_ns  # follows the measured batches
         self._shares_calls = profile.can_merge and not profile.is_call_cheap
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._queue: deque[_Request] = deque()
+        self._queue: OrderedDict[_Request, None] = OrderedDict()
+        self._queued_units = 0
         self._is_busy = False
-        self._free_at = 0.0
+        self._free_at, self._hung_at = 0.0, inf
 
     def predict(self, matrix: Matrix) -> Floats:
-        """Scores one request's rows. Raises ModelQueueFull, DeadlinePassed or the model's error."""
+        """Scores one request's rows.
+
+        Raises ModelQueueFull, ModelHung, DeadlinePassed or the model's error.
+        """
         units = self.profile.count_units(matrix)
         if (not self._shares_calls and self.profile.fits_loop(units)) or not fibers.can_wait():
             return self._runtime.predict(matrix)
@@ -111,7 +120,7 @@ class BatchingScorer:
         except TimeoutError:
             request.done.cancel()
             if request in self._queue:
-                self._queue.remove(request)
+                self._dequeue(request)
         self._record_wait(request)
         if request.scores is not None:
             return request.scores
@@ -128,7 +137,12 @@ class BatchingScorer:
         deadline, now, loop = current_deadline(), perf_counter_ns(), asyncio.get_running_loop()
         deadline.check()
         if loop is not self._loop:  # the previous loop may have closed during a batch
-            self._loop, self._queue, self._is_busy = loop, deque(), False
+            self._loop, self._queue, self._is_busy = loop, OrderedDict(), False
+            self._queued_units, self._free_at, self._hung_at = 0, 0.0, inf
+        if now >= self._hung_at:
+            for waiter in list(self._queue):  # they may still have time for the fallback
+                self._dequeue(waiter).done.set_result(None)
+            raise self._reject(units)
         budget_ns = min(deadline.left(), DAY) * 1_000
         # An idle model accepts every request, which also corrects an estimate that is too high.
         if self._is_busy and (
@@ -137,13 +151,25 @@ class BatchingScorer:
         ):
             raise self._reject(units)
         request = _Request(
-            matrix, units, now, now + budget_ns, loop.create_future(), is_alone=not self._is_busy
+            matrix,
+            units,
+            now,
+            now + budget_ns,
+            deadline,
+            loop.create_future(),
+            is_alone=not self._is_busy,
         )
-        self._queue.append(request)
+        self._queue[request] = None
+        self._queued_units += units
         if not self._is_busy:
             self._is_busy = True
             # Requests that the loop has already read join this batch.
             loop.call_soon(self._start_batch, context=Context())
+        return request
+
+    def _dequeue(self, request: _Request) -> _Request:
+        del self._queue[request]
+        self._queued_units -= request.units
         return request
 
     def _estimate_ns(self, units: int) -> float:
@@ -151,10 +177,14 @@ class BatchingScorer:
 
     def _backlog_ns(self, now: int) -> float:
         call_count = 0 if self.profile.can_merge else len(self._queue)
-        queued_ns = self._unit_ns * sum(request.units for request in self._queue)
+        queued_ns = self._unit_ns * self._queued_units
         return max(self._free_at - now, 0) + queued_ns + call_count * self.profile.call_ns
 
-    def _reject(self, units: int) -> ModelQueueFull:
+    def _reject(self, units: int) -> ModelHung | ModelQueueFull:
+        if perf_counter_ns() >= self._hung_at:
+            return ModelHung(
+                "the model has stopped responding", "If it does not recover, run: tondo restart"
+            )
         BUSY_LOOP.refused += int(self._unit_ns * units)
         return ModelQueueFull(
             "the model has too many queued requests to serve this one in time",
@@ -181,6 +211,7 @@ class BatchingScorer:
             request.is_alone &= len(batch) == 1
         units = sum(request.units for request in batch)
         self._free_at = now + self._estimate_ns(units)
+        self._hung_at = now + max(_MIN_HANG_NS, _HANG_FACTOR * self._estimate_ns(units))
         if self.profile.fits_loop(units):
             self._finish_batch(batch, _score_batch(self._runtime, batch))
         else:
@@ -191,10 +222,11 @@ class BatchingScorer:
         batch: list[_Request] = []
         units, limit_ns = 0, 0.0
         while self._queue and (self.profile.can_merge or not batch):
-            request = self._queue[0]
-            remaining_ns = request.expires_at - now
+            request = next(iter(self._queue))
+            # The deadline ends early if the caller has gone.
+            remaining_ns = request.expires_at - now if request.deadline.left() else 0
             if not request.is_alone and self._estimate_ns(request.units) > remaining_ns:
-                self._queue.popleft().done.set_result(None)  # without scores, it is rejected
+                self._dequeue(request).done.set_result(None)  # without scores, it is rejected
                 continue
             if not batch:
                 # Once the queue has missed the target, small batches would only make it longer.
@@ -204,7 +236,7 @@ class BatchingScorer:
             limit_ns = min(limit_ns, remaining_ns / _SAFETY_FACTOR)
             if batch and self._estimate_ns(units) > limit_ns:
                 break
-            batch.append(self._queue.popleft())
+            batch.append(self._dequeue(request))
         return batch
 
     def _score_in_thread(self, batch: Sequence[_Request], loop: asyncio.AbstractEventLoop) -> None:
@@ -217,7 +249,7 @@ class BatchingScorer:
         units = max(sum(request.units for request in batch), 1)
         if all(request.scores is not None for request in batch):
             self._update_estimate(units, elapsed_ns)
-        self._free_at, self._is_busy = 0.0, bool(self._queue)
+        self._free_at, self._hung_at, self._is_busy = 0.0, inf, bool(self._queue)
         if self._queue:
             asyncio.get_running_loop().call_soon(self._start_batch)
         for request in batch:

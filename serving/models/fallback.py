@@ -8,7 +8,14 @@ from dataclasses import dataclass, replace
 
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.system.deadline import current_deadline
-from tondo.serving.errors import DidNotLoad, ModelQueueFull, ServingError, UnknownModel
+from tondo.serving.errors import (
+    DidNotLoad,
+    ForwardQueueFull,
+    ForwardTimeout,
+    ModelQueueFull,
+    ServingError,
+    UnknownModel,
+)
 from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.degradation import Degradation, has_no_features
 from tondo.serving.inputs.plan import RequestShape
@@ -18,7 +25,8 @@ from tondo.serving.models.model import HealthProbe, LoadedModel, RespondingVersi
 
 CONSTANT_FALLBACK = "constant"
 NO_FALLBACK_ERRORS = (BadInput, DeadlinePassed, ModelQueueFull, NotLoaded)
-"""Errors that do not trigger a fallback."""
+"""Errors that do not trigger a fallback, other than ``_FORWARDING_ERRORS``."""
+_FORWARDING_ERRORS = (ForwardQueueFull, ForwardTimeout)
 _log = logging.getLogger("tondo.serving")
 FindModel = Callable[[str], LoadedModel]
 Rows = Sequence[dict[str, object]]
@@ -56,7 +64,7 @@ def predict_with_fallback(
     Invalid and timed-out requests do not fall back, and fallbacks are not chained. Raises BadInput
     if the body is invalid, and NotLoaded if the fallback is not in memory.
     """
-    if policy is None or isinstance(error, NO_FALLBACK_ERRORS):
+    if policy is None or not _allows_fallback(error):
         return None
     request, reason = read_request(body), _classify_failure(policy, error)
     result = (
@@ -71,9 +79,13 @@ def predict_with_fallback(
 
 def fallback_constant(policy: ServingPolicy | None, error: Exception) -> ScoreResult | None:
     """Returns the fallback constant as a one-row result, or None if it does not apply."""
-    if policy is None or policy.constant is None or isinstance(error, NO_FALLBACK_ERRORS):
+    if policy is None or policy.constant is None or not _allows_fallback(error):
         return None
     return _constant_prediction(policy, policy.constant, 1, _classify_failure(policy, error)).scored
+
+
+def _allows_fallback(error: Exception) -> bool:
+    return isinstance(error, _FORWARDING_ERRORS) or not isinstance(error, NO_FALLBACK_ERRORS)
 
 
 def _try_fallback_model(
@@ -90,6 +102,8 @@ def _try_fallback_model(
         query_time = model.plan.time(request, now)
         current_deadline().check()
         result = score(policy.fallback, model.check, model.score, rows, query_time)
+    except _FORWARDING_ERRORS:
+        return None
     except NO_FALLBACK_ERRORS:
         raise
     except Unavailable:

@@ -19,7 +19,7 @@ from tondo.features.system.breaker import run_in_thread
 from tondo.features.system.clock import Clock
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import strip_arm_suffix
-from tondo.serving.errors import ModelQueueFull
+from tondo.serving.errors import ModelHung, ModelQueueFull
 from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.model import HealthProbe
 
@@ -35,7 +35,7 @@ class ModelCircuitBreaker:
     """Routes model calls through a circuit breaker that suspends broken models.
 
     A model is tracked from its first failed or slow call until 32 consecutive calls succeed in
-    time. If a model has no health check, request failures alone can suspend it.
+    time. If a model hangs or has no health check, request failures alone can suspend it.
     """
 
     def __init__(self, clock: Clock, policies: Policies) -> None:
@@ -87,18 +87,21 @@ class ModelCircuitBreaker:
             perf_counter_ns(),
             False,
         )
-        is_overload = False
+        is_overload = is_hung = False
         try:
             return function()
         except Exception as error:
             is_bad = _may_be_model_fault(error, check)
             is_overload = isinstance(error, ModelQueueFull)  # says nothing about the model's health
+            is_hung = isinstance(error, ModelHung)
             raise
         finally:
             is_suspect = not is_overload and health.note(
                 is_bad or perf_counter_ns() - start_ns >= slow_threshold_us * 1_000
             )
-            if is_suspect and check is None:
+            if is_suspect and is_hung:  # a health check bypasses the queue, and may hang too
+                health.suspend("it has stopped responding")
+            elif is_suspect and check is None:
                 health.suspend("predictions failed repeatedly")
             elif is_suspect and check is not None:
                 health.start_check(check, self._budget_us(name))
@@ -198,7 +201,7 @@ def _may_be_model_fault(error: Exception, check: HealthProbe | None) -> bool:
     """
     if isinstance(error, DeadlinePassed):
         return check is not None
-    return not isinstance(error, TondoError)
+    return isinstance(error, ModelHung) or not isinstance(error, TondoError)
 
 
 def _time_call(function: Callable[[], object]) -> float:

@@ -171,7 +171,7 @@ def test_a_gpu_model_waits_for_its_own_replica(clients: Clients, tmp_path: Path)
     _require_gpus(tmp_path)
     for _ in range(2):
         refusal = clients.post(1)
-        assert (refusal.status_code, "needs a GPU" in refusal.text) == (503, True)
+        assert (refusal.status_code, "needs a GPU" in refusal.text) == (504, True)
         with ThreadPoolExecutor() as pool:
             response = pool.submit(clients.post, 90)
             wait_until(

@@ -10,7 +10,7 @@ import weakref
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from time import perf_counter
+from time import perf_counter, perf_counter_ns
 from typing import Any
 
 import numpy as np
@@ -18,17 +18,19 @@ import pytest
 
 from tests.support.asgi_client import replies
 from tests.unit.conftest import BODY, Bench
-from tondo.features.errors import DeadlinePassed
+from tondo.features.errors import DeadlinePassed, Unavailable
 from tondo.features.system import fibers
 from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.testing import ManualClock
 from tondo.serving.arms.evidence import Evidence
 from tondo.serving.arms.split import Split, serving_name
 from tondo.serving.capacity.busy import BUSY_LOOP
-from tondo.serving.errors import ModelQueueFull
+from tondo.serving.errors import ModelHung, ModelQueueFull
 from tondo.serving.inputs.policy import ServingPolicy
-from tondo.serving.models.batching import MAX_QUEUED_REQUESTS, BatchingScorer, BatchProfile
+from tondo.serving.models import batching
+from tondo.serving.models.batching import BatchingScorer, BatchProfile
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.models.forwarding import score_forwarded
 from tondo.serving.models.model import LoadedModel
 from tondo.serving.models.suspension import ModelCircuitBreaker
 
@@ -259,13 +261,16 @@ def test_timeouts_in_the_queue_do_not_suspend_a_model() -> None:
     assert fibers.start(scenario) == "served"
 
 
-def test_a_stream_slows_down_behind_a_full_queue(tmp_path: Path) -> None:
+def test_a_stream_slows_down_behind_a_full_queue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(batching, "MAX_QUEUED_REQUESTS", 8)
     replica = BatchingReplica(tmp_path)
 
     async def scenario() -> bytes:
         others = [submit(replica.scorer, 1)]
         await until(lambda: replica.model.sizes)
-        others += [submit(replica.scorer, 1) for _ in range(MAX_QUEUED_REQUESTS)]
+        others += [submit(replica.scorer, 1) for _ in range(8)]
         stream = asyncio.create_task(replica.post(lines=100))
         await until(lambda: len(replica.reader.asked) > 64 or stream.done())  # it has retried
         replica.model.gate.set()
@@ -275,3 +280,68 @@ def test_a_stream_slows_down_behind_a_full_queue(tmp_path: Path) -> None:
     lines = [json.loads(line) for line in asyncio.run(scenario()).splitlines()]
     assert [(line["row"], line["prediction"]) for line in lines] == [(n, 3.0) for n in range(100)]
     assert sum(replica.watched) == 100
+
+
+def test_an_idle_model_accepts_a_burst() -> None:
+    """For example, all the requests that resume after a store has paused."""
+    scorer = BatchingScorer(GatedModel(), SLOW, 1e9)
+    assert score_at_once(scorer, *range(600)) == [[2 * n] for n in range(600)]
+
+
+def test_a_hung_model_falls_back_until_it_recovers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replica, breaker = BatchingReplica(tmp_path), ModelCircuitBreaker(ManualClock(0), {})
+
+    async def scenario() -> None:
+        blocker = submit(replica.scorer, 1)
+        await until(lambda: replica.model.sizes)
+        queued = submit(replica.scorer, 2)
+        monkeypatch.setattr(batching, "perf_counter_ns", lambda: perf_counter_ns() + 6 * 10**9)
+        assert json.loads((await replica.post())[1])["predictions"] == [0.5]
+        assert await queued is ModelHung
+        for message in ["the model has stopped"] * 5 + ["is suspended"]:  # though its check passes
+            with pytest.raises(Unavailable, match=message):
+                await fibers.run(breaker.call, "m", float, replica.scorer.predict, np.ones((1, 1)))
+        replica.model.gate.set()
+        await blocker
+        assert await submit(replica.scorer, 3) == [6]
+
+    asyncio.run(scenario())
+
+
+def forward(replica: BatchingReplica, rows: int) -> asyncio.Task[Any]:
+    model, matrix = replica.predictor.loaded.models["late"], np.ones((rows, 1), "f")
+    deadline = Deadline(ManualClock(0), 60_000_000)
+    return asyncio.create_task(score_forwarded(replica.slots.cache, model, matrix, deadline))
+
+
+def test_a_large_forwarded_matrix_does_not_delay_short_requests(tmp_path: Path) -> None:
+    replica = BatchingReplica(tmp_path)
+
+    async def scenario() -> None:
+        large = forward(replica, 10_000)
+        await until(lambda: replica.model.sizes)
+        short = forward(replica, 1)
+        await until(lambda: replica.model.sizes == [10_000, 1])
+        replica.model.gate.set()
+        assert [len(reply.result) for reply in await asyncio.gather(large, short)] == [10_000, 1]
+
+    asyncio.run(scenario())
+
+
+def test_an_abandoned_forwarded_matrix_is_not_scored(tmp_path: Path) -> None:
+    replica = BatchingReplica(tmp_path)
+
+    async def scenario() -> None:
+        blocker = forward(replica, 1)
+        await until(lambda: replica.model.sizes)
+        abandoned, last = forward(replica, 2), forward(replica, 4)
+        await until(lambda: len(replica.scorer._queue) == 2)
+        abandoned.cancel()
+        await until(abandoned.done)
+        replica.model.gate.set()
+        await asyncio.gather(blocker, last)
+
+    asyncio.run(scenario())
+    assert replica.model.sizes == [1, 4]

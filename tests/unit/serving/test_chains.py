@@ -103,3 +103,9 @@ def test_what_no_part_can_use_is_refused(replica: Any) -> None:
     assert (status, problem["detail"]) == (400, "unknown field 'distance'")
     serve(replica, {"name": "one", "model": "a"}, {"name": "two", "model": "gone"})
     assert replica.ask(PATH)[0] == 503
+
+
+def test_a_chain_cannot_be_streamed(replica: Any) -> None:
+    """A stream retries after overload, which would log the earlier parts twice."""
+    serve(replica, {"name": "one", "model": "a"})
+    assert replica.raw(PATH, "application/x-ndjson", b"{}\n")[0] == 404
