@@ -20,7 +20,7 @@ from ray.util import metrics as ray_metrics
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.system.clock import SystemClock
-from tondo.features.system.deadline import Deadline, set_deadline
+from tondo.features.system.deadline import Deadline
 from tondo.features.system.ray_internals import (
     bind_to_node_address,
     delete_application,
@@ -58,7 +58,7 @@ from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.fallback_counts import FallbackUsage
-from tondo.serving.models.forwarding import Forwarder, score_forwarded
+from tondo.serving.models.forwarding import Forwarder, ForwardReply, score_forwarded
 from tondo.serving.monitoring.input_counts import NamedCounts
 from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 from tondo.serving.prediction_logs.buffer import LogCounts
@@ -66,7 +66,7 @@ from tondo.serving.replica import Replica, Traffic, tune_interpreter
 from tondo.serving.web.demand_recorder import DemandRecorder
 from tondo.serving.web.response_buffering import enable_write_coalescing
 from tondo.serving.web.shell import FastPathApp, FastPathMiddleware
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.arrays import Matrix
 
 APP_NAME = "tondo"
 DEPLOYMENT_NAME = "Predictor"
@@ -151,16 +151,11 @@ class PredictorReplica:
         """Calls ``Replica.features`` for a caller with a Ray handle."""
         return await self._replica.features(*arguments, **options)
 
-    async def score(
-        self, model: DesiredModel, matrix: Matrix, timeout_us: int
-    ) -> Floats | Exception:
+    async def score(self, model: DesiredModel, matrix: Matrix, timeout_us: int) -> ForwardReply:
         """Scores another replica's matrix. Errors are returned, to tell them from Ray's own."""
         clock = self._replica.predictor.clock
-        set_deadline(Deadline(clock, clock.now() + min(timeout_us, DAY)))
-        try:
-            return await score_forwarded(self._replica.slots.cache, model, matrix)
-        except Exception as error:
-            return error
+        deadline = Deadline(clock, clock.now() + min(timeout_us, DAY))
+        return await score_forwarded(self._replica.slots.cache, model, matrix, deadline)
 
     async def idle_times(self) -> dict[str, int]:
         """Returns the time (µs) since a request last needed each model's dedicated replicas."""
