@@ -362,9 +362,17 @@ def collect_busy_times(groups: Iterable[int], timeout_s: float = 10.0) -> list[d
 
 
 def collect_idle_times(groups: Iterable[int], timeout_s: float = 10.0) -> dict[str, int]:
-    """Returns the time (µs) since a request last needed each model's dedicated replicas."""
-    reports = [report for group in groups for report in _call_group(group, timeout_s, "idle_times")]
-    for model in _models_with_dedicated_replicas():
+    """Returns the time (µs) since a request last needed each model's dedicated replicas.
+
+    If some replicas do not respond, the others can still wake a model. Running models then count
+    as in use, because their requests may have gone to the missing replicas.
+    """
+    results = _poll_groups(groups, timeout_s, "idle_times")
+    reports = [result for result in results if not isinstance(result, Exception)]
+    running_models = _models_with_dedicated_replicas()
+    if len(reports) < len(results):
+        reports.append(dict.fromkeys(running_models, 0))
+    for model in running_models:
         try:
             reports += _call_group(model, timeout_s, "idle_times")
         except TimeoutError:  # too busy to respond, so not idle
@@ -402,14 +410,7 @@ def take_inputs(
 
     Also returns the number of replicas that did not respond.
     """
-    results: list[Any] = []
-    all_groups: list[ReplicaGroup] = [*groups, *_models_with_dedicated_replicas()]
-    for group in all_groups:
-        try:
-            responses = _broadcast(group, "take_inputs")
-            results += responses.results(timeout_s=timeout_s, return_exceptions=True)
-        except Exception as error:  # none of its replicas can be reached
-            results.append(error)
+    results = _poll_groups([*groups, *_models_with_dedicated_replicas()], timeout_s, "take_inputs")
     input_counts = [result for result in results if not isinstance(result, Exception)]
     return input_counts, len(results) - len(input_counts)
 
@@ -467,6 +468,19 @@ def _call_all(groups: Iterable[int], timeout_s: float, method: str, *args: objec
         # These may end at any moment; the shared replicas then answer for them.
         with suppress(Exception):
             results += _call_group(model, timeout_s, method, *args)
+    return results
+
+
+def _poll_groups(groups: Iterable[ReplicaGroup], timeout_s: float, method: str) -> list[Any]:
+    """Returns each replica's result, with an exception for each replica or group that failed."""
+    results: list[Any] = []
+    for group in groups:
+        try:
+            results += _broadcast(group, method).results(
+                timeout_s=timeout_s, return_exceptions=True
+            )
+        except Exception as error:  # none of its replicas can be reached
+            results.append(error)
     return results
 
 

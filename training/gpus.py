@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from tondo.training.package.devices import GpuRefused
+from tondo.training.package.devices import CPU, GpuRefused
 from tondo.training.trainers.port import LazyTrainer, Trainer
 
 if TYPE_CHECKING:
@@ -86,3 +86,12 @@ def without_train_resources(model: CanvasModel) -> CanvasModel:
         resources=replace(model.resources, gpus=0, gpu_type=""),
         step_resources={step: r for step, r in model.step_resources.items() if step != "train"},
     )
+
+
+def on_cpu(model: CanvasModel) -> CanvasModel:
+    """Returns a model that trains on the CPU, whatever its resources and parameters request."""
+    devices = {name: CPU for name in ("device", "device_type") if name in model.parameters}
+    parameters = {name: value for name, value in model.parameters.items() if name not in devices}
+    if model.train is not None:  # a custom step may look its device up
+        parameters |= devices
+    return replace(without_train_resources(model), parameters=parameters)

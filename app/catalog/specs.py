@@ -419,16 +419,20 @@ class DeploymentSpec(Spec):
 
     @property
     def replica_limits(self) -> ReplicaLimits:
-        """The bounds on dedicated replicas. The platform's apply only without limits or GPUs."""
+        """The bounds on dedicated replicas. If unset, those of the shared replicas apply.
+
+        The exception is ``own`` with GPUs, which gets one replica. With ``auto``, that would cut
+        the model's capacity just when its load peaks.
+        """
         delay_us = self.scale_down_after or DEFAULT_LIMITS.delay_us
-        if self.min_replicas is None and self.max_replicas is None and not self.gpus:
+        if self.min_replicas is None and self.max_replicas is None and not self.needs_gpu:
             return ReplicaLimits(delay_us=delay_us)
         minimum = 1 if self.min_replicas is None else self.min_replicas
         return ReplicaLimits(minimum, self.max_replicas or max(minimum, 1), delay_us)
 
     @property
     def needs_gpu(self) -> bool:
-        """Whether the model must never be scored on the shared replicas' CPUs."""
+        """Whether the model should be scored on a GPU at any load."""
         return self.replicas == "own" and self.gpus > 0
 
     @field_validator("part")

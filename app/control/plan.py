@@ -29,6 +29,7 @@ from tondo.app.deployments.policy.checks import (
     check_node_pools,
     check_rollouts,
     missing_rollout_warnings,
+    single_gpu_replica_warnings,
     unused_gpu_warnings,
 )
 from tondo.app.errors import DefinitionError
@@ -178,6 +179,7 @@ def plan(
         *unit_check.warnings(hidden_addresses),
         *feature_warnings(desired_by_address.values()),
         *unused_gpu_warnings(new_resources, desired_by_address),
+        *single_gpu_replica_warnings(visible_resources, desired_by_address),
         *replica_quota_warnings(visible_resources),
         *over_limit_warnings(visible_resources),
         *_shared_storage_warnings(

@@ -6,17 +6,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tondo.app.catalog.deployment_status import (
+    DEGRADED,
     STAGING,
+    STEADY,
     VALIDATING,
     ReplicaReports,
     RolloutProgress,
     VersionCandidate,
+    enter_phase,
 )
 from tondo.app.deployments.policy.dedicated_replicas import (
     ReplicaStage,
     describe_placement,
     next_stage,
 )
+from tondo.app.deployments.policy.gpu_replicas import has_gpu_replica
 from tondo.app.deployments.policy.rollout import stage_at, traffic_split
 from tondo.app.deployments.policy.state_machine import Deployment, advance, describe_outage
 from tondo.app.experiments.policy.arms import ServedArms
@@ -28,6 +32,8 @@ from tondo.serving.capacity.dedicated_replicas import (
     ReplicaLimits,
     ReplicaResources,
 )
+
+_NO_PROXY = "dedicated replicas need HAProxy, which is available only on Linux"
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +87,7 @@ class ObservedCluster:
         actors: The names of the running actors.
         crowded: The running actors that should move to another node.
         own: The dedicated replicas by model, or None if their state is unknown.
+        has_proxy: Whether HAProxy is installed. Dedicated replicas cannot run without it.
     """
 
     progress: Mapping[str, RolloutProgress] = field(default_factory=dict)
@@ -92,6 +99,7 @@ class ObservedCluster:
     actors: frozenset[str] = frozenset()
     crowded: frozenset[str] = frozenset()
     own: Mapping[str, DedicatedAppStatus] | None = field(default_factory=dict)
+    has_proxy: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +184,13 @@ def reconcile(
         new_progress = advance(
             deployment, old_progress, target, observed.replicas, now, staging_timeout
         )
+        if new_progress.phase == STEADY and (
+            unmet := _unmet_request(deployment, desired, observed)
+        ):
+            problem, hint = unmet
+            # From the old phase, so that a deployment that stays degraded keeps its start time.
+            state = replace(new_progress, phase=old_progress.phase, since=old_progress.since)
+            new_progress = enter_phase(state, DEGRADED, now, problem, hint)
         outage = describe_outage(deployment.model, new_progress, observed.replicas)
         states[deployment.name] = (
             new_progress if outage == new_progress.outage else replace(new_progress, outage=outage)
@@ -185,13 +200,19 @@ def reconcile(
             states[deployment.name] = replace(states[deployment.name], hint=hint)
     served_models = _models_to_serve(desired, states)
     dedicated_models = desired.own & {entry.model for entry in served_models}
-    if observed.own is not None:
+    if not observed.has_proxy:
+        for deployment in desired.deployments:
+            placement = (
+                "" if deployment.replicas == "shared" else f"on shared replicas: {_NO_PROXY}"
+            )
+            states[deployment.name] = replace(states[deployment.name], apart=placement)
+    elif observed.own is not None:
         for deployment in desired.deployments:
             placement = describe_placement(
                 deployment.model in dedicated_models,
                 observed.own.get(deployment.model),
                 is_idle=deployment.model in dedicated_models and deployment.model in desired.idle,
-                needs_gpu=deployment.needs_gpu,
+                waits_for_gpu=deployment.needs_gpu and deployment.limits.minimum == 0,
             )
             states[deployment.name] = replace(states[deployment.name], apart=placement)
     return (
@@ -205,6 +226,29 @@ def reconcile(
         ),
         *map(StartActor, sorted(desired.actors - observed.actors)),
         *map(StopActor, sorted(observed.actors - desired.actors | observed.crowded)),
+    )
+
+
+def _unmet_request(
+    deployment: Deployment, desired: DesiredCluster, observed: ObservedCluster
+) -> tuple[str, str] | None:
+    """Returns a problem and a hint if a deployment is served without what it requested."""
+    has_requests = deployment.needs != NO_RESOURCES or deployment.limits != DEFAULT_LIMITS
+    if has_requests and not observed.has_proxy:
+        return (
+            f"the model runs on shared CPUs, without its replica limits and resources: {_NO_PROXY}",
+            "Remove those fields from the deployment, or run the platform on Linux.",
+        )
+    is_idle = deployment.model in desired.idle
+    if not deployment.needs_gpu or is_idle or has_gpu_replica(deployment, observed.own):
+        return None
+    scales_to_zero = deployment.limits.minimum == 0
+    effect = (
+        "requests wait or get the fallback" if scales_to_zero else "the model runs on shared CPUs"
+    )
+    return (
+        f"no GPU replica is running, so {effect}",
+        f"If this lasts, check that a node has room for {deployment.needs.describe()}.",
     )
 
 

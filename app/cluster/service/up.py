@@ -81,6 +81,9 @@ def up(
     down.
     """
     with lifecycle_lock(platform, "tondo up"):
+        cluster = running_cluster(platform.home.cluster)
+        if cluster.is_managed if cluster else not address:
+            _check_single_machine(platform.settings)
         if platform.home.copied.exists() or not platform.home.keys.exists():
             _take_over_home(platform, address)
         ensure_operator_key(platform.keys(), platform.home.operator_key)
@@ -132,10 +135,21 @@ def restart(platform: Platform, report: ProgressCallback, also: StartHook) -> st
     return f"restarted: predictions at {cluster.http}{changes}"
 
 
+def _check_single_machine(settings: Settings) -> None:
+    """Raises Unavailable if the settings need more than the one machine that Tondo starts."""
+    if settings.serving.reserved_nodes:
+        raise Unavailable(
+            "serving.reserved_nodes is set, but the platform runs on a single machine",
+            'Remove the setting. To give tier 1 its own replicas, set serving.own_tiers: "1".',
+        )
+
+
 def _reload_settings(platform: Platform, cluster: Cluster) -> tuple[Platform, Cluster, str]:
     """Reloads the settings; returns the updated platform and cluster, and a change summary."""
     file = Path(platform.config) if platform.config else None
     settings, applied_names, deferred_names = reload_settings(platform.settings, file)
+    if cluster.is_managed:
+        _check_single_machine(settings)
     lines = [f"applied: {', '.join(applied_names)}"] if applied_names else []
     if deferred_names:
         lines.append(f"takes effect after tondo down and tondo up: {', '.join(deferred_names)}")

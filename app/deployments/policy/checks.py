@@ -8,6 +8,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import (
     deployed_models,
     deployment_feature_plan,
+    project_specs,
     request_fields,
     services_by_family,
 )
@@ -160,6 +161,27 @@ def unused_gpu_warnings(
             yield (
                 f"{resource.address} runs on shared CPUs until its load is high: "
                 "to always use a GPU, set replicas: own"
+            )
+
+
+def single_gpu_replica_warnings(
+    resources: Sequence[Resource], changed_addresses: Collection[str]
+) -> Iterator[str]:
+    """Yields a warning for each tier 1 or 2 GPU deployment that a change leaves without a spare."""
+    projects = project_specs(resources)
+    for resource in (r for r in resources if r.kind == "Deployment" and r.spec.get("gpus")):
+        addresses, tier = (
+            (resource.address, f"Project/{resource.project}"),
+            projects[resource.project].tier,
+        )
+        if tier > 2 or not any(address in changed_addresses for address in addresses):
+            continue
+        limits = DeploymentSpec.model_validate(resource.spec).replica_limits
+        if limits.minimum is not None and limits.minimum < 2:
+            maximum = " and max_replicas: 2" if resource.spec.get("max_replicas") == 1 else ""
+            yield (
+                f"{resource.address} is in tier {tier}, but may run on a single GPU replica: "
+                f"to survive its loss, set min_replicas: 2{maximum}"
             )
 
 

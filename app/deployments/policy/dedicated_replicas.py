@@ -67,14 +67,14 @@ def describe_placement(
     app_status: DedicatedAppStatus | None,
     *,
     is_idle: bool = False,
-    needs_gpu: bool = False,
+    waits_for_gpu: bool = False,
 ) -> str:
     """Describes which replicas serve a model. Returns "" if it only uses shared replicas."""
     if app_status is not None and app_status.is_asked:
         return DEDICATED_REPLICAS_READY
     if is_idle:
         return "scaled to zero; the next request starts a dedicated replica"
-    meanwhile = "requests wait or get the fallback" if needs_gpu else "on shared replicas"
+    meanwhile = "requests wait or get the fallback" if waits_for_gpu else "on shared replicas"
     if app_status is None:
         return f"{meanwhile}; dedicated replicas are about to start" if should_run else ""
     if not should_run:

@@ -68,7 +68,7 @@ class Deployment:
         late_us: The latency above which a new version's response counts as late.
         frozen: Whether new rollouts are blocked.
         limits: The bounds on the number of dedicated replicas.
-        needs_gpu: Whether only dedicated replicas may score the model.
+        needs_gpu: Whether the model should be scored on a GPU at any load.
     """
 
     name: str

@@ -20,6 +20,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.package import Package, load_package, validate_in_child
+from tondo.training.package.runtimes import check_gpu_support
 
 _log = logging.getLogger("tondo.control")
 
@@ -45,6 +46,15 @@ class PackageValidator:
             return ValidationVerdict(error.what, error.hint)
         except TondoError as error:
             return ValidationVerdict(error.what, error.hint, again=True)
+
+    def check_gpu(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
+        """Refuses a version that runs only on the CPU. Retryable, as the deployment may change."""
+        try:
+            package = self._load_package(candidate.digest)
+            check_gpu_support(package.manifest.parity.served, package.path)
+        except TondoError as error:
+            return ValidationVerdict(error.what, error.hint, again=True)
+        return ValidationVerdict()
 
     def _validate_candidate(self, family: str, candidate: VersionCandidate) -> ValidationVerdict:
         package = self._load_package(candidate.digest)

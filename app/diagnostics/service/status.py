@@ -278,9 +278,11 @@ def _dedicated_rows(
         app, notes = snapshot.own.get(model), []
         if app and not max(minimum, 1) <= app.running <= maximum:
             notes += [app.state, app.needs.describe()]
-        if app and not app.is_asked:
-            needs_gpu = model in specs and specs[model].needs_gpu
-            notes.append("waiting for a GPU" if needs_gpu else "served by the shared replicas")
+        if app and model in specs and specs[model].needs_gpu:
+            if not app.running:
+                notes += ["waiting for a GPU", "served on shared CPUs" if minimum else ""]
+        elif app and not app.is_asked:
+            notes.append("served by the shared replicas")
         yield StatusRow(
             f"predictor replicas, {model}",
             _format_range(minimum, maximum),

@@ -27,6 +27,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.system.progress import ProgressCallback
 from tondo.training.compression.variants import ORIGINAL, Variant, build_variants, select_variant
 from tondo.training.gallery import ModelVersion, check_not_pruned
+from tondo.training.gpus import on_cpu
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs
@@ -60,12 +61,13 @@ def compress(
     loss_limit = abs(version.primary or 0.0) * _DEFAULT_MAX_LOSS if max_loss is None else max_loss
     advance("load inputs", 0, 0)
     with restore_run_inputs(platform, version) as run:
+        model = on_cpu(run.model)
         context = RunContext(
-            run.model,
+            model,
             run.frame,
             run.folder.name,
             run.folder,
-            LazyTrainer(partial(in_process_trainer, run.model)),  # a worker takes longer to start
+            LazyTrainer(partial(in_process_trainer, model)),  # a worker takes longer to start
             platform.clock,
             lambda progress: advance(progress.step, progress.done, progress.total),
         )

@@ -80,9 +80,10 @@ def _reservations(
     for deployment in (each for each in deployments if each.project == project):
         spec = DeploymentSpec.model_validate(deployment.spec)
         count = spec.replica_limits.maximum or 0
-        amounts[deployment.address] = (
-            spec.gpus * count if field == "serving_gpus" else (spec.cpus or 0) * count or None
-        )
+        if field == "serving_gpus":
+            amounts[deployment.address] = (spec.gpus * count or None) if spec.gpus else 0
+        else:
+            amounts[deployment.address] = (spec.cpus or 0) * count or None
     return amounts
 
 

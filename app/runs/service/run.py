@@ -45,8 +45,8 @@ from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.signature_columns import with_signature_check, with_signature_order
 from tondo.app.runs.service.trainers import (
     check_local_gpu,
+    create_baseline_trainer,
     create_trainer,
-    in_process_trainer,
     with_import_step,
     with_unused_column_remark,
 )
@@ -308,15 +308,15 @@ class Run:
         trainer: Trainer = LazyTrainer(
             partial(create_trainer, self.platform, self.model, self.cluster)
         )
-        local_trainer = LazyTrainer(partial(in_process_trainer, self.model))
         return RunPorts(
             gallery,
             self.platform.artifacts(),
             trainer,
             self.platform.clock,
             self._report_progress,
-            # On a cluster, only the workers have a GPU.
-            baseline_trainer=trainer if self.model.resources.gpus else local_trainer,
+            baseline_trainer=LazyTrainer(
+                partial(create_baseline_trainer, self.platform, self.model, self.cluster)
+            ),
             commit=partial(run_folder.commit, self.folder),
             elsewhere=IsolatedStepRunner(self.platform.home.root, self.file, connect_ray).run,
         )

@@ -69,6 +69,25 @@ def create_trainer(platform: Platform, model: CanvasModel, cluster: Cluster | No
     )
 
 
+def create_baseline_trainer(
+    platform: Platform, model: CanvasModel, cluster: Cluster | None
+) -> Trainer:
+    """Returns the trainer for baselines, which get a GPU if the model's own training has one."""
+    step_resources = model.step_resources.get("train")
+    # Without a cluster, a custom step can run on a machine that has no GPU.
+    is_gpu_certain = cluster is not None or model.train is None
+    if step_resources and step_resources.gpus and is_gpu_certain and not model.resources.gpus:
+        resources = replace(
+            step_resources,
+            workers=1,
+            time_limit=model.resources.time_limit,
+            gpus=min(step_resources.gpus, 1),
+        )
+        model = replace(model, resources=resources)
+    # A worker takes longer to start, but on a cluster only workers have a GPU.
+    return create_trainer(platform, model, cluster if model.resources.gpus else None)
+
+
 def with_import_step(
     model: CanvasModel, request: RunRequest, plan: ServicePlan, mlflow_settings: MlflowSettings
 ) -> CanvasModel:

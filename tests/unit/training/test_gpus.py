@@ -14,15 +14,20 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 
 from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
+from tondo.app.installation.compose import open_platform
 from tondo.app.runs.service.isolated_steps import IsolatedStepRunner
-from tondo.app.runs.service.trainers import check_local_gpu, in_process_trainer
+from tondo.app.runs.service.trainers import (
+    check_local_gpu,
+    create_baseline_trainer,
+    in_process_trainer,
+)
 from tondo.app.runs.service.tuning import _trial_resources
 from tondo.features.testing import ManualClock
 from tondo.training import steps
 from tondo.training.canvas import Resources
 from tondo.training.dataset import TrainingFrame
 from tondo.training.errors import TrainingError
-from tondo.training.gpus import call_step, check_gpu_requests, without_train_resources
+from tondo.training.gpus import call_step, check_gpu_requests, on_cpu, without_train_resources
 from tondo.training.package.devices import GpuRefused
 from tondo.training.progress import ignore_progress
 from tondo.training.stepping import Stepper
@@ -165,3 +170,28 @@ def test_an_isolated_train_step_uses_its_own_gpu(tmp_path: Path) -> None:
 def test_trials_reserve_the_gpu_that_they_train_on() -> None:
     model = flights_model(resources=ONE_GPU, step_resources={"train": Resources(cpus=2)})
     assert _trial_resources(model) == Resources(cpus=2, gpus=1)
+
+
+@pytest.mark.parametrize(
+    ("framework", "name"), [("xgboost", "device"), ("lightgbm", "device_type")]
+)
+def test_a_gpu_model_can_be_retrained_on_the_cpu(tmp_path: Path, framework: str, name: str) -> None:
+    context = create_context(
+        tmp_path, framework=framework, resources=ONE_GPU, parameters={name: "cuda"}
+    )
+    model = on_cpu(context.model)
+    Stepper(replace(context, model=model, trainer=in_process_trainer(model))).run_until("train")
+
+
+@pytest.mark.parametrize(
+    ("fields", "device"),
+    [
+        ({}, "cpu"),
+        ({"resources": ONE_GPU}, "cuda"),
+        ({"step_resources": {"train": ONE_GPU}}, "cuda"),
+        ({"step_resources": {"train": ONE_GPU}, "train": steps.train}, "cpu"),
+    ],
+)
+def test_local_baselines_get_the_gpu_of_the_built_in_step(fields: Any, device: str) -> None:
+    trainer: Any = create_baseline_trainer(open_platform(), flights_model(**fields), None)
+    assert trainer.device == device

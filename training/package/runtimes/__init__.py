@@ -32,6 +32,8 @@ _TORCH_SHARED_LIBRARIES = (
 )
 """PyTorch's native libraries, in its load order and modes. They do not call Python."""
 _ESTIMATOR_CLASSES = ("estimator:Estimator", "tondo_estimator:Estimator")
+_CPU_ONLY_OPERATORS = ("TreeEnsemble", "LinearClassifier", "LinearRegressor", "SVM")
+"""Prefixes of the ONNX operators that are whole models, and have no CUDA implementation."""
 _SWITCH_INTERVAL_S = 0.0005
 
 
@@ -59,6 +61,23 @@ def open_runtime(
     return SortedQuantilesRuntime(runtime, answer) if needs_sorting else runtime
 
 
+def check_gpu_support(kind: str, folder: Path) -> None:
+    """Raises GpuRefused if a package cannot use a GPU on any machine. Runs none of its code."""
+    if kind in ("lightgbm", "trees", "xgboost"):
+        raise serving_refusal("tree models are served only on the CPU")
+    if kind == "onnx":
+        import onnx
+
+        for node in onnx.load_model_from_string((folder / FILES[kind]).read_bytes()).graph.node:
+            if node.op_type.startswith(_CPU_ONLY_OPERATORS):
+                raise serving_refusal(f"ONNX Runtime runs {node.op_type} only on the CPU")
+    if kind == "python":
+        from tondo.training.package.own_code.archive import read_metadata
+
+        if read_metadata(folder / FILES[kind])["class"] in _ESTIMATOR_CLASSES:
+            raise serving_refusal("scikit-learn estimators are served only on the CPU")
+
+
 def preload_runtime(folder: Path) -> None:
     """Preloads PyTorch, which takes seconds to import, if the package needs it."""
     if (folder / FILES["torch"]).exists():
@@ -66,8 +85,8 @@ def preload_runtime(folder: Path) -> None:
 
 
 def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runtime:
-    if device != CPU and kind in ("lightgbm", "trees", "xgboost"):
-        raise serving_refusal("tree models are served only on the CPU")
+    if device != CPU:
+        check_gpu_support(kind, path.parent)
     if kind == "lightgbm":
         from tondo.training.package.runtimes.lightgbm import LightGBMRuntime
 
@@ -77,11 +96,8 @@ def _create_runtime(kind: str, path: Path, answer: Answer, device: str) -> Runti
 
         return OnnxRuntime(path, answer, device)
     if kind == "python":
-        from tondo.training.package.own_code.archive import read_metadata
         from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
-        if device != CPU and read_metadata(path)["class"] in _ESTIMATOR_CLASSES:
-            raise serving_refusal("scikit-learn estimators are served only on the CPU")
         return OwnCodeRuntime(path, answer)
     if kind == "torch":
         _load_torch()
@@ -131,4 +147,4 @@ def _load_shared_libraries() -> None:
         dlopen(bytes(Path(package.origin).parent / "lib" / name), os.RTLD_NOW | mode)
 
 
-__all__ = ["FILES", "Runtime", "open_runtime", "preload_runtime"]
+__all__ = ["FILES", "Runtime", "check_gpu_support", "open_runtime", "preload_runtime"]

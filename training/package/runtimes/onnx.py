@@ -15,8 +15,6 @@ from tondo.training.package.runtimes.port import Runtime
 
 _LOG_LEVEL_FATAL = 4
 _CUDA_PROVIDER = "CUDAExecutionProvider"
-_CPU_ONLY_MODELS = ("TreeEnsemble", "LinearClassifier", "LinearRegressor", "SVM")
-"""Prefixes of the operators that are whole models, and have no CUDA implementation."""
 
 
 class OnnxRuntime(Runtime):
@@ -50,11 +48,6 @@ def _open_gpu_session(
     model: bytes, options: onnxruntime.SessionOptions
 ) -> onnxruntime.InferenceSession:
     """Opens a CUDA session. Raises GpuRefused where ONNX Runtime would fall back to the CPU."""
-    import onnx
-
-    for node in onnx.load_model_from_string(model).graph.node:
-        if node.op_type.startswith(_CPU_ONLY_MODELS):
-            raise serving_refusal(f"ONNX Runtime runs {node.op_type} only on the CPU")
     if _CUDA_PROVIDER not in onnxruntime.get_available_providers():
         raise serving_refusal(
             "this build of ONNX Runtime has no CUDA support",

@@ -6,7 +6,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
@@ -48,6 +48,7 @@ from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
 from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaStage
+from tondo.app.deployments.policy.gpu_replicas import limit_forwarding
 from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
@@ -98,7 +99,7 @@ from tondo.serving.capacity.dedicated_replicas import (
 from tondo.serving.capacity.node_pools import RESERVED_CPU, RESERVED_POOL, RESERVED_TIER
 from tondo.serving.front_door.on_ray import publish_deployed
 from tondo.serving.front_door.request_counts import latency_slos
-from tondo.serving.models.desired import DesiredState, load_state
+from tondo.serving.models.desired import DesiredState, load_state, save_state
 
 _log = logging.getLogger("tondo.control")
 _STATUS_TIMEOUT_S = 5.0
@@ -126,18 +127,20 @@ def build_plane(home: str) -> ControlPlane:
             ProxySync(platform, ledger).follow, _PROXY_POLL_INTERVAL_S, "cannot count requests"
         )
     chores = _build_chores(platform, catalog, registry, OutageDetector(platform, tables), ledger)
+    validator = PackageValidator(
+        platform.artifacts(),
+        platform.library,
+        timeout_s=settings.validation_timeout_s,
+        is_online=lambda view: bool(platform.online().versions(view_id(view))),
+        unfamiliar=partial(describe_input_drift, platform),
+    )
     return ControlPlane(
         catalog,
         registry,
         platform.artifacts(),
         RayClusterRuntime(platform),
-        PackageValidator(
-            platform.artifacts(),
-            platform.library,
-            timeout_s=settings.validation_timeout_s,
-            is_online=lambda view: bool(platform.online().versions(view_id(view))),
-            unfamiliar=partial(describe_input_drift, platform),
-        ),
+        validator,
+        check_gpu=validator.check_gpu,
         fetched=bool(platform.settings.storage.url),
         clock=platform.clock,
         state_file=platform.home.serving_state,
@@ -150,6 +153,7 @@ def build_plane(home: str) -> ControlPlane:
         gate=partial(consistency_gate, platform.home, platform.clock),
         spent=partial(is_error_budget_exhausted, platform.home, platform.clock),
         own=RayDedicatedReplicas(platform),
+        has_proxy=haproxy_binary() is not None,
     )
 
 
@@ -466,11 +470,6 @@ def start_serve(home: Home, settings: Settings) -> None:
 
 def deploy_serving(platform: Platform, cluster: Cluster) -> None:
     """Deploys or updates the predictor application behind HAProxy."""
-    if platform.settings.serving.reserved_nodes and cluster.is_managed:
-        raise Unavailable(
-            "serving.reserved_nodes is set, but the platform runs on a single machine",
-            'Remove the setting. To give tier 1 its own replicas, set serving.own_tiers: "1".',
-        )
     start_serve(platform.home, platform.settings)
     for resources, pools in _pools_by_resources(platform.settings).items():
         _deploy_predictors(platform, cluster.home, pools, resources=resources)
@@ -592,10 +591,25 @@ def prepare_restart(ray_client: Any, platform: Platform) -> None:
     """
     flush_and_stop(ray_client, platform.settings.serving.places, remove=False)
     _kill_actors(ray_client)
+    _stop_forwarding(platform)
     replicas = RayDedicatedReplicas(platform)
     for model, app in (replicas.list_replicas() or {}).items():
         replicas.move(model, ReplicaStage.THERE, app.needs, app.limits)
         replicas.move(model, ReplicaStage.NONE)
+
+
+def _stop_forwarding(platform: Platform) -> None:
+    """Makes the other replicas score GPU models themselves. The control loop must be stopped."""
+    try:
+        state = load_state(platform.home.serving_state) or DesiredState()
+    except DamagedData:  # reported by the replicas
+        return
+    policies = limit_forwarding(state.policies, gpu_models=())
+    if policies != state.policies:
+        state = replace(state, policies=policies, generation=state.generation + 1)
+        save_state(platform.home.serving_state, state)
+        for pool in platform.settings.serving.places:  # separately, in case one is unreachable
+            _try_serve_call(predictors.set_models, [pool], state)
 
 
 def _remove_apps_and_actors(ray_client: Any) -> None:

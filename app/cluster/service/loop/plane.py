@@ -49,6 +49,7 @@ from tondo.app.cluster.service.loop.world import (
 )
 from tondo.app.control.service import ControlService
 from tondo.app.deployments.policy.dedicated_replicas import LoadTracker
+from tondo.app.deployments.policy.gpu_replicas import has_gpu_replica, limit_forwarding
 from tondo.app.deployments.policy.scale_to_zero import IdleTracker
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
@@ -95,6 +96,7 @@ class ControlPlane:
     ``state_file`` holds the last pushed state, for new replicas and restarts. ``caches`` is the
     number of feature cache actors. If ``fetched`` is set, replicas download packages by digest
     instead of reading a shared path. ``report`` is called after each step with its error, or None.
+    ``check_gpu`` refuses versions that cannot use a GPU. Dedicated replicas need ``has_proxy``.
     """
 
     catalog: Catalog
@@ -114,12 +116,15 @@ class ControlPlane:
     gate: ConsistencyGate = lambda service, within: ValidationVerdict()
     spent: BudgetCheck = lambda model, availability: False
     own: DedicatedReplicaManager = field(default_factory=MemoryDedicatedReplicas)
+    has_proxy: bool = True
+    check_gpu: CandidateValidator = lambda family, candidate: ValidationVerdict()
     report: Callable[[Exception | None], None] = lambda error: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
         self._load_tracker = LoadTracker()
         self._idle_tracker = IdleTracker()
+        self._gpu_models: set[str] = set()
         self._experiments = ExperimentReconciler(
             self.catalog, self.gallery, self.world, self._validate_version, self.clock
         )
@@ -198,6 +203,9 @@ class ControlPlane:
             _parse_deployment(resource, projects, self.spent) for resource in stored_deployments
         )
         observed_cluster = self._observe(stored_deployments, deployments)
+        self._gpu_models = {
+            d.model for d in deployments if has_gpu_replica(d, observed_cluster.own)
+        }
         desired_cluster = DesiredCluster(
             deployments,
             services=services_digest(
@@ -249,7 +257,8 @@ class ControlPlane:
             replicas=self.world.replicas(),
             actors=self.world.actors(),
             crowded=self.world.actors_to_relocate(),
-            own=self.own.list_replicas(),
+            own=self.own.list_replicas() if self.has_proxy else None,
+            has_proxy=self.has_proxy,
         )
 
     def _resolve_target(self, deployment: Deployment) -> VersionCandidate | str:
@@ -318,6 +327,10 @@ class ControlPlane:
             verdict = self._check_consistency(spec, progress_from_status(deployment.status).serving)
         if not verdict.refused:
             verdict = self.validate(spec.family, candidate)
+        if spec.gpus and not verdict.refused:
+            gpu_verdict = self.check_gpu(spec.family, candidate)
+            if gpu_verdict.refused:
+                return gpu_verdict
         if verdict.answers and spec.fallback.constant is not None:
             message = f"the model predicts {verdict.answers}, but its fallback is a constant"
             return ValidationVerdict(
@@ -414,7 +427,10 @@ class ControlPlane:
             each.resource for each in stored_resources if _is_stalled(each)
         )
         pending_models = stalled_models.keys() - {each.model for each in models}
-        return (*serving_policies(resources, pending_models), *chain_policies(resources))
+        policies = limit_forwarding(
+            serving_policies(resources, pending_models), self._gpu_models, can_wake=self.has_proxy
+        )
+        return (*policies, *chain_policies(resources))
 
     def _build_desired_model(
         self, served_model: ServedModelVersion, old_model: DesiredModel | None

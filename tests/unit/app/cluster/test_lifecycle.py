@@ -40,7 +40,7 @@ from tondo.app.cluster.service.processes import (
     is_process_alive,
     terminate_processes,
 )
-from tondo.app.cluster.service.up import up
+from tondo.app.cluster.service.up import _new_cluster, _reload_settings, up
 from tondo.app.diagnostics.service.doctor import CheckOutcome, run_doctor_checks
 from tondo.app.diagnostics.service.status import ClusterSnapshot, _actor_rows, _serving_rows, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
@@ -571,3 +571,18 @@ def test_as_many_replicas_as_the_load_needs_are_right(
         "RUNNING", "", "", "", "RUNNING", "RUNNING",
     ]  # fmt: skip
     assert told(3) == ("2 to 4", "3", "")
+
+
+def test_reserved_nodes_on_one_machine_are_refused_before_any_change(
+    platform: Platform, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A restart saves no settings, and a start launches nothing."""
+    platform.home.make()
+    joined_cluster = _new_cluster(platform, "unused")
+    monkeypatch.setenv("TONDO_SERVING_RESERVED_NODES", "true")
+    with pytest.raises(Unavailable, match="single machine"):
+        _reload_settings(platform, replace(joined_cluster, pid=os.getpid()))
+    with pytest.raises(Unavailable, match="single machine"):
+        up(open_platform(), None, lambda step, done, total: pytest.fail(step))
+    assert not platform.home.cluster.exists()
+    assert "applied: serving.reserved_nodes" in _reload_settings(platform, joined_cluster)[2]

@@ -153,3 +153,24 @@ def test_quotas_count_the_maximum_reservation() -> None:
         with pytest.raises(QuotaTooSmall, match=message):
             plan(_stored(quota), [deployment])
     assert "can reserve 3 serving GPUs" in str(plan(_stored(quota, large), [medium]).warnings)
+
+
+def test_auto_with_gpus_keeps_the_shared_limits_but_cannot_escape_a_quota() -> None:
+    """It leaves the shared replicas at peak load, so it needs as many of its own."""
+    deployment = _deployment(replicas="auto", gpus=1)
+    assert DeploymentSpec.model_validate(deployment.spec).replica_limits == ReplicaLimits()
+    quota = _stored(make("Quota", "teams", {"given": "*", "serving_gpus": 2}))
+    assert not plan(quota, [_deployment(replicas="auto")]).empty
+    with pytest.raises(QuotaTooSmall, match="does not state how many"):
+        plan(quota, [deployment])
+
+
+@pytest.mark.parametrize(
+    ("tier", "minimum", "warns"), [(1, None, True), (2, 1, True), (2, 2, False), (3, 1, False)]
+)
+def test_a_single_gpu_replica_gives_a_warning(tier: int, minimum: int | None, warns: bool) -> None:
+    """Whether the deployment or the tier changes."""
+    project = make("Project", "shop", {"tier": tier}, project="shop")
+    deployment = _deployment(gpus=1, min_replicas=minimum)
+    for existing, change in ((project, deployment), (deployment, project)):
+        assert ("single GPU replica" in str(plan(_stored(existing), [change]).warnings)) == warns
