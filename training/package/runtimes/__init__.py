@@ -32,8 +32,6 @@ _TORCH_SHARED_LIBRARIES = (
 )
 """PyTorch's native libraries, in its load order and modes. They do not call Python."""
 _ESTIMATOR_CLASSES = ("estimator:Estimator", "tondo_estimator:Estimator")
-_CPU_ONLY_OPERATORS = ("TreeEnsemble", "LinearClassifier", "LinearRegressor", "SVM")
-"""Prefixes of the ONNX operators that are whole models, and have no CUDA implementation."""
 _SWITCH_INTERVAL_S = 0.0005
 
 
@@ -66,11 +64,9 @@ def check_gpu_support(kind: str, folder: Path) -> None:
     if kind in ("lightgbm", "trees", "xgboost"):
         raise serving_refusal("tree models are served only on the CPU")
     if kind == "onnx":
-        import onnx
+        from tondo.training.package.runtimes.onnx import check_gpu_operators
 
-        for node in onnx.load_model_from_string((folder / FILES[kind]).read_bytes()).graph.node:
-            if node.op_type.startswith(_CPU_ONLY_OPERATORS):
-                raise serving_refusal(f"ONNX Runtime runs {node.op_type} only on the CPU")
+        check_gpu_operators(folder / FILES[kind])
     if kind == "python":
         from tondo.training.package.own_code.archive import read_metadata
 

@@ -15,6 +15,8 @@ from tondo.training.package.runtimes.port import Runtime
 
 _LOG_LEVEL_FATAL = 4
 _CUDA_PROVIDER = "CUDAExecutionProvider"
+_CPU_ONLY_MODELS = ("TreeEnsemble", "LinearClassifier", "LinearRegressor", "SVM")
+"""Prefixes of the operators that are whole models, and have no CUDA implementation."""
 
 
 class OnnxRuntime(Runtime):
@@ -42,6 +44,15 @@ class OnnxRuntime(Runtime):
         if self._is_single and scores.ndim > 1:
             scores = scores[:, -1]  # the second of two classes is the positive class
         return np.asarray(scores, dtype=np.float64)
+
+
+def check_gpu_operators(path: Path) -> None:
+    """Raises GpuRefused if an ONNX file holds a kind of model that runs only on the CPU."""
+    import onnx
+
+    for node in onnx.load_model_from_string(path.read_bytes()).graph.node:
+        if node.op_type.startswith(_CPU_ONLY_MODELS):
+            raise serving_refusal(f"ONNX Runtime runs {node.op_type} only on the CPU")
 
 
 def _open_gpu_session(
