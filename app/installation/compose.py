@@ -72,8 +72,6 @@ _BREAKER_FAILURE_THRESHOLD = 3
 _BREAKER_GRACE_US = 20 * MILLISECOND
 """The time that failing calls may consume before the circuit breaker opens."""
 _COPY_INTERVAL_S = 300
-_READ_TIMEOUTS_S = (0.35, 0.09, 0.035)
-"""Timeouts for requests with a deadline of 1 s, 250 ms or 100 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,7 +255,7 @@ class Platform:
             patience_us=_BREAKER_GRACE_US,
             probes=2,
         )
-        clients = redis_readers_by_timeout(settings) if name == "redis" else ()
+        clients = [_redis_request_reader(settings)] if name == "redis" else []
         return BatchedReads(
             GuardedReads(DeadlineReads(self.online_backend(name), clients), breaker)
         )
@@ -544,19 +542,12 @@ def redis_store(settings: OnlineSettings) -> OnlineStore:
     return RedisStore(connect(options), prefix=settings.redis_prefix)
 
 
-def redis_readers_by_timeout(settings: OnlineSettings) -> list[tuple[int, OnlineReads]]:
-    """Returns (maximum wait in µs, Redis reader) pairs in descending order of timeout.
+def _redis_request_reader(settings: OnlineSettings) -> tuple[int, OnlineReads]:
+    """Returns the longest time (µs) that a request waits, and a reader that times out by then."""
+    from tondo.features.online.tiers.breaker import MAX_WAIT_US
 
-    The maximum wait is twice the timeout, which applies separately to connecting and reading.
-    """
-    timeouts_s = (timeout_s for timeout_s in _READ_TIMEOUTS_S if timeout_s < settings.deadline_s)
-    return [
-        (
-            int(2 * timeout_s * SECOND),
-            redis_store(settings.model_copy(update={"deadline_s": timeout_s})),
-        )
-        for timeout_s in timeouts_s
-    ]
+    timeout_s = min(settings.deadline_s, MAX_WAIT_US / SECOND)
+    return MAX_WAIT_US, redis_store(settings.model_copy(update={"deadline_s": timeout_s}))
 
 
 @functools.cache

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
 from tondo.features.system import fibers
-from tondo.features.system.deadline import Deadline, current_deadline, set_deadline
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -21,10 +20,9 @@ Result = TypeVar("Result")
 
 @dataclass(slots=True, eq=False)
 class _Batch(Generic[Item, Result]):
-    """Items that run together, under the latest of their callers' deadlines."""
+    """Items that run together."""
 
     done: asyncio.Future[None]
-    deadline: Deadline
     items: list[Item] = field(default_factory=list)
     size: int = 0
     waiters: int = 0
@@ -62,12 +60,10 @@ class Batcher(Generic[Item, Result]):
 
     def call(self, item: Item, size: int, timeout_s: float | None) -> Result:
         """Suspends the current fiber until its item has run. Raises TimeoutError, or as ``run``."""
-        batch, deadline = self._open_batch(size), current_deadline()
+        batch = self._open_batch(size)
         index = len(batch.items)
         batch.items.append(item)
         batch.size += size
-        if deadline.until > batch.deadline.until:
-            batch.deadline = deadline
         batch.waiters += 1
         self.waiters += 1
         try:
@@ -91,7 +87,7 @@ class Batcher(Generic[Item, Result]):
             loop = self._loop = asyncio.get_running_loop()
             self._queue, self._running, self._next_start = deque(), 0, None
         if not self._queue or self._queue[-1].size + size > self._max_size:
-            self._queue.append(_Batch(loop.create_future(), current_deadline()))
+            self._queue.append(_Batch(loop.create_future()))
             if self._next_start is None:
                 self._next_start = (
                     loop.call_later(self._hold_s, self._start_batches)
@@ -111,7 +107,6 @@ class Batcher(Generic[Item, Result]):
                 self._running += 1
 
     def _run_in_thread(self, batch: _Batch[Item, Result]) -> None:
-        set_deadline(batch.deadline)
         try:
             batch.results = self._run(batch.items)
         except Exception as error:

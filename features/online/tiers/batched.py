@@ -5,6 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context
 from itertools import chain, islice
 from typing import Generic, NamedTuple, TypeVar
 
@@ -20,14 +21,15 @@ from tondo.features.online.tiers.breaker import (
 from tondo.features.online.tiers.cached import CacheItem, CacheTier
 from tondo.features.system import fibers
 from tondo.features.system.batcher import Batcher
-from tondo.features.system.deadline import NO_DEADLINE, current_deadline
-from tondo.features.system.worker_pool import call_server
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline, set_deadline
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 Cells = Sequence[EntityCells | None]
 
-_MAX_ROUND_TRIPS = 16
+_MAX_BATCHES, _MAX_THREADS = 16, 64
+_ROUND_TRIP_DEADLINE_US = 2 * SECOND
 _HOLD_S = 0.003
 """How long misses are collected while an earlier round trip is unanswered."""
 MAX_WAITING_REQUESTS = 4_096
@@ -39,39 +41,58 @@ class _Read(NamedTuple):
 
 
 class _RoundTrips(Generic[Item, Result]):
-    """Batches the calls of fibers within their deadlines. Other callers block on their own call.
+    """Runs round trips in threads, and combines those of fibers. ``run`` answers each item.
 
-    ``run`` returns a result or an error for each item.
+    A caller stops waiting at its own deadline, but the round trip continues. Otherwise one client
+    with a short timeout would make the store look broken, and open its breaker for everyone.
     """
 
     def __init__(self, run: Callable[[list[Item]], Sequence[Result | Exception]]) -> None:
         self._run = run
-        threads = ThreadPoolExecutor(_MAX_ROUND_TRIPS, "tondo:store")
+        self._threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:store")
         self._batcher = Batcher(
-            run, threads, max_size=BATCH_SIZE, max_running=_MAX_ROUND_TRIPS, hold_s=_HOLD_S
+            self._run_with_time_limit,
+            self._threads,
+            max_size=BATCH_SIZE,
+            max_running=_MAX_BATCHES,
+            hold_s=_HOLD_S,
         )
 
     def call(self, item: Item, size: int) -> Result:
-        if fibers.can_wait():
-            result = self._wait_for_batch(item, size)
-        else:
-            (result,) = call_server(lambda: self._run([item]))
+        deadline = current_deadline()
+        timeout_s = None if deadline is NO_DEADLINE else store_timeout_us(deadline) / SECOND
+        try:
+            if fibers.can_wait():
+                result = self._wait_for_batch(item, size, timeout_s)
+            elif timeout_s is not None:
+                result = self._wait_alone(item, timeout_s)
+            else:
+                (result,) = self._run([item])
+        except TimeoutError:
+            raise store_timeout_error() from None
         if isinstance(result, Exception):
-            raise result
+            raise copy.copy(result)  # other requests may raise it too
         return result
 
-    def _wait_for_batch(self, item: Item, size: int) -> Result | Exception:
+    def _run_with_time_limit(self, items: list[Item]) -> Sequence[Result | Exception]:
+        clock = SystemClock()
+        set_deadline(Deadline(clock, clock.now() + _ROUND_TRIP_DEADLINE_US))
+        return self._run(items)
+
+    def _wait_alone(self, item: Item, timeout_s: float) -> Result | Exception:
+        future = self._threads.submit(Context().run, self._run_with_time_limit, [item])
+        try:
+            return fibers.wait_for_thread(future, timeout_s)[0]
+        finally:
+            future.cancel()
+
+    def _wait_for_batch(self, item: Item, size: int, timeout_s: float | None) -> Result | Exception:
         if self._batcher.waiters >= MAX_WAITING_REQUESTS:
             raise Unavailable(
                 f"{MAX_WAITING_REQUESTS:,} requests are already waiting for the online store",
                 "Check the online store's health and network latency.",
             )
-        deadline = current_deadline()
-        timeout_s = None if deadline is NO_DEADLINE else store_timeout_us(deadline) / SECOND
-        try:
-            return self._batcher.call(item, size, timeout_s)
-        except TimeoutError:
-            raise store_timeout_error() from None
+        return self._batcher.call(item, size, timeout_s)
 
 
 class BatchedReads(OnlineReads):
@@ -105,7 +126,7 @@ class BatchedReads(OnlineReads):
         try:
             cells = self._store.read([e for read in reads for e in read.entities], latest_time)
         except Unavailable as error:
-            return [copy.copy(error) for _ in reads]
+            return [error] * len(reads)
         except DamagedData as error:
             if len(reads) == 1:
                 return [error]

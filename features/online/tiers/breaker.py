@@ -13,8 +13,8 @@ from tondo.features.system.breaker import Breaker
 from tondo.features.system.deadline import NO_DEADLINE, Deadline, current_deadline
 
 Result = TypeVar("Result")
-_MAX_THREADS = 16
-_MAX_WAIT_US = 800 * MILLISECOND
+_MAX_THREADS = 64
+MAX_WAIT_US = 800 * MILLISECOND
 """The maximum wait for a store regardless of the deadline, after which a fallback is used."""
 BATCH_SIZE = 500
 """The maximum number of entities per read; a healthy store returns them well within the timeout."""
@@ -83,7 +83,7 @@ class DeadlineReads(OnlineReads):
 
 def store_timeout_us(deadline: Deadline) -> int:
     """Returns how long a request may wait for a store, leaving time to use a fallback."""
-    return min(deadline.left() * 4 // 5, _MAX_WAIT_US)
+    return min(deadline.left() * 4 // 5, MAX_WAIT_US)
 
 
 def store_timeout_error() -> DeadlinePassed:

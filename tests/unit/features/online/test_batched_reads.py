@@ -1,18 +1,30 @@
 """A batched read gives each request exactly what its own read would."""
 
 import asyncio
+import threading
 from concurrent.futures import Future
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.features.online_world import CUT, LIFE, VIEW, Store, World, plan
-from tondo.features.errors import DamagedData
+from tondo.features.errors import DamagedData, DeadlinePassed
 from tondo.features.online.erasure_mask import StaleView, ViewMask
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Version
-from tondo.features.online.tiers import BatchedReads, BatchedTier, CachedReads, MemoryTier
+from tondo.features.online.tiers import (
+    BatchedReads,
+    BatchedTier,
+    Breaker,
+    CachedReads,
+    DeadlineReads,
+    GuardedReads,
+    MemoryTier,
+)
 from tondo.features.system import fibers
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.deadline import Deadline, set_deadline
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d", b"absent"])
 ENTITIES = st.lists(st.tuples(st.sampled_from("uvw"), KEYS), min_size=1, max_size=4)
@@ -69,6 +81,31 @@ def test_concurrent_requests_share_one_round_trip():
     store = store_with({"u": [0]})
     read_concurrently(BatchedReads(store), [([("u", b"%d" % n)], n) for n in range(32)])
     assert [len(entities) for entities in store.asked] == [32]
+
+
+@pytest.mark.parametrize("run", [fibers.run, asyncio.to_thread])
+def test_an_impatient_client_does_not_open_the_breaker(run, monkeypatch):
+    store, clock, reply = store_with({"u": [0]}), SystemClock(), threading.Event()
+    read = store.read
+    monkeypatch.setattr(store, "read", lambda *arguments: reply.wait(30) and read(*arguments))
+    monkeypatch.setattr("tondo.features.online.tiers.breaker.MAX_WAIT_US", LIFE)
+    monkeypatch.setattr("tondo.features.online.tiers.batched._ROUND_TRIP_DEADLINE_US", LIFE)
+    breaker = Breaker(clock, patience_us=1)
+    reads = BatchedReads(GuardedReads(DeadlineReads(store), breaker))
+
+    def read_within(timeout_us):
+        set_deadline(Deadline(clock, clock.now() + timeout_us))
+        return reads.read([("u", b"a")], 1)[0].tail
+
+    async def main():
+        for _ in range(3):
+            with pytest.raises(DeadlinePassed):
+                await run(read_within, 10_000)
+        assert not breaker.is_open
+        reply.set()
+        return await run(read_within, LIFE)
+
+    assert asyncio.run(main()) == b"u1a"
 
 
 class DelayedReplies:
