@@ -16,6 +16,7 @@ from tondo.training.package import Package, Runtime
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.devices import CPU
 from tondo.training.package.parity import FLOAT32_TOLERANCE, RECORDED_TOLERANCE
+from tondo.training.package.runtimes import FILES
 from tondo.training.package.validation import difference_from_recorded
 
 _BATCHED_RUNTIMES = ("onnx", "torch")
@@ -39,13 +40,21 @@ def with_batching(
     elif not runtime.has_independent_rows:
         samples = package.prepare_table(package.samples().slice(0, _PROBED_ROWS))
         tolerance = RECORDED_TOLERANCE if device == CPU else FLOAT32_TOLERANCE
-        if not are_rows_independent(runtime, samples, tolerance):
+        if _graph_may_mix_rows(package) or not are_rows_independent(runtime, samples, tolerance):
             profile = replace(profile, can_merge=False)
             _log.warning(
                 "requests are not batched, because a score may depend on the other rows",
                 extra={"model": package.manifest.family},
             )
     return BatchingScorer(runtime, profile, target_ms * 1e6)
+
+
+def _graph_may_mix_rows(package: Package) -> bool:
+    if package.manifest.parity.served != "onnx":
+        return False
+    from tondo.training.package.structure.onnx_rows import keeps_rows_apart
+
+    return not keeps_rows_apart((package.path / FILES["onnx"]).read_bytes())
 
 
 def are_rows_independent(runtime: MatrixScorer, rows: Matrix, tolerance: float) -> bool:

@@ -53,6 +53,20 @@ def test_an_onnx_graph_that_mixes_rows_is_not_batched(
     assert scorer.profile.can_merge is can_merge
 
 
+def test_a_graph_that_mixes_rows_only_for_a_rare_value_is_not_batched(tmp_path: Path) -> None:
+    nodes = [
+        make_node("Constant", [], ["sentinel"], value_float=-999.0),
+        make_node("Equal", ["z", "sentinel"], ["found"]),
+        make_node("Cast", ["found"], ["flags"], to=1),
+        make_node("ReduceMax", ["flags"], ["any"]),
+        make_node("Add", ["z", "any"], ["y"]),
+    ]
+    package = onnx_package(tmp_path, *slow_identity(), *nodes)
+    runtime = package.open_runtime()
+    profile = with_batching(package, runtime, package.warm(runtime), 50).profile
+    assert (profile.is_call_cheap, profile.can_merge) == (False, False)
+
+
 @pytest.mark.parametrize(
     "predict",
     [lambda rows: rows.reshape(1), lambda rows: rows[:, 0] + 0 * rows.sum(), lambda rows: rows[0]],
