@@ -112,7 +112,9 @@ def budget_alerts(
             )
             yield Alert(resource.address, "budget", text, hint, pause=REOPEN_WINDOWS["budget"])
         if counts.is_slow:
-            slow_responses = f"{counts.late / counts.answered:.0%} of {counts.answered:,} responses"
+            # Replicas can report late responses before the proxy has reported them at all.
+            responses = max(counts.answered, counts.late)
+            slow_responses = f"{counts.late / responses:.0%} of {responses:,} responses"
             latency_slo = f"the SLO of {projects[resource.project].slo.p99_ms:g} ms"
             text = f"{slow_responses} in the last hour took longer than {latency_slo}"
             yield Alert(resource.address, "late", text, hint, pause=REOPEN_WINDOWS["late"])

@@ -75,6 +75,7 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
         return {alert.kind: alert.text for alert in found}
 
     assert budgets(SloCounts(100_000, 100), SloCounts(1_000_000, 500)) == {}
+    assert budgets(SloCounts(late=50), SloCounts())["late"].startswith("100% of 50 responses")
     burning = budgets(SloCounts(98_000, 2_000), SloCounts(998_000, 2_000))
     assert burning.keys() == {"budget", "spent"}
     assert "20 times the rate that the SLO of 0.999 allows" in burning["budget"]
