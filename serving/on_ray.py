@@ -75,6 +75,7 @@ ReplicaFactory = Callable[[ReplicaGroup], Replica]
 _DRAIN_TIMEOUT_S = 35
 """How long a replica may take to leave HAProxy, finish a tier 4 request and flush its log."""
 _RPC_GRACE_S = 30.0
+_PLACEMENT_TIMEOUT_S = 60
 _SHUTDOWN_TIMEOUT_S = 120.0
 """After this long, a replica assumes that the shutdown was aborted and serves again."""
 
@@ -336,7 +337,14 @@ def _dedicated_app_status(application: Mapping[str, Any]) -> DedicatedAppStatus:
         ReplicaLimits(**config.get("limits", {})),
         starting=sum(replica["state"] == "STARTING" for replica in replicas),
         is_configured=bool(deployment),
+        unplaced=sum(map(_is_unplaced, replicas)),
     )
+
+
+def _is_unplaced(replica: Mapping[str, Any]) -> bool:
+    if replica["state"] != "STARTING" or replica.get("node_id") or not replica.get("start_time_s"):
+        return False
+    return bool(SystemClock().now() / SECOND - replica["start_time_s"] > _PLACEMENT_TIMEOUT_S)
 
 
 def app_name(group: ReplicaGroup) -> str:

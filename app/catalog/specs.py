@@ -379,7 +379,7 @@ class DeploymentSpec(Spec):
     @classmethod
     def _validate_scale_down_after(cls, delay_us: int | None) -> int | None:
         if delay_us is not None and delay_us < 10 * SECOND:
-            raise ValueError("must be at least 10s, the interval at which load is measured")
+            raise ValueError("must be at least 10s, with a unit, such as 30s or 5m")
         return delay_us
 
     @model_validator(mode="after")

@@ -109,6 +109,8 @@ class DedicatedAppStatus:
     limits: ReplicaLimits = DEFAULT_LIMITS
     starting: int = 0
     is_configured: bool = True
+    unplaced: int = 0
+    """The number of replicas that have waited over a minute for a node."""
 
     @property
     def is_starting(self) -> bool:

@@ -239,6 +239,12 @@ def _unmet_request(
             f"the model runs on shared CPUs, without its replica limits and resources: {_NO_PROXY}",
             "Remove those fields from the deployment, or run the platform on Linux.",
         )
+    app = (observed.own or {}).get(deployment.model)
+    if app and app.unplaced and not app.is_asked and not deployment.needs_gpu:
+        return (
+            "no node has room for a dedicated replica, so the model runs on shared replicas",
+            f"Add a node for {app.needs.describe() or 'it'}, or change the deployment's resources.",
+        )
     is_idle = deployment.model in desired.idle
     if not deployment.needs_gpu or is_idle or has_gpu_replica(deployment, observed.own):
         return None

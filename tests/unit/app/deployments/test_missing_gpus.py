@@ -129,3 +129,14 @@ def test_a_restart_turns_forwarding_off(bench: ControlBench, calls: list[Any]) -
     assert [policy.needs_gpu for policy in state.policies] == [False]
     assert state.generation > bench.world.pushes[-1].generation
     assert calls[0] == state.data()
+
+
+def test_a_deployment_that_fits_no_node_is_degraded(bench, monkeypatch):
+    bench.deploy(replicas="own", node_pool="nowhere")
+    assert settle(bench, "DEPLOYING") == ("Steady", False)
+    apps = {name: replace(app, unplaced=1) for name, app in bench.own.list_replicas().items()}
+    with monkeypatch.context() as patch:
+        patch.setattr(bench.own, "list_replicas", lambda: apps)
+        assert settle(bench, "DEPLOYING") == ("Degraded", False)
+        assert "no node has room" in bench.message
+    assert settle(bench) == ("Steady", False)
