@@ -16,13 +16,17 @@ from tondo.features.system import fibers
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
+_HOLD_GROWTH = 4
+_RESUMES_PER_ITERATION = 2
+"""Callers resume a few at a time, so that a large batch does not hold up other requests."""
 
 
 @dataclass(slots=True, eq=False)
 class _Batch(Generic[Item, Result]):
     """Items that run together."""
 
-    done: asyncio.Future[None]
+    loop: asyncio.AbstractEventLoop
+    wakeups: deque[asyncio.Future[None]] = field(default_factory=deque)
     items: list[Item] = field(default_factory=list)
     size: int = 0
     waiters: int = 0
@@ -34,8 +38,8 @@ class Batcher(Generic[Item, Result]):
 
     A batch starts at the end of the current event loop iteration, so a lone caller does not wait
     for company. While a batch runs, the next one collects items for at most ``hold_s``, and then
-    starts too, unless ``max_running`` are running. A batch exceeds ``max_size`` only if it has a
-    single item.
+    starts too, unless ``max_running`` are running. That time grows with each further batch, so a
+    stalled server gets few calls. A batch exceeds ``max_size`` only if it has a single item.
     """
 
     def __init__(
@@ -54,7 +58,7 @@ class Batcher(Generic[Item, Result]):
         self._hold_s = hold_s
         self._loop: asyncio.AbstractEventLoop | None = None
         self._queue: deque[_Batch[Item, Result]] = deque()
-        self._running = 0
+        self._running = self._resuming = 0
         self._next_start: asyncio.Handle | None = None
         self.waiters = 0
 
@@ -64,10 +68,12 @@ class Batcher(Generic[Item, Result]):
         index = len(batch.items)
         batch.items.append(item)
         batch.size += size
+        wakeup: asyncio.Future[None] = batch.loop.create_future()
+        batch.wakeups.append(wakeup)
         batch.waiters += 1
         self.waiters += 1
         try:
-            fibers.wait(batch.done, timeout_s)
+            fibers.wait(wakeup, timeout_s)
         except TimeoutError:
             if batch.results is None:  # otherwise only the event loop was late
                 raise
@@ -85,12 +91,14 @@ class Batcher(Generic[Item, Result]):
         loop = self._loop
         if loop is None or not loop.is_running():
             loop = self._loop = asyncio.get_running_loop()
-            self._queue, self._running, self._next_start = deque(), 0, None
+            self._queue, self._running, self._resuming, self._next_start = deque(), 0, 0, None
         if not self._queue or self._queue[-1].size + size > self._max_size:
-            self._queue.append(_Batch(loop.create_future()))
-            if self._next_start is None:
+            self._queue.append(_Batch(loop))
+            if self._next_start is None and not self._resuming:
                 self._next_start = (
-                    loop.call_later(self._hold_s, self._start_batches)
+                    loop.call_later(
+                        self._hold_s * _HOLD_GROWTH ** (self._running - 1), self._start_batches
+                    )
                     if self._running
                     else loop.call_soon(self._start_batches)
                 )
@@ -112,12 +120,21 @@ class Batcher(Generic[Item, Result]):
         except Exception as error:
             batch.results = error
         with suppress(RuntimeError):  # the loop was closed
-            batch.done.get_loop().call_soon_threadsafe(self._finish, batch)
+            batch.loop.call_soon_threadsafe(self._finish, batch)
 
     def _finish(self, batch: _Batch[Item, Result]) -> None:
         self._running -= 1
-        batch.done.set_result(None)
-        self._start_batches()
+        self._resuming += 1
+        self._resume_callers(batch)
+
+    def _resume_callers(self, batch: _Batch[Item, Result]) -> None:
+        for _ in range(min(_RESUMES_PER_ITERATION, len(batch.wakeups))):
+            batch.wakeups.popleft().set_result(None)
+        if batch.wakeups:
+            batch.loop.call_soon(self._resume_callers, batch)
+        else:
+            self._resuming -= 1
+            self._start_batches()
 
 
 def _copy_error(error: Exception) -> Exception:

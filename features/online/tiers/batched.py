@@ -28,9 +28,9 @@ Item = TypeVar("Item")
 Result = TypeVar("Result")
 Cells = Sequence[EntityCells | None]
 
-_MAX_BATCHES, _MAX_THREADS = 16, 64
+_MAX_BATCHES, _MAX_THREADS = 4, 64
 _ROUND_TRIP_DEADLINE_US = 2 * SECOND
-_HOLD_S = 0.003
+_HOLD_S = 0.005
 """How long misses are collected while an earlier round trip is unanswered."""
 MAX_WAITING_REQUESTS = 4_096
 
