@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from tondo.actors.detached import detached_actor, node_affinity
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.idle_work import IdleWorker
 from tondo.serving.prediction_logs.spool import PredictionTable, SpoolCommitter
 
 _NICENESS = 10
@@ -31,7 +33,8 @@ class PredictionWriter:
         # Predictions have priority; the records are safe on disk.
         os.nice(_NICENESS)
         gc.set_threshold(_GC_THRESHOLD)
-        self._committer = SpoolCommitter(Path(spool), open_table())
+        self._decoder = IdleWorker(SystemClock())
+        self._committer = SpoolCommitter(Path(spool), open_table(), self._decoder)
         self._commit_lock = threading.Lock()
         self._rows = 0
         self._failure_count = 0
@@ -41,6 +44,10 @@ class PredictionWriter:
 
     def commit(self) -> dict[str, int]:
         """Commits all spooled predictions and returns the row count for each lake table."""
+        self._decoder.pause()
+        return self._commit()
+
+    def _commit(self) -> dict[str, int]:
         with self._commit_lock:
             commit_result = self._committer.commit()
             self._rows += commit_result.total
@@ -53,7 +60,7 @@ class PredictionWriter:
     def _run(self) -> None:
         while not self._stop_event.wait(self._interval_s):
             try:
-                self.commit()
+                self._commit()
             except Exception as error:
                 # The records stay in the spool for the next commit.
                 self._failure_count += 1

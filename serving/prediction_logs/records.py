@@ -23,6 +23,7 @@ import pyarrow as pa
 
 from tondo.features.online import Served
 from tondo.features.online.served import ServedBatch
+from tondo.features.system.idle_work import IdleWorker
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.serving.inputs.plan import RequestShape, serialize_position
 from tondo.serving.models.model import RespondingVersion, ScoreResult
@@ -31,8 +32,8 @@ from tondo.training.package.answer import PREDICTION
 _TIMESTAMP_TYPE = pa.timestamp("us", tz="UTC")
 _MAX_RECORD_ROWS = 256
 """The maximum rows packed per call. More would block the replica's other threads."""
-_CHUNK_ROWS = 4_096
-"""The number of rows converted per chunk, which bounds the writer's memory use."""
+_CHUNK_ROWS = 256
+"""The number of rows converted per chunk, which takes a few milliseconds."""
 _ROWS_INDEX = 5
 """The index of the rows in a record."""
 
@@ -139,17 +140,19 @@ def pack_batch(origin: BatchOrigin, records: Iterable[bytes]) -> bytes:
     return b"".join((_get_packer().pack(astuple(origin)), *records))
 
 
-def read_batch(payload: bytes) -> pa.Table:
+def read_batch(payload: bytes, worker: IdleWorker | None = None) -> pa.Table:
     """Converts a batch to a table of ``origin.schema``, one row per prediction."""
     stream = msgpack.Unpacker(use_list=False, strict_map_key=False, max_buffer_size=len(payload))
     stream.feed(payload)
     origin = BatchOrigin(*next(stream))
     tables = (_build_table(origin, records) for records in _chunk_records(stream))
-    return pa.concat_tables([origin.schema.empty_table(), *tables])
+    return pa.concat_tables(
+        [origin.schema.empty_table(), *(worker.iterate(tables) if worker else tables)]
+    )
 
 
 def _chunk_records(stream: Iterable[Any]) -> Iterator[list[Any]]:
-    """Groups records into chunks of a few thousand rows."""
+    """Groups records into chunks of a few hundred rows."""
     records: list[Any] = []
     rows = 0
     for record in stream:

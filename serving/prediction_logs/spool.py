@@ -23,6 +23,7 @@ import pyarrow as pa
 
 from tondo.features.durations import MINUTE
 from tondo.features.system.files import atomic_write
+from tondo.features.system.idle_work import IdleWorker
 from tondo.serving.prediction_logs.records import read_batch
 
 _MANIFEST_FILE = "batch.json"
@@ -83,7 +84,10 @@ class SpoolCommitResult:
 class SpoolCommitter:
     """Commits spooled batches to the lake. A file lock prevents concurrent commits."""
 
-    def __init__(self, directory: Path, lake: PredictionTable) -> None:
+    def __init__(
+        self, directory: Path, lake: PredictionTable, decoder: IdleWorker | None = None
+    ) -> None:
+        self._decoder = decoder
         self._directory = directory
         self._lake = lake
 
@@ -131,7 +135,9 @@ class SpoolCommitter:
         rows = 0
         if not self._lake.has_batch(directory.name, digest):
             tables = [
-                table for name in names if (table := _read_batch_file(directory / name)) is not None
+                table
+                for name in names
+                if (table := _read_batch_file(directory / name, self._decoder)) is not None
             ]
             if tables:
                 # In one chunk, because the lake derives the schema of each chunk, which is slow.
@@ -154,14 +160,14 @@ def is_abandoned(path: Path, now: int) -> bool:
     return False
 
 
-def _read_batch_file(path: Path) -> pa.Table | None:
+def _read_batch_file(path: Path, decoder: IdleWorker | None) -> pa.Table | None:
     """Reads a batch file. Quarantines an unreadable file and returns None."""
     quarantine_path = path.with_name(path.name + _UNREADABLE_SUFFIX)
     if quarantine_path.exists():
         return None
     payload = path.read_bytes()
     try:
-        return read_batch(payload)
+        return read_batch(payload, decoder)
     except MemoryError:
         raise
     except Exception as error:
