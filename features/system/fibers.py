@@ -13,7 +13,7 @@ import asyncio
 import concurrent.futures
 import threading
 from collections.abc import Callable, Iterable
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from typing import Any, TypeVar
 
 from greenlet import getcurrent, greenlet
@@ -113,11 +113,20 @@ def wait_for_thread(future: concurrent.futures.Future[T], timeout_s: float | Non
 
 
 def gather(function: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
-    """Calls a function for each item concurrently, from a fiber. Raises the first error."""
+    """Calls a function for each item; in a fiber, the calls wait concurrently."""
+    if not can_wait():
+        return [function(item) for item in items]
     outcomes = [start(_call_as_part, function, item) for item in items]
     if pending := [outcome for outcome in outcomes if isinstance(outcome, asyncio.Future)]:
         wait(asyncio.gather(*pending))
     return [each.result() if isinstance(each, asyncio.Future) else each for each in outcomes]
+
+
+def spawn(function: Callable[..., T], *arguments: Any) -> asyncio.Task[T]:
+    """Starts a call that is independent of the current request, and may be left unawaited."""
+    task = asyncio.create_task(run(function, *arguments), context=Context())
+    task.add_done_callback(lambda done: done.cancelled() or done.exception())
+    return task
 
 
 def _call_as_part(function: Callable[[Item], T], item: Item) -> T:

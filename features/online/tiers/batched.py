@@ -47,9 +47,11 @@ class _RoundTrips(Generic[Item, Result]):
     with a short timeout would make the store look broken, and open its breaker for everyone.
     """
 
-    def __init__(self, run: Callable[[list[Item]], Sequence[Result | Exception]]) -> None:
+    def __init__(
+        self, run: Callable[[list[Item]], Sequence[Result | Exception]], threads: ThreadPoolExecutor
+    ) -> None:
         self._run = run
-        self._threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:store")
+        self._threads = threads
         self._batcher = Batcher(
             self._run_with_time_limit,
             self._threads,
@@ -103,23 +105,20 @@ class BatchedReads(OnlineReads):
 
     def __init__(self, store: OnlineReads) -> None:
         self._store = store
-        self._reads = _RoundTrips[_Read, Cells](self._read_all)
-        self._version_lists = _RoundTrips[str, tuple[Version, ...]](self._list_versions)
+        self._threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:store")
+        self._reads = _RoundTrips[_Read, Cells](self._read_all, self._threads)
+        self._version_lists: dict[str, _RoundTrips[str, tuple[Version, ...]]] = {}
 
     def versions(self, view: str) -> tuple[Version, ...]:
-        return self._version_lists.call(view, 1)
+        if view not in self._version_lists:  # each view takes a call, and these should overlap
+            self._version_lists[view] = _RoundTrips(self._list_versions, self._threads)
+        return self._version_lists[view].call(view, 1)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Cells:
         return read_in_batches(entities, lambda part: self._reads.call(_Read(part, at), len(part)))
 
-    def _list_versions(self, views: list[str]) -> list[tuple[Version, ...] | Exception]:
-        versions: dict[str, tuple[Version, ...] | Exception] = {}
-        for view in dict.fromkeys(views):
-            try:
-                versions[view] = self._store.versions(view)
-            except (DamagedData, Unavailable) as error:
-                versions[view] = error
-        return [versions[view] for view in views]
+    def _list_versions(self, same_view: list[str]) -> list[tuple[Version, ...]]:
+        return [self._store.versions(same_view[0])] * len(same_view)
 
     def _read_all(self, reads: list[_Read]) -> Sequence[Cells | Exception]:
         latest_time = max([read.at for read in reads])
@@ -153,8 +152,9 @@ class BatchedTier(CacheTier):
 
     def __init__(self, tier: CacheTier) -> None:
         self._tier = tier
-        self._gets = _RoundTrips[Sequence[bytes], list[bytes | None]](self._get_all)
-        self._puts = _RoundTrips[Sequence[CacheItem], None](self._put_all)
+        threads = ThreadPoolExecutor(_MAX_THREADS, "tondo:cache")
+        self._gets = _RoundTrips[Sequence[bytes], list[bytes | None]](self._get_all, threads)
+        self._puts = _RoundTrips[Sequence[CacheItem], None](self._put_all, threads)
 
     def get(self, names: Sequence[bytes]) -> list[bytes | None]:
         return self._gets.call(names, len(names))

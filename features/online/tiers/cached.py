@@ -96,7 +96,8 @@ _FETCH_TIME_STRUCT = struct.Struct("<q")
 _LENGTH_STRUCT = struct.Struct("<i")
 _ABSENT_LENGTH = _LENGTH_STRUCT.pack(-1)
 _CACHE_KEY_BYTES = 20
-_STALL_US = SECOND // 50
+_STALL_US = SECOND // 20
+"""How long a request waits for fresh versions if the cached ones are still usable."""
 Key = TypeVar("Key", bound=Hashable)
 Value = TypeVar("Value")
 
@@ -143,23 +144,29 @@ class CachedReads(OnlineReads):
         """
         now = self._clock.now()
         cached_versions = self._versions.get(view)
-        if cached_versions is None or not 0 <= now - cached_versions[0] < SECOND:
-            is_usable = cached_versions is not None and now - cached_versions[0] < self._life
-            if cached_versions is not None and is_usable and self._is_refresh_stalled(view, now):
-                return cached_versions[1]
-            self._refresh_times.setdefault(view, now)
-            try:
-                cached_versions = self._versions[view] = now, self._backend.versions(view)
-            except Unavailable:
-                if cached_versions is None or not is_usable:
-                    raise
-            finally:
-                self._refresh_times.pop(view, None)
-        return cached_versions[1]
+        if cached_versions is None:
+            return self._refresh_versions(view, now)
+        fetched_at, versions = cached_versions
+        if 0 <= now - fetched_at < SECOND:
+            return versions
+        if now - fetched_at >= self._life:
+            return self._refresh_versions(view, now)
+        with contextlib.suppress(Unavailable, TimeoutError):
+            if not fibers.can_wait():
+                return self._refresh_versions(view, now)
+            if now - self._refresh_times.get(view, now) < _STALL_US:
+                refresh = fibers.spawn(self._refresh_versions, view, now)
+                return fibers.wait(refresh, _STALL_US / SECOND)
+        return versions
 
-    def _is_refresh_stalled(self, view: str, now: int) -> bool:
-        """Whether another request is stuck refreshing the versions, which hits need not await."""
-        return now - self._refresh_times.get(view, now) > _STALL_US
+    def _refresh_versions(self, view: str, now: int) -> tuple[Version, ...]:
+        self._refresh_times.setdefault(view, now)
+        try:
+            versions = self._backend.versions(view)
+        finally:
+            self._refresh_times.pop(view, None)
+        self._versions[view] = now, versions
+        return versions
 
     def read(self, entities: Sequence[EntityKey], at: int) -> Sequence[EntityCells | None]:
         versions = self._versions_at({view for view, _ in entities}, at)
@@ -183,9 +190,12 @@ class CachedReads(OnlineReads):
     def _versions_at(self, views: Iterable[str], query_time: int) -> dict[str, Version | None]:
         """Returns the version to read for each view, omitting views whose versions are unknown."""
         versions: dict[str, Version | None] = {}
-        for view in views:
+
+        def look_up(view: str) -> None:
             with contextlib.suppress(Unavailable):
                 versions[view] = catalog.version_at(self.versions(view), query_time)
+
+        fibers.gather(look_up, views)
         return versions
 
     def _has_version_changed(

@@ -108,6 +108,22 @@ def test_an_impatient_client_does_not_open_the_breaker(run, monkeypatch):
     assert asyncio.run(main()) == b"u1a"
 
 
+def test_a_shared_cache_hit_does_not_wait_for_a_stalled_store(monkeypatch):
+    store, clock = store_with({"u": [0], "v": [0]}), World().clock
+    cached = CachedReads(BatchedReads(store), MemoryTier(clock), clock, name="L2", life_us=LIFE)
+    entities, versions = [("u", b"a"), ("v", b"a")], store.versions
+    expected = cached.read(entities, 1)
+    clock.advance(LIFE // 2)
+    both_views_and_test = threading.Barrier(3, timeout=20)
+    monkeypatch.setattr(store, "versions", lambda v: (both_views_and_test.wait(), versions(v))[1])
+
+    async def main():
+        assert await fibers.run(cached.read, entities, 2) == expected
+        await asyncio.to_thread(both_views_and_test.wait)
+
+    asyncio.run(main())
+
+
 class DelayedReplies:
     """Reads at once, and delivers the next reply only when ``delivery`` is done."""
 
