@@ -22,8 +22,7 @@ if TYPE_CHECKING:
         TondoError,
         Unavailable,
     )
-    from tondo.features.language.aggregations import (
-        Aggregation,
+    from tondo.features.language.aggregate_functions import (
         approx_distinct,
         approx_quantiles,
         count,
@@ -39,6 +38,7 @@ if TYPE_CHECKING:
         top_k,
         variance,
     )
+    from tondo.features.language.aggregations import Aggregation, events
     from tondo.features.language.expressions import (
         Expr,
         col,
@@ -85,6 +85,7 @@ __all__ = [
     "days",
     "distinct",
     "dot",
+    "events",
     "first",
     "geo_distance",
     "histogram",
@@ -111,7 +112,8 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
     __getattr__, __dir__ = lazy_exports(
         "tondo.features",
         {
-            "language.aggregations": "Aggregation approx_distinct approx_quantiles count "
+            "language.aggregations": "Aggregation events",
+            "language.aggregate_functions": "approx_distinct approx_quantiles count "
             "distinct first histogram last max mean min stddev sum top_k variance",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
             "durations": "Duration days hours milliseconds minutes seconds",

@@ -19,7 +19,8 @@ from tondo.features.algebra.hyperloglog import HyperLogLog
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.lists import get_list_decoder, pack_lists
 from tondo.features.errors import ValueStateError
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation, value_dtype
+from tondo.features.language.aggregation_types import value_dtype
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list

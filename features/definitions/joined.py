@@ -11,6 +11,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import with_dependencies
+from tondo.features.language.expressions import Expr
 from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean, short_name
@@ -122,7 +123,8 @@ def join_plan(source: Source, columns: Collection[str]) -> ServicePlan | None:
 
 def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
     """Returns a copy of the view with only these features and their dependencies."""
-    required_features = with_dependencies(features, view.derived, view.evaluation_order())
+    expressions = {name: each for name, each in view.features.items() if isinstance(each, Expr)}
+    required_features = with_dependencies(features, expressions, view.evaluation_order())
     return replace(
         view, features={n: f for n, f in view.features.items() if n in required_features}
     )

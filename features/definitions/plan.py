@@ -62,7 +62,9 @@ class ViewPlan(ByValue):
         derived_features = tuple(
             (name, view.derived[name]) for name in order if name in required_features
         )
-        return cls(role, view, key_columns, features, aggregations, derived_features, view.dtypes())
+        return cls(
+            role, view, key_columns, features, aggregations, derived_features, view.all_dtypes()
+        )
 
     @property
     def schema(self) -> dict[str, DType]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from typing import Any
 
 import orjson
@@ -20,7 +20,15 @@ from tondo.features.definitions.views import FeatureService, FeatureView, Reques
 from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.expressions import Call, Col, DurationLit, Lit, QueryTime, Ref
+from tondo.features.language.expressions import (
+    Aggregated,
+    Call,
+    Col,
+    DurationLit,
+    Lit,
+    QueryTime,
+    Ref,
+)
 from tondo.features.outside.places import EXTERNAL_TYPES
 from tondo.features.values.checks import BareNumber
 from tondo.features.values.frozen import FrozenMap
@@ -30,6 +38,9 @@ _OPTIONAL_FIELDS = frozenset(
     | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
+_BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", "quantiles")
+_EXTENDED_AGGREGATION = "extended_aggregation"
+"""The stored name of an aggregation with other fields, which earlier releases would ignore."""
 _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
@@ -43,10 +54,22 @@ def to_data(obj: Any) -> Any:
     form = _FORMS_BY_TYPE.get(type(obj))
     if form is None:
         return int(obj) if type(obj) is BareNumber else obj
+    if isinstance(obj, Aggregation) and (options := _aggregation_options(obj)):
+        form = replace(form, name=_EXTENDED_AGGREGATION, fields={**form.fields, **options})
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
     data = {name: _encode_field(name, value) for name, value in values.items()}
     return {"is": form.name} | {
         n: field_data for n, field_data in data.items() if field_data or n not in _OPTIONAL_FIELDS
+    }
+
+
+def _aggregation_options(aggregation: Aggregation) -> dict[str, str]:
+    """Returns the fields beyond the basic ones that are set, in the form of ``_StoredForm``."""
+    return {
+        field.name: field.name
+        for field in fields(aggregation)
+        if field.name not in _BASIC_AGGREGATION_FIELDS
+        and getattr(aggregation, field.name) is not field.default
     }
 
 
@@ -155,7 +178,10 @@ def _decode_view_plan(
 
 _METADATA_FIELDS = {name: name for name in ("name", "description", "owner", "tags")}
 _FORMS_BY_TYPE: dict[type, _StoredForm] = {
-    Aggregation: _build_stored_form("aggregation", Aggregation),
+    Aggregated: _build_stored_form("aggregated", Aggregated),
+    Aggregation: _StoredForm(
+        "aggregation", Aggregation, {name: name for name in _BASIC_AGGREGATION_FIELDS}
+    ),
     Call: _build_stored_form("call", Call),
     Col: _build_stored_form("col", Col),
     Entity: _StoredForm("entity", Entity, {**_METADATA_FIELDS, "key": "keys", "type": "types"}),
@@ -183,3 +209,4 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
 }
 _FORMS_BY_NAME = {form.name: form for form in _FORMS_BY_TYPE.values()}
 _FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS_BY_TYPE[DurationLit].fields)
+_FORMS_BY_NAME[_EXTENDED_AGGREGATION] = _build_stored_form(_EXTENDED_AGGREGATION, Aggregation)

@@ -15,20 +15,21 @@ from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
-from tondo.features.language.aggregations import (
-    Aggregation,
+from tondo.features.language.aggregation_types import (
     check_aggregation_inputs,
     check_infallible,
     check_reversible,
     output_dtype,
 )
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import aggregations_in, flatten, public_name
 from tondo.features.language.derivation import (
     check_expr_size,
     error_context,
     evaluation_order,
     infer_derived_types,
 )
-from tondo.features.language.expressions import Expr, reject_incomplete_when
+from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr
 from tondo.features.language.units import Quantity, Units, has_microsecond_suffix
 from tondo.features.values.checks import (
     as_name_tuple,
@@ -72,6 +73,7 @@ class FeatureView(Computed):
     description: str = ""
     tags: Sequence[str] = ()
     deprecated: str = ""
+    _flat_features: Mapping[str, Feature] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         validate_name("feature view", self.name)
@@ -84,13 +86,10 @@ class FeatureView(Computed):
         )
         check_strings(f"view {self.name!r}", description=self.description, owner=self.owner,
                     deprecated=self.deprecated)  # fmt: skip
-        set_fields(
-            self,
-            features=_validate_features(self.name, self.features),
-            tags=as_name_tuple(self.tags),
-        )
-        for name, feature in self.features.items():
-            self._check_feature(name, feature)
+        set_fields(self, tags=as_name_tuple(self.tags))
+        self._set_features(_validate_features(self.name, self.features))
+        for name, feature in self._flat_features.items():
+            self._check_feature(public_name(name), feature)
         self._check_hop()
         self._check_retention()
         if self.source.has_facts:
@@ -102,9 +101,12 @@ class FeatureView(Computed):
         else:
             units = source_units(self.source)
             features = units.convert_all(self.name, self.features, self.evaluation_order())
-            set_fields(self, features=FrozenMap(features))
+            self._set_features(features)
             self.dtypes()
         record_creation(self)
+
+    def _set_features(self, features: Mapping[str, Feature]) -> None:
+        set_fields(self, features=FrozenMap(features), _flat_features=flatten(features))
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
@@ -152,13 +154,13 @@ class FeatureView(Computed):
 
     @property
     def aggregations(self) -> dict[str, Aggregation]:
-        """The features that aggregate events, by name."""
-        return {n: f for n, f in self.features.items() if isinstance(f, Aggregation)}
+        """The aggregations by name. Those inside an expression have names such as ``ratio#1``."""
+        return {n: f for n, f in self._flat_features.items() if isinstance(f, Aggregation)}
 
     @property
     def derived(self) -> dict[str, Expr]:
         """The features computed from other features of the view, by name."""
-        return {n: f for n, f in self.features.items() if isinstance(f, Expr)}
+        return {n: f for n, f in self._flat_features.items() if isinstance(f, Expr)}
 
     def evaluation_order(self) -> tuple[str, ...]:
         """Returns the derived features in dependency order. Raises DefinitionError for a cycle."""
@@ -166,17 +168,22 @@ class FeatureView(Computed):
 
     def dtypes(self) -> dict[str, DType]:
         """Infers each feature's type. Raises DefinitionError if a feature is invalid."""
+        dtypes = self.all_dtypes()
+        return {name: dtypes[name] for name in self.features}
+
+    def all_dtypes(self) -> dict[str, DType]:
+        """Infers the types of the features, and of the aggregations inside their expressions."""
         columns = self.source.view_columns
         self._check_keys(columns)
         dtypes = {}
         for name, aggregation in self.aggregations.items():
-            with error_context(f"{self.name}:{name}"):
+            with error_context(f"{self.name}:{public_name(name)}"):
                 if self.source.before_image is not None:
                     check_infallible(aggregation, columns)
                 dtypes[name] = output_dtype(aggregation, columns)
         schema = {f"@{name}": dtype for name, dtype in dtypes.items()}
         dtypes |= infer_derived_types(self.name, self.derived, self.evaluation_order(), schema)
-        return {name: dtypes[name] for name in self.features}
+        return {name: dtypes[name] for name in self._flat_features}
 
     def _check_keys(self, columns: Mapping[str, DType]) -> None:
         for key, dtype in zip(self.entity.keys, self.entity.types, strict=True):
@@ -254,9 +261,12 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
                 f"feature {view}:{name} has unsupported type {type(feature).__name__}",
                 "Use an aggregation such as mean(col('x')), or an expression with ref('…').",
             )
-        for expr in feature.expressions() if isinstance(feature, Aggregation) else (feature,):
-            check_expr_size(f"{view}:{name}", expr)
-    return FrozenMap(features)
+        if isinstance(feature, Expr):
+            check_expr_size(f"{view}:{name}", feature)
+        for aggregation in aggregations_in(feature):
+            for expr in aggregation.expressions():
+                check_expr_size(f"{view}:{name}", expr)
+    return FrozenMap({n: to_expr(f) if isinstance(f, Expr) else f for n, f in features.items()})
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -328,7 +338,7 @@ class RequestView(Computed):
         record_creation(self)
 
     def _check_feature(self, name: str, feature: Feature) -> None:
-        if isinstance(feature, Aggregation):
+        if isinstance(feature, Aggregation) or aggregations_in(feature):
             raise DefinitionError(
                 f"feature {self.name}:{name}: request views do not support aggregations",
                 "Move the feature to a FeatureView.",

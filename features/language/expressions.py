@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import Any, NoReturn, overload
+from typing import TYPE_CHECKING, Any, NoReturn, overload
 from zoneinfo import ZoneInfo
 
 import numpy as np
@@ -23,6 +23,9 @@ from tondo.features.language.attributes import SuggestsMethods
 from tondo.features.language.zones import check_zone
 from tondo.features.values.checks import check_pandas_timedelta
 from tondo.features.values.dtypes import DType, dtype_of
+
+if TYPE_CHECKING:
+    from tondo.features.language.aggregations import Aggregation
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -75,20 +78,22 @@ def _unsupported_operator(operator: str, hint: str) -> Callable[..., NoReturn]:
     return raising_method(f"expressions do not support {operator}", hint)
 
 
-def _operator(op: str) -> Callable[[Expr, Any], Expr]:
+def _operator(op: str) -> Callable[[Operand, Any], Expr]:
     return lambda self, other: _call(op, self, other)
 
 
-def _reflected_operator(op: str) -> Callable[[Expr, Any], Expr]:
+def _reflected_operator(op: str) -> Callable[[Operand, Any], Expr]:
     """Creates a reflected operator method, such as ``__rsub__`` for ``1 - col('x')``."""
     return lambda self, other: _call(op, other, self)
 
 
-class Expr(SuggestsMethods):
-    """A lazy expression in the feature language, such as ``col("price") * col("quantity")``."""
+class Operand(SuggestsMethods):
+    """The operators and methods that expressions and aggregations share."""
 
     __slots__ = ()
-    _noun = "an expression"
+
+    def _as_expr(self) -> Expr:
+        raise NotImplementedError
 
     def _hints(self) -> Mapping[str, str]:
         return _METHOD_HINTS
@@ -180,7 +185,7 @@ class Expr(SuggestsMethods):
 
     def is_in(self, values: Iterable[Any], *more: Any) -> Expr:
         """Tests whether the value is in a list of constants. A null input returns null."""
-        if more or isinstance(values, (str, Expr)) or not isinstance(values, Iterable):
+        if more or isinstance(values, (str, Operand)) or not isinstance(values, Iterable):
             arguments = ", ".join(map(repr, (values, *more)))
             raise DefinitionError(
                 f"is_in({arguments}) requires a list", "For example: is_in(['a', 'b'])."
@@ -197,7 +202,7 @@ class Expr(SuggestsMethods):
             raise DefinitionError(
                 "is_in() requires non-null constants", "Use is_null() to test for null."
             )
-        return Call("is_in", (self, *constants))
+        return Call("is_in", (to_expr(self), *constants))
 
     def cast(self, to: Any) -> Expr:
         """Casts the value to another type. A failed conversion results in the ``error`` state.
@@ -205,7 +210,7 @@ class Expr(SuggestsMethods):
         Casts between timestamps and integers use epoch microseconds. For a column in epoch seconds,
         use ``(col("x") * 1_000_000).cast(datetime)``.
         """
-        return Call("cast", (self,), (dtype_of(to),))
+        return Call("cast", (to_expr(self),), (dtype_of(to),))
 
     def abs(self) -> Expr:
         """Returns the absolute value."""
@@ -256,15 +261,15 @@ class Expr(SuggestsMethods):
 
     def contains(self, text: str) -> Expr:
         """Tests whether a string contains the substring ``text``."""
-        return Call("contains", (self,), (_validate_string(text),))
+        return Call("contains", (to_expr(self),), (_validate_string(text),))
 
     def starts_with(self, text: str) -> Expr:
         """Tests whether a string starts with ``text``."""
-        return Call("starts_with", (self,), (_validate_string(text),))
+        return Call("starts_with", (to_expr(self),), (_validate_string(text),))
 
     def ends_with(self, text: str) -> Expr:
         """Tests whether a string ends with ``text``."""
-        return Call("ends_with", (self,), (_validate_string(text),))
+        return Call("ends_with", (to_expr(self),), (_validate_string(text),))
 
     def strip(self) -> Expr:
         """Removes leading and trailing whitespace from a string."""
@@ -273,9 +278,9 @@ class Expr(SuggestsMethods):
     def substring(self, start: int, count: int) -> Expr:
         """Extracts ``count`` code points from a string, starting at zero-based ``start``."""
         bounds = _validate_int("substring", start, 0), _validate_int("substring", count, 0)
-        return Call("substring", (self,), bounds)
+        return Call("substring", (to_expr(self),), bounds)
 
-    def in_zone(self, zone: str | ZoneInfo | Expr) -> Expr:
+    def in_zone(self, zone: str | ZoneInfo | Operand) -> Expr:
         """Sets the time zone for a calendar part, as in ``t.in_zone("Asia/Tokyo").hour()``.
 
         Args:
@@ -285,7 +290,7 @@ class Expr(SuggestsMethods):
         name = to_expr(zone.key if isinstance(zone, ZoneInfo) else zone)
         if isinstance(name, Lit):
             check_zone(str(name.value))
-        return Call("in_zone", (self, name))
+        return Call("in_zone", (to_expr(self), name))
 
     def second(self) -> Expr:
         """Extracts the second (0 to 59) from a timestamp."""
@@ -317,7 +322,17 @@ class Expr(SuggestsMethods):
 
     def hash_bucket(self, buckets: int) -> Expr:
         """Hashes a string or integer to a stable bucket in ``[0, buckets)``, using CRC-32."""
-        return Call("hash_bucket", (self,), (_validate_int("hash_bucket", buckets, 1),))
+        return Call("hash_bucket", (to_expr(self),), (_validate_int("hash_bucket", buckets, 1),))
+
+
+class Expr(Operand):
+    """A lazy expression in the feature language, such as ``col("price") * col("quantity")``."""
+
+    __slots__ = ()
+    _noun = "an expression"
+
+    def _as_expr(self) -> Expr:
+        return self
 
     def names(self) -> tuple[str, ...]:
         """The distinct names the expression reads: ``x`` for a column, ``@x`` for a feature."""
@@ -377,6 +392,13 @@ class Call(Expr):
     op: str
     args: tuple[Expr, ...]
     params: tuple[Scalar, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Aggregated(Expr):
+    """An unnamed aggregation inside an expression. Views replace it with a reference."""
+
+    aggregation: Aggregation
 
 
 def col(name: str) -> Expr:
@@ -459,8 +481,8 @@ def _validate_int(operation: str, value: Any, minimum: int) -> int:
 
 
 def to_expr(value: Any) -> Expr:
-    """Converts a constant to a literal expression. Expressions are returned unchanged."""
-    return value if isinstance(value, Expr) else lit(value)
+    """Converts a constant or an aggregation to an expression, unless it already is one."""
+    return value._as_expr() if isinstance(value, Operand) else lit(value)
 
 
 def _reject_none(other: object) -> object:
@@ -542,7 +564,7 @@ class Then(_WhenBuilder):
     value: Expr
     previous: Then | None = None
 
-    def when(self, condition: Expr) -> When:
+    def when(self, condition: Operand) -> When:
         """Adds a case that applies if no earlier condition is true."""
         return When(to_expr(condition), self)
 
@@ -555,10 +577,10 @@ class Then(_WhenBuilder):
 
 
 @overload
-def when(condition: Expr) -> When: ...
+def when(condition: Operand) -> When: ...
 @overload
-def when(condition: Expr, then: Any, otherwise: Any) -> Expr: ...
-def when(condition: Expr, then: Any = _MISSING, otherwise: Any = _MISSING) -> When | Expr:
+def when(condition: Operand, then: Any, otherwise: Any) -> Expr: ...
+def when(condition: Operand, then: Any = _MISSING, otherwise: Any = _MISSING) -> When | Expr:
     """Builds a conditional expression: ``when(c).then(x).otherwise(y)`` or ``when(c, x, y)``.
 
     Args:

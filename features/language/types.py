@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from tondo.features.errors import DefinitionError, ValueStateError
 from tondo.features.language.expressions import (
     OPERATOR_SYMBOLS,
+    Aggregated,
     Call,
     Col,
     Expr,
@@ -59,6 +60,11 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
         return TypedExpr(expr, expr.dtype or NULL)
     if isinstance(expr, QueryTime):
         return TypedExpr(expr, "time")
+    if isinstance(expr, Aggregated):
+        raise DefinitionError(
+            f"{expr.aggregation.kind}() can be used only in a FeatureView",
+            "Define it as a feature there, and refer to that feature.",
+        )
     assert isinstance(expr, Call)
     if expr.op not in TIME_PARTS:
         for arg in expr.args:

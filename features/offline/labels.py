@@ -21,7 +21,8 @@ from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput
-from tondo.features.language.aggregations import Aggregation, first, last
+from tondo.features.language.aggregate_functions import first, last
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr, col
 from tondo.features.offline.join import Join, JoinReport
 from tondo.features.offline.outputs import sibling_scratch_dir, write_tables

@@ -91,6 +91,16 @@ def validate_duration(context: str, name: str, value: Any, least: int = MILLISEC
     )
 
 
+def require_duration(context: str, name: str, value: Any, least: int = MILLISECOND) -> int:
+    """Converts a duration or a ``timedelta`` to µs. Raises DefinitionError for a bare number."""
+    if not is_duration(as_duration(value)):
+        raise DefinitionError(
+            f"{context}: {name}={value!r} is not a duration",
+            "Use a duration such as hours(3) or days(7).",
+        )
+    return int(validate_duration(context, name, value, least))
+
+
 def check_pandas_timedelta(value: Any) -> None:
     """Raises DefinitionError for ``pd.Timedelta(days(7))``, which pandas reads as nanoseconds."""
     if not isinstance(value, timedelta) or getattr(value, "unit", "") != "ns":

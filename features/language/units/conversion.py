@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import TypeVar, cast
 
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.composition import flatten, public_name, unflatten
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
@@ -68,11 +69,18 @@ class Units:
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
     ) -> dict[str, Feature]:
         """Converts units in a view's features, visiting derived features in ``order``."""
+        converted_features = self._convert_flat(view, flatten(features, share=False), order)
+        return cast("dict[str, Feature]", unflatten(converted_features))
+
+    def _convert_flat(
+        self, view: str, features: Mapping[str, Aggregation | Expr], order: Sequence[str]
+    ) -> dict[str, Aggregation | Expr]:
         converted_features = dict(features)
+        self.findings |= {public_name(name): Findings() for name in features}
         epoch_check = EpochCheck(self._columns, self._column_quantities, self.features)
         for name in (*(name for name in features if name not in order), *order):
-            self._current_findings = self.findings[name] = Findings()
-            with error_context(f"{view}:{name}"):
+            self._current_findings = self.findings[public_name(name)]
+            with error_context(f"{view}:{public_name(name)}"):
                 result, quantity = self._convert_feature(features[name])
             if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
                 self._current_findings.warn(
@@ -89,7 +97,7 @@ class Units:
                 scale_check.warnings and not self._current_findings.warnings
             ):  # else they repeat the same cause
                 self._current_findings.warn(scale_check.warnings[0])
-            converted_features[name], self.features[name] = result, quantity  # type: ignore[assignment]
+            converted_features[name], self.features[name] = result, quantity
         return converted_features
 
     def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
@@ -97,10 +105,10 @@ class Units:
             term = self._convert_term(feature)
             return term.expr, term.quantity
         value = None if feature.of is None else self._convert_term(feature.of)
-        condition = None if feature.condition is None else self.convert(feature.condition)
-        operand = None if value is None else value.expr
-        if operand is not feature.of or condition is not feature.condition:
-            feature = replace(feature, of=operand, condition=condition)
+        operand = feature.of
+        feature = feature.map_expressions(
+            lambda expr: value.expr if value is not None and expr is operand else self.convert(expr)
+        )
         if value is None or feature.kind in COUNT_AGGREGATIONS:
             return feature, COUNT
         if feature.kind == "variance":

@@ -56,9 +56,7 @@ def asked(feature: Any) -> f.RequestView:
 
 WRONG: dict[str, tuple[Callable[[], object], str]] = {
     # What Python allows and the language cannot mean.
-    "v:asked has unsupported type bool": (lambda: view(f.mean(delay) == 3), "mean(col('x'))"),
-    "do not support operators": (lambda: view(f.mean(delay) - f.mean(n)), "ref('a') - ref('b')"),
-    "do not support operators ": (lambda: view(1 / f.mean(delay)), "ref('a') - ref('b')"),
+    "v:asked has unsupported type bool": (lambda: view(True), "mean(col('x'))"),
     "column expression, not a string": (lambda: view(f.last("delay")), "last(col('delay'))"),
     "aggregations cannot be nested": (lambda: view(f.mean(f.max(delay))), "col('…')"),
     "no truth value": (lambda: view(f.count().where(1 < delay < 5)), "& | ~"),

@@ -26,7 +26,7 @@ X = col("n")
         (f.query_time(), "hours", "hour"),
         (f.lit(1), "sum", "sum(col("),
         (f.count(), "were", "where"),
-        (f.count(), "fill_null", "ref('name').fill_null"),
+        (f.count(), "fillnull", "fill_null"),
         (when(X > 1), "otherwise", ".then("),
         (when(X > 1).then(1), "otherwize", "otherwise"),
     ],

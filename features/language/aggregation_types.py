@@ -1,0 +1,144 @@
+"""Type-checks aggregations, and rejects those that a source cannot support."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.expressions import Aggregated, uses_query_time, walk
+from tondo.features.language.types import annotate_types, can_fail, infer_dtype
+from tondo.features.values.dtypes import DType, is_list
+from tondo.features.values.naming import did_you_mean
+
+NUMERIC_AGGREGATIONS = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})
+LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
+REVERSIBLE_AGGREGATIONS = ("count", "sum", "mean")
+"""Aggregations that can subtract a canceled event exactly, without storing every event."""
+
+
+def check_aggregation_inputs(aggregation: Aggregation) -> None:
+    """Raises DefinitionError if the aggregation reads the query time or another feature."""
+    for expression in aggregation.expressions():
+        if any(isinstance(node, Aggregated) for node in walk(expression)):
+            raise DefinitionError(
+                "aggregations cannot be nested",
+                "Aggregate a column: col('…'). For an aggregate of aggregates, reduce a map, as in "
+                "sum(col('amount')).by('order_id').values().mean().",
+            )
+        if uses_query_time(expression):
+            raise DefinitionError(
+                "query_time() cannot be used inside an aggregation",
+                "Aggregate a timestamp, then subtract it from query_time() in a derived feature.",
+            )
+        refs = [name for name in expression.names() if name.startswith("@")]
+        if refs:
+            raise DefinitionError(
+                f"an aggregation can read only columns, not the feature {refs[0][1:]!r}",
+                "Use col('…') inside an aggregation, and ref('…') in a derived feature.",
+            )
+
+
+def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
+    """Type-checks an aggregation and returns its input type (``int`` for a bare ``count()``).
+
+    Raises DefinitionError if the expression, filter or grouping column is invalid.
+    """
+    check_aggregation_inputs(aggregation)
+    if aggregation.condition is not None and infer_dtype(aggregation.condition, schema) != "bool":
+        raise DefinitionError(
+            "where() requires a boolean condition", "Pass a comparison like col('x') > 0."
+        )
+    if aggregation.group is not None:
+        _check_group(aggregation.group, schema)
+    return _infer_value_dtype(aggregation, schema)
+
+
+def _check_group(column: str, schema: Mapping[str, DType]) -> None:
+    if column not in schema:
+        raise DefinitionError(
+            f"by({column!r}): column not found", did_you_mean(column, schema, "columns")
+        )
+    if schema[column] not in ("str", "int", "bool"):
+        raise DefinitionError(
+            f"by({column!r}) cannot group by a column of type {schema[column]}",
+            "Group by a str, int or bool column.",
+        )
+
+
+def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
+    if aggregation.of is None:
+        return "int"
+    dtype = infer_dtype(aggregation.of, schema)
+    if "<" in dtype:
+        _check_lists(aggregation, dtype)
+    allowed_types = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
+    if aggregation.kind in NUMERIC_AGGREGATIONS and dtype not in allowed_types:
+        raise DefinitionError(
+            f"{aggregation.kind} does not support type {dtype}", "Cast the input to int or float."
+        )
+    return dtype
+
+
+def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
+    kind = aggregation.kind
+    if not is_list(dtype) or kind not in LIST_AGGREGATIONS:
+        raise DefinitionError(
+            f"{kind} does not support type {dtype}",
+            "Aggregate scalar values. Lists of scalars support only first, last and count.",
+        )
+    if aggregation.k is not None:
+        raise DefinitionError(
+            f"{kind}(…, k={aggregation.k}) does not support {dtype}: "
+            "it would return a list of lists",
+            f"Remove k=, so that {kind}(…) returns a single list.",
+        )
+
+
+def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
+    """Returns an aggregation's result type, which is a map if it is grouped."""
+    dtype = _ungrouped_dtype(aggregation, value_dtype(aggregation, schema))
+    return f"map<str,{dtype}>" if aggregation.group else dtype
+
+
+def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
+    kind = aggregation.kind
+    if kind in COUNT_AGGREGATIONS:
+        return "int"
+    if kind in {"mean", "variance", "stddev"}:
+        return "float"
+    if kind == "approx_quantiles":
+        return "list<float>"
+    if kind == "histogram":
+        return "map<str,int>"
+    return f"list<{input_dtype}>" if aggregation.k is not None else input_dtype
+
+
+def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:
+    """Raises DefinitionError if an aggregation does not support retracting events."""
+    for name, aggregation in aggregations.items():
+        prefix = f"{view}:{name}: the source can retract rows (before_image=), but"
+        if aggregation.kind not in REVERSIBLE_AGGREGATIONS:
+            raise DefinitionError(
+                f"{prefix} {aggregation.kind} cannot be reversed",
+                f"Use one of {', '.join(REVERSIBLE_AGGREGATIONS)}.",
+            )
+        if aggregation.group is not None:
+            raise DefinitionError(
+                f"{prefix} grouped aggregations cannot remove empty groups",
+                "Define a separate feature with where(…) for each group you need.",
+            )
+        if ttl is not None and aggregation.window is None:
+            raise DefinitionError(
+                f"{prefix} ttl= cannot track the newest event after a retraction",
+                "Add a window to the feature, or remove ttl=.",
+            )
+
+
+def check_infallible(aggregation: Aggregation, schema: Mapping[str, DType]) -> None:
+    """Rejects expressions that can fail, because a before-image cannot undo an error."""
+    if any(can_fail(annotate_types(expr, schema)) for expr in aggregation.expressions()):
+        raise DefinitionError(
+            "sources with before_image= do not support aggregating expressions that can fail",
+            "Use float arithmetic, or move the calculation to a derived feature.",
+        )
