@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import public_name
 
 VALID_FROM_COLUMN, ARRIVAL_COLUMN = "__held_since", "__arrived_at"
 """Columns that Tondo adds: the time a row becomes valid, and its (slightly later) arrival time."""
@@ -33,7 +34,7 @@ def check_fact_view(
     for name, aggregation in aggregations.items():
         if aggregation.window is not None or aggregation.kind not in _FACT_AGGREGATIONS:
             raise DefinitionError(
-                f"source {source!r} {problem}:{name} cannot aggregate its events", hint
+                f"source {source!r} {problem}:{public_name(name)} cannot aggregate its events", hint
             )
     if ttl is not None:
         raise DefinitionError(f"source {source!r} {problem} cannot use ttl=", "Remove ttl=.")

@@ -147,8 +147,8 @@ class FeatureView(Computed):
             window = aggregation.window
             if window is None or window + resolve_hop(window, self.hop) > retention:
                 raise DefinitionError(
-                    f"feature {self.name}:{name} requires more history than source "
-                    f"{self.source.name!r} retains",
+                    f"feature {self.name}:{public_name(name)} requires more history than "
+                    f"source {self.source.name!r} retains",
                     "Use a window at least one hop shorter than keep=, or remove keep=.",
                 )
 

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Aggregated, uses_query_time, walk
 from tondo.features.language.types import annotate_types, can_fail, infer_dtype
 from tondo.features.values.dtypes import DType, is_list
@@ -117,7 +118,7 @@ def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
 def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:
     """Raises DefinitionError if an aggregation does not support retracting events."""
     for name, aggregation in aggregations.items():
-        prefix = f"{view}:{name}: the source can retract rows (before_image=), but"
+        prefix = f"{view}:{public_name(name)}: the source can retract rows (before_image=), but"
         if aggregation.kind not in REVERSIBLE_AGGREGATIONS:
             raise DefinitionError(
                 f"{prefix} {aggregation.kind} cannot be reversed",

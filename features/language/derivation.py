@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from tondo.features.errors import DefinitionError
+from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Call, Expr, Ref, uses_query_time
 from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
@@ -66,7 +67,11 @@ def _visit(
     if name not in derived_features:
         raise DefinitionError(
             f"{view}:{path[-2]} references unknown feature {name!r}",
-            did_you_mean(name, (*derived_features, *aggregation_names), "features"),
+            did_you_mean(
+                name,
+                dict.fromkeys((*derived_features, *map(public_name, aggregation_names))),
+                "features",
+            ),
         )
     for dependency in feature_references(derived_features[name]):
         _visit(view, derived_features, aggregation_names, (*path, dependency), order)
