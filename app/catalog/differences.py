@@ -113,7 +113,7 @@ def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
         value = getattr(definition, field.name)
         if field.name in _DURATION_FIELDS and value is not None:
             yield field.name, duration(value)
-        elif field.name not in _DERIVED_FIELDS:
+        elif field.name not in _DERIVED_FIELDS and not field.name.startswith("_"):
             yield from _flatten(field.name, value)
 
 

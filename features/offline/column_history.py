@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.column_periods import column_period_remarks, load_period_remarks
@@ -109,9 +110,9 @@ class _ColumnGaps:
         yield from self._sequence_remarks()
         yield from self._before_image_remarks()
         for name in view.columns_read():
-            dependent_features = [
-                n for n, aggregation in view.aggregations.items() if name in aggregation.columns()
-            ]
+            dependent_features = dict.fromkeys(
+                feature for feature, each in feature_aggregations(view) if name in each.columns()
+            )
             is_metadata_column = name in (source.sequence, *source.id_columns, source.before_image)
             if name not in required_columns and (dependent_features or not is_metadata_column):
                 features = ", ".join(

@@ -13,6 +13,7 @@ from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import public_name
 from tondo.features.offline.known_rows import (
     Mask,
     NumberSet,
@@ -48,7 +49,7 @@ def stale_value_remarks(
             f"(example key: {fields.format_key(read_new, keys[0])}). last() in "
             f"{view.name} keeps the "
             "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
-            f"inside last() in the feature {name}"
+            f"inside last() in the feature {public_name(name)}"
         )
 
 

@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import to_micros_array
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
@@ -115,13 +116,20 @@ def expired_features(view: FeatureView, event_time: int, now: int) -> list[str]:
 
 
 def window_starts(view: FeatureView, now: int) -> dict[str, int]:
-    """Returns the earliest event time (UTC µs) of each feature that has a window or a TTL."""
-    starts = {}
-    for name, aggregation in view.aggregations.items():
+    """Returns the earliest event time (UTC µs) of each feature that has a window or a TTL.
+
+    For a feature with several aggregations, this is the start of the one that empties first.
+    """
+    starts: dict[str, int] = {}
+    for name, aggregation in feature_aggregations(view):
         if (window := aggregation.window) is not None:
-            starts[name] = window_start(now, window, resolve_hop(window, view.hop))
+            end = now - (aggregation.ending or 0)
+            start = window_start(end, window, resolve_hop(window, view.hop))
         elif view.ttl is not None:
-            starts[name] = now - view.ttl
+            start = now - view.ttl
+        else:
+            continue
+        starts[name] = max(start, starts.get(name, start))
     return starts
 
 

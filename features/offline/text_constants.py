@@ -15,6 +15,7 @@ from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView
+from tondo.features.language.composition import is_internal, public_name
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.offline.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.empty_features import read_result_batches
@@ -162,7 +163,8 @@ class LiteralCheck:
     ) -> dict[str, list[ValueOrigin]]:
         outputs = {}
         for name, feature in features:
-            origins = scope.features[f"@{name}"] = self.add(f"{view}:{name}", feature, scope)
+            ref = f"{view}:{public_name(name)}"
+            origins = scope.features[f"@{name}"] = self.add(ref, feature, scope)
             outputs[f"@{view}:{name}"] = outputs[joined_column(view, name)] = origins
         return outputs
 
@@ -196,7 +198,11 @@ def _are_integer_columns(origins: Iterable[ValueOrigin]) -> bool:
 def _describe_operand(value: Expr) -> str:
     if isinstance(value, Call) and len(value.args) == 1:
         return f"{_describe_operand(value.args[0])}.{value.op}({', '.join(map(str, value.params))})"
-    names = " and ".join(name.removeprefix("@") for name in value.names()) or "constants"
+    inputs = (
+        "an aggregation" if name[0] == "@" and is_internal(name) else name.removeprefix("@")
+        for name in value.names()
+    )
+    names = " and ".join(dict.fromkeys(inputs)) or "constants"
     return f"a value from {names}" if isinstance(value, Call) else names
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from tondo.app.catalog.feature_text import format_feature
+from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.values.frozen import structural_key
 
@@ -65,7 +66,8 @@ def _unreachable_cases(case_expr: Expr) -> Iterator[str]:
                 f"never reaches the case {format_feature(condition)}, because the first "
                 "matching condition wins. Put the narrower condition first."
             )
-        if len(condition.names()) == 1:  # with several inputs, it may be null rather than false
+        # With several inputs, the condition may be null rather than false.
+        if len(condition.names()) + len(aggregations_in(condition)) == 1:
             earlier_cases.append((condition, False))
 
 

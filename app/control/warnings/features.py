@@ -9,10 +9,12 @@ from collections.abc import Iterable, Iterator
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_condition_warnings
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
 from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
 _COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
@@ -40,18 +42,14 @@ def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
                     f"{resource.address}: {name} {text}" for text in feature_problems(feature)
                 )
         if isinstance(definition, FeatureView):
-            yield from (
-                f"{resource.address}: {text}" for text in _boolean_count_warnings(definition)
-            )
-            yield from (
-                f"{resource.address}: {text}" for text in _quoted_column_warnings(definition)
-            )
+            warnings = (*_boolean_count_warnings(definition), *_quoted_column_warnings(definition))
+            yield from (f"{resource.address}: {text}" for text in dict.fromkeys(warnings))
         yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
 
 
 def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
     columns = view.source.schema or {}
-    for name, feature in view.aggregations.items():
+    for name, feature in feature_aggregations(view):
         flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
         if is_count and isinstance(flag, Col) and columns.get(flag.name) == "bool":
             yield (
@@ -64,7 +62,7 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
 def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
     """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
     columns = view.source.schema or {}
-    for name, feature in view.aggregations.items():
+    for name, feature in feature_aggregations(view):
         nodes = (node for expr in feature.expressions() for node in walk(expr))
         conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
         values = (
@@ -118,6 +116,12 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 def feature_problems(feature: Feature) -> Iterator[str]:
     """Yields warnings about a feature or expression. The caller prepends the feature name."""
+    parts = [feature] if isinstance(feature, Aggregation) else [*aggregations_in(feature), feature]
+    yield from dict.fromkeys(text for part in parts for text in _direct_problems(part))
+
+
+def _direct_problems(feature: Feature) -> Iterator[str]:
+    """Yields warnings about a feature, without looking inside nested aggregations."""
     if _is_accidental_constant(feature):
         yield (
             "is computed from a constant. Python evaluates `is None` and `isinstance` immediately, "
@@ -189,9 +193,8 @@ def _node_problems(node: Expr) -> Iterator[str]:
     conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
     for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
         yield (
-            f"has the constant {value} as a condition. Python evaluates `x is None`, 'a' == 'b' "
-            "and count() == 0 before any data is read. Use x.is_null(), col('a') == 'b' or "
-            "ref('name') == 0 instead."
+            f"has the constant {value} as a condition. Python evaluates `x is None` and "
+            "'a' == 'b' before any data is read. Use x.is_null() or col('a') == 'b' instead."
         )
     operand = node.args[0]
     if (

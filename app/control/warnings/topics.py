@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from tondo.features.definitions.nested import features_with
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
@@ -57,11 +58,9 @@ def _before_image_warnings(view: FeatureView) -> Iterator[str]:
 
 
 def _ordering_warnings(view: FeatureView) -> Iterator[str]:
-    order_sensitive_features = [
-        name
-        for name, aggregation in view.aggregations.items()
-        if aggregation.kind in ("first", "last")
-    ]
+    order_sensitive_features = features_with(
+        view, lambda each: each.kind in ("first", "last") or each.event_count is not None
+    )
     if order_sensitive_features and view.source.sequence is None:
         yield (
             f"view {view.name}: messages with the same {view.source.event_time} may be ordered by "

@@ -9,6 +9,7 @@ from typing import Any
 
 from tondo.app.catalog.resources import Resource
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import (
     FeatureService,
@@ -234,7 +235,7 @@ def _durations(definition: Any) -> Iterator[tuple[str, int]]:
         if duration_us := getattr(definition, name, None):
             yield name, duration_us
     if isinstance(definition, FeatureView):
-        for name, aggregation in definition.aggregations.items():
+        for name, aggregation in feature_aggregations(definition):
             if aggregation.window is not None:
                 yield f"the window of {name}", aggregation.window
 

@@ -10,6 +10,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
 from tondo.features.algebra.view import to_micros_array
 from tondo.features.batch.join import spine_column
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -96,14 +97,15 @@ def _retention_cutoff(lake: MaintainedLake, source: Source, snapshot: int | None
 
 
 def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
-    """Maps each aggregation to the earliest query time that is unaffected by expired rows."""
-    earliest_times = {}
-    for name, aggregation in view.aggregations.items():
+    """Maps each feature to the earliest query time that is unaffected by expired rows."""
+    earliest_times: dict[str, int] = {}
+    for name, aggregation in feature_aggregations(view):
         start = _NEVER  # possible once keep= has been removed from the source
         if (window := aggregation.window) is not None:
             hop = resolve_hop(window, view.hop)
-            start = -(-cutoff // hop) * hop + window + lag
-        earliest_times[f"{view.name}:{name}"] = start
+            start = -(-cutoff // hop) * hop + window + (aggregation.ending or 0) + lag
+        ref = f"{view.name}:{name}"
+        earliest_times[ref] = max(start, earliest_times.get(ref, start))
     return earliest_times
 
 

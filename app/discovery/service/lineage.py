@@ -19,6 +19,7 @@ from tondo.features.definitions.views import (
     ViewRole,
 )
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import aggregations_in
 
 LineageEdge = tuple[str, str]
 """A lineage edge: (reader, input)."""
@@ -28,7 +29,7 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
     """Returns the lineage edges from a resource, or from its features, to their direct inputs."""
     definition = resource.definition
     if isinstance(definition, FeatureView | RequestView):
-        return list(_view_edges(definition))
+        return list(dict.fromkeys(_view_edges(definition)))
     if isinstance(definition, FeatureService):
         return [(f"service/{definition.name}", _member_node(member)) for member in definition.views]
     if resource.kind == "ModelFamily":
@@ -51,9 +52,9 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
     for name, feature in view.features.items():
         feature_node = f"feature/{view.name}:{name}"
         yield f"feature/{view.name}:*", feature_node
-        if isinstance(feature, Aggregation):
+        for aggregation in aggregations_in(feature):
             yield feature_node, events_node
-            for column in feature.columns():
+            for column in aggregation.columns():
                 source_column = f"column/{source}.{column}"
                 yield (
                     feature_node,
@@ -61,8 +62,7 @@ def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:
                     if column in joined_features
                     else source_column,
                 )
-            continue
-        for input_name in feature.names():
+        for input_name in () if isinstance(feature, Aggregation) else feature.names():
             if input_name.startswith("@"):
                 yield (
                     feature_node,

@@ -8,6 +8,7 @@ from tondo.app.errors import TondoError
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Expr
 from tondo.features.values.windows import resolve_hop
 
@@ -34,7 +35,7 @@ def feature_listing_rows(library: Library, view: FeatureView | RequestView) -> l
             "owner": view.owner,
             "expression": format_feature(feature),
             "columns": feature_input_columns(view, feature),
-            "window": feature.window if isinstance(feature, Aggregation) else None,
+            "window": _feature_window(feature),
             "hop": _feature_hop(feature_view, feature) if feature_view else None,
             "ttl": feature_view.ttl if feature_view else None,
             "tags": list(view.tags),
@@ -54,11 +55,8 @@ def feature_input_columns(
     if isinstance(view, RequestView):
         return list(feature.names())
     dependencies = (name.removeprefix("@") for name in feature.names() if name.startswith("@"))
-    columns = (
-        column
-        for name in dependencies
-        for column in feature_input_columns(view, view.features[name])
-    )
+    inputs = (*aggregations_in(feature), *(view.features[name] for name in dependencies))
+    columns = (column for each in inputs for column in feature_input_columns(view, each))
     return list(dict.fromkeys(columns))
 
 
@@ -76,6 +74,11 @@ def _feature_dtypes(library: Library, view: FeatureView | RequestView) -> dict[s
 
 
 def _feature_hop(view: FeatureView, feature: Aggregation | Expr) -> int | None:
-    if not isinstance(feature, Aggregation) or feature.window is None:
-        return None
-    return resolve_hop(feature.window, view.hop)
+    window = _feature_window(feature)
+    return None if window is None else resolve_hop(window, view.hop)
+
+
+def _feature_window(feature: Aggregation | Expr) -> int | None:
+    """Returns the time window that all aggregations in a feature share, if there is one."""
+    windows = {aggregation.window for aggregation in aggregations_in(feature)}
+    return windows.pop() if len(windows) == 1 else None
