@@ -6,6 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.algebra.view import composite_ids, id_codes, typed_columns
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
@@ -22,7 +23,7 @@ def fact_id_columns(view: FeatureView) -> tuple[str, ...]:
     if not view.source.has_facts or is_multi_row:
         return ()
     sequence_columns = () if view.source.sequence is None else (view.source.sequence,)
-    return tuple(dict.fromkeys((*view.entity.keys, VALID_FROM_COLUMN, *sequence_columns)))
+    return tuple(dict.fromkeys((*view.event_key_columns, VALID_FROM_COLUMN, *sequence_columns)))
 
 
 def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
@@ -33,7 +34,10 @@ def deduplicate_facts(events: pa.Table, view: FeatureView) -> pa.Table:
     names, source = fact_id_columns(view), view.source
     if not names or not events.num_rows:
         return events
-    codes = id_codes(composite_ids([*typed_columns(events, source, names).values()]))
+    load_columns = typed_columns(
+        events, source, [n for n in names if n not in view.event_key_columns]
+    )
+    codes = id_codes(composite_ids([*event_keys(view, events), *load_columns.values()]))
     duplicate_rows = np.flatnonzero((np.bincount(codes + 1)[codes + 1] > 1) & (codes >= 0))
     if not len(duplicate_rows):
         return events

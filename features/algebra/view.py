@@ -18,6 +18,7 @@ from tondo.features.algebra.compiled import (
     to_input_values,
     to_plain_list,
 )
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.kinds import EventOrder
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.definitions.sources import Source
@@ -68,7 +69,9 @@ class ViewAlgebra:
             to_input_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
         ]
         values = zip(*slot_inputs, strict=True) if slot_inputs else iter([()] * events.num_rows)
-        keys = zip(*(to_plain_list(columns[key], "") for key in self.view.entity.keys), strict=True)
+        keys = zip(
+            *(to_plain_list(part, "") for part in event_keys(self.view, events)), strict=True
+        )
         for key, order, row in zip(
             keys, event_sort_keys(columns, self.source), values, strict=True
         ):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
+from itertools import chain
 
 import numpy as np
 import pyarrow as pa
@@ -19,12 +20,13 @@ from tondo.features.batch.kernel import (
     features_as_of,
 )
 from tondo.features.batch.latest import has_only_latest_values
-from tondo.features.batch.queries import to_contiguous
-from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.batch.queries import Mask, to_contiguous
+from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 _ERROR_PREFIX = "__error__"
+_KEY_ERROR_PREFIX = "__key_error__"
 _Kernel = Callable[..., PointInTimeFeatures]
 """``features_as_of``, bound to a view and its events."""
 
@@ -59,7 +61,7 @@ def _create_kernels(
 ) -> Iterator[_Kernel]:
     sources_by_name = {view.view.source.name: view.view.source for view in plan.views}
     events = {name: valid_events(sources[name], source) for name, source in sources_by_name.items()}
-    for view in plan.views:
+    for view in chain(*lookup_rounds(plan)):
         rows = events[view.view.source.name]
         available_times = to_micros_array(rows.column(view.view.source.available_at))
         if is_reused and has_only_latest_values(view):
@@ -76,14 +78,58 @@ def _join_spine(
     inclusive: bool = False,
     bad_values: BadValueCounts | None = None,
 ) -> pa.Table:
-    stored_features = {}
-    for view, kernel in zip(plan.views, kernels, strict=True):
-        keys = key_table(view, spine, time_column, plan.lag)
-        features = kernel(keys, inclusive=inclusive, lag=plan.lag)
-        if bad_values is not None:
-            bad_values.count(view.role, features)
-        stored_features[view.role] = stored_features_table(plan, view, features)
+    stored_features: dict[str, pa.Table] = {}
+    kernels_in_order = iter(kernels)
+    for views in lookup_rounds(plan):
+        rows = with_computed_keys(plan, views, spine, time_column, stored_features)
+        for view in views:
+            keys = key_table(view, rows, time_column, plan.lag)
+            features = next(kernels_in_order)(keys, inclusive=inclusive, lag=plan.lag)
+            features = with_key_errors(view, features, keys)
+            if bad_values is not None:
+                bad_values.count(view.role, features)
+            stored_features[view.role] = stored_features_table(plan, view, features)
     return assemble_output_table(plan, spine, time_column, stored_features, bad_values)
+
+
+def with_computed_keys(
+    plan: ServicePlan,
+    views: Iterable[ViewPlan],
+    spine: pa.Table,
+    time_column: str,
+    stored: Mapping[str, pa.Table],
+) -> pa.Table:
+    """Appends hidden columns with the views' computed keys and their error masks to a spine.
+
+    ``stored`` must have the features of the earlier ``lookup_rounds``, by role.
+    """
+    for view in views:
+        if not (keys := plan.keys_of(view.role)):
+            continue
+        inputs = key_inputs_plan(plan, view.role)
+        tables = {each.role: stored[each.role] for each in inputs.views}
+        features, errors = _compute_request_features(inputs, spine, time_column, tables)
+        times = spine_column(spine, time_column, "time")
+        is_error = np.zeros(spine.num_rows, dtype=bool)
+        for key in keys:
+            columns = features | {n: spine_column(spine, n, t) for n, t in key.fields.items()}
+            values, mask = compute_derived_feature(key.expr, key.schema, columns, errors, times)
+            spine = spine.append_column(key.column, values)
+            if mask is not None:
+                is_error |= mask
+        spine = spine.append_column(_KEY_ERROR_PREFIX + view.role, pa.array(is_error))
+    return spine
+
+
+def with_key_errors(
+    view: ViewPlan, features: PointInTimeFeatures, keys: pa.Table
+) -> PointInTimeFeatures:
+    """Marks all features as errors in the rows whose key could not be computed."""
+    if _KEY_ERROR_PREFIX + view.role not in keys.column_names:
+        return features
+    is_error = keys.column(_KEY_ERROR_PREFIX + view.role).to_numpy()
+    errors = {name: is_error | features.errors.get(name, False) for name in features.columns}
+    return PointInTimeFeatures(features.columns, errors)
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
@@ -93,6 +139,8 @@ def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa
     """
     types = dict(zip(view.key_columns, view.view.entity.types, strict=True))
     columns = {name: spine_column(spine, name, dtype) for name, dtype in types.items()}
+    if (error_column := _KEY_ERROR_PREFIX + view.role) in spine.column_names:
+        columns[error_column] = spine.column(error_column)
     times = spine_column(spine, time_column, "time")
     if lag:
         times = pc.subtract(times, pa.scalar(lag, pa.duration("us")))
@@ -124,11 +172,12 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
 def stored_features_table(
     plan: ServicePlan, view: ViewPlan, features: PointInTimeFeatures
 ) -> pa.Table:
-    """Returns a view's features, plus error masks for the features that request views read."""
+    """Returns a view's features, plus error masks for those that request views or keys read."""
     rows = len(next(iter(features.columns.values())))
     referenced_names = {
         name for request in plan.requests for _, e in request.derived for name in e.names()
     }
+    referenced_names.update(*(key.schema for key in plan.computed_keys))
     error_masks = {
         f"{_ERROR_PREFIX}{name}": pa.array(features.errors.get(name, np.zeros(rows, dtype=bool)))
         for name in view.features
@@ -149,6 +198,24 @@ def assemble_output_table(
     Errors and NaN of request views are counted in ``bad``. Raises BadInput if the spine already
     has a column with the name of a feature.
     """
+    features, _ = _compute_request_features(plan, spine, time_column, stored, bad)
+    for output in plan.outputs:
+        if output.column in spine.column_names:
+            raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")
+    for output in plan.outputs:
+        column = features[f"@{output.view}:{output.feature}"]
+        spine = spine.append_column(output.column, column)
+    return spine
+
+
+def _compute_request_features(
+    plan: ServicePlan,
+    spine: pa.Table,
+    time_column: str,
+    stored: Mapping[str, pa.Table],
+    bad: BadValueCounts | None = None,
+) -> tuple[dict[str, pa.Array], dict[str, Mask]]:
+    """Returns stored and request features by ``@role:feature``, and errors by ``role:feature``."""
     features, errors = {}, {}
     for role, table in stored.items():
         for name, column in zip(table.column_names, table.columns, strict=True):
@@ -174,10 +241,4 @@ def assemble_output_table(
             if bad is not None:
                 masks = {} if mask is None else {name: mask}
                 bad.count(request.view.name, PointInTimeFeatures({name: values}, masks))
-    for output in plan.outputs:
-        if output.column in spine.column_names:
-            raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")
-    for output in plan.outputs:
-        column = features[f"@{output.view}:{output.feature}"]
-        spine = spine.append_column(output.column, column)
-    return spine
+    return features, errors

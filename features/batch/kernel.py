@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.compiled import CompiledAggregation
+from tondo.features.algebra.entity_keys import event_keys, lookup_keys
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
@@ -66,7 +67,7 @@ def features_as_of(
     events, known_from = _prepare_events(plan, events, known_from)
     spine_keys, times = _keys_and_times(plan, spine)
     has_query = _all_valid([*spine_keys, times])
-    spine_codes, event_codes, entity_count = entity_codes(spine_keys, _event_keys(plan, events))
+    spine_codes, event_codes, entity_count = entity_codes(spine_keys, event_keys(plan.view, events))
     if 2 * np.count_nonzero(event_codes >= 0) < len(event_codes):
         # Most events are of entities that the spine does not have: drop them before computing.
         is_queried = event_codes >= 0
@@ -98,7 +99,7 @@ class LatestValueIndex:
 
     def __init__(self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None) -> None:
         events, known_from = _prepare_events(plan, events, known_from)
-        keys = _event_keys(plan, events)
+        keys = event_keys(plan.view, events)
         codes, _, entity_count = entity_codes(keys, [column[:0] for column in keys])
         row_by_code = np.empty(entity_count + 1, dtype=np.int64)  # the last is for code −1
         row_by_code[codes] = np.arange(len(codes))
@@ -190,12 +191,8 @@ def _prepare_events(
     return events, known_from
 
 
-def _event_keys(plan: ViewPlan, events: pa.Table) -> list[pa.Array]:
-    return list(typed_columns(events, plan.view.source, plan.view.entity.keys).values())
-
-
 def _keys_and_times(plan: ViewPlan, spine: pa.Table) -> tuple[list[pa.Array], pa.Array]:
-    keys = [to_contiguous(spine.column(name)) for name in plan.key_columns]
+    keys = lookup_keys(plan, spine)
     return keys, to_contiguous(spine.column(AS_OF_COLUMN))
 
 

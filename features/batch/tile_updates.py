@@ -22,6 +22,7 @@ from tondo.features.algebra.compiled import (
     to_input_values,
     to_plain_list,
 )
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.exact import ALL_FINITE, NonFiniteCounts, ScaledInt, normalize
 from tondo.features.algebra.kinds import (
     Count,
@@ -266,7 +267,7 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
     future_events = (
         list(algebra.rows(events.filter(pa.array(is_future)))) if is_future.any() else []
     )
-    key_columns = [columns[key] for key in algebra.view.entity.keys]
+    key_columns = event_keys(algebra.view, pa.table(columns))
     rows, entities, keys = group_by_entity(key_columns, times, ~is_future)
     if not len(rows):
         return TileUpdates([], [], [[] for _ in algebra.slots], future_events)

@@ -40,7 +40,12 @@ def plan_covers(wide: ServicePlan, narrow: ServicePlan) -> bool:
 
 def _plan_signature(plan: ServicePlan) -> set[tuple[Any, ...]]:
     feature_views = {
-        (view_plan.role, view_plan.view.fingerprint, view_plan.key_columns)
+        (
+            view_plan.role,
+            view_plan.view.fingerprint,
+            view_plan.key_columns,
+            *plan.keys_of(view_plan.role),
+        )
         for view_plan in plan.views
     }
     request_views = {

@@ -6,6 +6,9 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from tondo.features.definitions.key_mappings import (
+    key_expressions,
+)
 from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
@@ -41,6 +44,11 @@ def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[View
                 f"Rename one of them with {name}.as_('…').",
             )
     for join in roles:
+        if key_expressions(join.key):
+            raise DefinitionError(
+                f"{context}: joins= cannot compute the key of {join.role!r}",
+                "Use a column of the source as the key, or add the role to a service instead.",
+            )
         if join.view.source.joins:
             raise DefinitionError(
                 f"{context}: cannot join view {join.view.name!r}: nested joins are not supported",

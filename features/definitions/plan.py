@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
+from graphlib import CycleError, TopologicalSorter
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.computed import Computed
+from tondo.features.definitions.key_mappings import (
+    is_computed_column,
+)
 from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references, with_dependencies
 from tondo.features.language.expressions import Expr
@@ -98,11 +103,30 @@ class RequestPlan(ByValue):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
+class ComputedKey(ByValue):
+    """The expression for one of a role's key columns.
+
+    ``schema`` has the types of its inputs: request fields as ``x``, features as ``@role:feature``.
+    """
+
+    role: str
+    column: str
+    expr: Expr
+    schema: dict[str, DType]
+
+    @property
+    def fields(self) -> dict[str, DType]:
+        """The request or spine columns that the expression reads, with their types."""
+        return {name: dtype for name, dtype in self.schema.items() if not name.startswith("@")}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
 class ServicePlan(Computed):
     """The execution plan for a feature service, used for both serving and offline joins.
 
     ``requests`` is sorted in dependency order. ``unread`` lists key columns that are required in
-    requests but not used by any view in the plan.
+    requests but not used by any view in the plan. Likewise, ``computed_keys`` includes the keys
+    of views that were pruned, because requests still have their fields.
     """
 
     name: str
@@ -115,6 +139,15 @@ class ServicePlan(Computed):
     lag: int = 0
     defaults: Mapping[str, Any] = field(default_factory=FrozenMap)
     unread: Mapping[str, DType] = field(default_factory=FrozenMap)
+    computed_keys: tuple[ComputedKey, ...] = ()
+
+    def keys_of(self, role: str) -> list[ComputedKey]:
+        """Returns the parts of a role's key that are computed."""
+        return [key for key in self.computed_keys if key.role == role]
+
+    def key_references(self, role: str) -> set[str]:
+        """Returns the features that a role's key reads directly, as ``role:feature``."""
+        return {ref for key in self.keys_of(role) for ref in feature_references(key.expr)}
 
     def views_of(self, source: str) -> list[ViewPlan]:
         """Returns the view plans that read from a source."""
@@ -127,19 +160,62 @@ class ServicePlan(Computed):
             column: dtype
             for plan in self.views
             for column, dtype in zip(plan.key_columns, plan.view.entity.types, strict=True)
+            if not is_computed_column(column)
         }
         return {**columns, **self.unread}
 
     @property
     def request_columns(self) -> dict[str, DType]:
         """The request fields that a request or spine must have, with their types."""
-        return {n: t for plan in self.requests for n, t in plan.view.request.items()}
+        fields = {n: t for plan in self.requests for n, t in plan.view.request.items()}
+        for key in self.computed_keys:
+            fields |= {n: t for n, t in key.fields.items() if n not in self.key_columns}
+        return fields
 
 
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
     """Returns a plan with only the given output columns. Its required inputs are unchanged."""
     outputs = tuple(output for output in plan.outputs if output.column in columns)
-    required_refs = {output.ref for output in outputs}
+    refs, new_refs = set[str](), {output.ref for output in outputs}
+    while True:
+        refs |= new_refs
+        subplan = _select_features(plan, refs)
+        new_refs = {ref for view in subplan.views for ref in plan.key_references(view.role)}
+        if new_refs <= refs:
+            return replace(subplan, outputs=outputs)
+
+
+def key_inputs_plan(plan: ServicePlan, role: str) -> ServicePlan:
+    """Returns the views and request features that a role's key reads, but not their own keys."""
+    subplan = _select_features(plan, plan.key_references(role))
+    return replace(subplan, requests=tuple(each for each in subplan.requests if each.features))
+
+
+def lookup_rounds(plan: ServicePlan) -> list[tuple[ViewPlan, ...]]:
+    """Groups the views so that each key depends only on the views of earlier groups."""
+    if not (plan.computed_keys and plan.views):
+        return [plan.views]
+    inputs = {
+        view.role: [each.role for each in key_inputs_plan(plan, view.role).views]
+        for view in plan.views
+    }
+    sorter, rounds = TopologicalSorter(inputs), []
+    try:
+        sorter.prepare()
+    except CycleError as error:
+        raise DefinitionError(
+            f"service {plan.name!r}: keys form a cycle: {' → '.join(reversed(error.args[1]))}",
+            "Take one of these keys from the request, or from a view outside the cycle.",
+        ) from None
+    while roles := sorter.get_ready():
+        rounds.append(tuple(view for view in plan.views if view.role in roles))
+        sorter.done(*roles)
+    return rounds
+
+
+def _select_features(plan: ServicePlan, refs: Collection[str]) -> ServicePlan:
+    """Returns a plan without outputs that computes these features, given the views' keys."""
+    required_refs = set(refs)
     request_plans: list[RequestPlan] = []
     for request in reversed(plan.requests):  # each may read features of earlier ones
         request_plans.insert(0, _prune_request(request, required_refs))
@@ -155,7 +231,7 @@ def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
         plan,
         views=dependency,
         requests=tuple(request_plans),
-        outputs=outputs,
+        outputs=(),
         defaults=FrozenMap({ref: v for ref, v in plan.defaults.items() if ref in required_refs}),
         unread=FrozenMap({n: dtype for n, dtype in plan.key_columns.items() if n not in keys}),
     )

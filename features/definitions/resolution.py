@@ -8,7 +8,20 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.definitions.fingerprint import matches_fingerprint
-from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.definitions.key_fields import infer_key_fields
+from tondo.features.definitions.key_mappings import (
+    check_key_type,
+    computed_column,
+    key_expressions,
+)
+from tondo.features.definitions.plan import (
+    ComputedKey,
+    OutputFeature,
+    RequestPlan,
+    ServicePlan,
+    ViewPlan,
+    lookup_rounds,
+)
 from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
@@ -19,6 +32,7 @@ from tondo.features.definitions.views import (
 )
 from tondo.features.errors import BadInput, DefinitionError, NotFound
 from tondo.features.language.derivation import (
+    error_context,
     feature_references,
     infer_derived_types,
     rename_refs,
@@ -62,7 +76,7 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     _check_columns(service.name, views, request_plans)
     dtypes = _all_dtypes(views, request_plans)
     defaults = _validate_defaults(service, dtypes)
-    return ServicePlan(
+    plan = ServicePlan(
         name=service.name,
         views=views,
         requests=request_plans,
@@ -83,6 +97,9 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
         lag=service.lag,
         defaults=defaults,
     )
+    plan = replace(plan, computed_keys=tuple(_build_computed_keys(members, plan)))
+    lookup_rounds(plan)  # rejects cycles
+    return plan
 
 
 class ServiceMembers:
@@ -157,7 +174,7 @@ class ServiceMembers:
         return role, member
 
     def _follow_references(self) -> None:
-        """Adds the features that request views read; they are computed, but not returned."""
+        """Adds the features that request views and keys read, which need not be outputs."""
         pending_refs = [
             (role, name) for role, features in self.outputs.items() for name in features
         ]
@@ -171,6 +188,7 @@ class ServiceMembers:
     def _dependencies(self, role: str, feature: str) -> Iterator[tuple[str, str]]:
         member = self.by_role[role]
         if isinstance(member, ViewRole):
+            yield from (self._resolve_reference(role, "key", ref) for ref in member.key_references)
             return
         for ref in feature_references(member.features[feature]):
             yield self._resolve_reference(role, feature, ref)
@@ -255,6 +273,32 @@ def _build_request_plans(
     return tuple(plans)
 
 
+def _build_computed_keys(members: ServiceMembers, plan: ServicePlan) -> Iterator[ComputedKey]:
+    """Types the roles' key expressions, given a plan that is complete except for them."""
+    types = {f"@{ref}": dtype for ref, dtype in _all_dtypes(plan.views, plan.requests).items()}
+    types |= plan.key_columns | plan.request_columns
+    for role, member in members.by_role.items():
+        if not isinstance(member, ViewRole):
+            continue
+        entity, views = member.view.entity, [member.view, *(each.view for each in plan.views)]
+        for name, declared_expr in key_expressions(member.key).items():
+            context, dtype = f"role {role!r}: key {name!r}", entity.types[entity.keys.index(name)]
+            expr = _strip_fingerprints(declared_expr)
+            types |= infer_key_fields(context, expr, dtype, types, views)
+            schema = {input_name: types[input_name] for input_name in expr.names()}
+            with error_context(context):
+                expr = Units(schema, _plan_quantities(plan)).convert(expr)
+            check_key_type(context, expr, schema, dtype)
+            yield ComputedKey(role, computed_column(role, name), expr, schema)
+
+
+def _plan_quantities(plan: ServicePlan) -> dict[str, Quantity]:
+    quantities = _collect_quantities(plan.views)
+    for request in plan.requests:
+        _convert_view_units(request.view, request.features, quantities)
+    return quantities
+
+
 def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     """Converts the durations in an expression to the units of the output columns it reads.
 
@@ -262,9 +306,7 @@ def convert_output_units(plan: ServicePlan, expr: Expr) -> Expr:
     """
     if not isinstance(expr, Call):
         return expr
-    quantities = _collect_quantities(plan.views)
-    for request in plan.requests:
-        _convert_view_units(request.view, request.features, quantities)
+    quantities = _plan_quantities(plan)
     dtypes = {output.column: output.dtype for output in plan.outputs}
     column_quantities = {
         each.column: quantities[each.ref] for each in plan.outputs if each.ref in quantities

@@ -14,7 +14,13 @@ from typing import Any
 import orjson
 
 from tondo.features.definitions.expectations import Expect
-from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.definitions.plan import (
+    ComputedKey,
+    OutputFeature,
+    RequestPlan,
+    ServicePlan,
+    ViewPlan,
+)
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
 from tondo.features.durations import Duration
@@ -56,6 +62,8 @@ def to_data(obj: Any) -> Any:
         return int(obj) if type(obj) is BareNumber else obj
     if isinstance(obj, Aggregation) and (options := _aggregation_options(obj)):
         form = replace(form, name=_EXTENDED_AGGREGATION, fields={**form.fields, **options})
+    if (keyed_form := _KEYED_FORMS.get(type(obj))) and getattr(obj, _KEY_FIELDS[type(obj)]):
+        form = keyed_form
     values = {name: getattr(obj, attribute) for name, attribute in form.fields.items()}
     data = {name: _encode_field(name, value) for name, value in values.items()}
     return {"is": form.name} | {
@@ -111,7 +119,7 @@ def _encode_field(field: str, value: Any) -> Any:
 def _decode_field(field: str, data: Any, form: _StoredForm) -> Any:
     if field in ("value", "default"):
         return _decode_scalar(data)
-    if field in _DURATION_FIELDS and type(data) is int and form.name != "plan":
+    if field in _DURATION_FIELDS and type(data) is int and form.make is not _decode_plan:
         return Duration(data)
     if field in form.maps and data is not None:
         convert = _decode_scalar if field in _SCALAR_MAP_FIELDS else from_data
@@ -161,6 +169,10 @@ def _build_stored_form(name: str, cls: type, *map_fields: str) -> _StoredForm:
     )
 
 
+def _without(form: _StoredForm, field: str) -> _StoredForm:
+    return replace(form, fields={k: v for k, v in form.fields.items() if k != field})
+
+
 def _decode_plan(**field_values: Any) -> ServicePlan:
     maps = {name: FrozenMap(field_values.get(name, {})) for name in ("defaults", "unread")}
     return ServicePlan(**field_values | maps)
@@ -184,6 +196,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     ),
     Call: _build_stored_form("call", Call),
     Col: _build_stored_form("col", Col),
+    ComputedKey: _build_stored_form("computed_key", ComputedKey, "schema"),
     Entity: _StoredForm("entity", Entity, {**_METADATA_FIELDS, "key": "keys", "type": "types"}),
     FeatureService: _build_stored_form("service", FeatureService, "defaults"),
     FeatureView: _build_stored_form("view", FeatureView, "features"),
@@ -207,6 +220,13 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     ViewRole: _build_stored_form("role", ViewRole, "key"),
     **{kind: _build_stored_form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
-_FORMS_BY_NAME = {form.name: form for form in _FORMS_BY_TYPE.values()}
+_KEY_FIELDS = {FeatureView: "key", ServicePlan: "computed_keys"}
+"""Fields that earlier releases would ignore. Setting one changes the stored name, so they fail."""
+_KEYED_FORMS: dict[type, _StoredForm] = {
+    FeatureView: _build_stored_form("keyed_view", FeatureView, "features", "key"),
+    ServicePlan: replace(_FORMS_BY_TYPE[ServicePlan], name="keyed_plan"),
+}
+_FORMS_BY_TYPE |= {cls: _without(_FORMS_BY_TYPE[cls], name) for cls, name in _KEY_FIELDS.items()}
+_FORMS_BY_NAME = {form.name: form for form in (*_FORMS_BY_TYPE.values(), *_KEYED_FORMS.values())}
 _FORMS_BY_NAME["lit"] = _StoredForm("lit", _decode_literal, _FORMS_BY_TYPE[DurationLit].fields)
 _FORMS_BY_NAME[_EXTENDED_AGGREGATION] = _build_stored_form(_EXTENDED_AGGREGATION, Aggregation)

@@ -55,12 +55,13 @@ class Entity(ByValue):
 
     Args:
         name: The entity's name.
-        key: The key column, or a list of columns for a composite key.
+        key: The key column, or a list of columns for a composite key. Without a key, all rows
+            belong to one entity.
         type: The type of all key columns, or a list with one type per column.
     """
 
     name: str
-    key: str | Sequence[str] = field(compare=False)
+    key: str | Sequence[str] | None = field(default=None, compare=False)
     type: Any = field(default=str, compare=False)
     description: str = ""
     owner: str = ""
@@ -72,7 +73,8 @@ class Entity(ByValue):
         validate_name("entity", self.name)
         context = f"entity {self.name!r}"
         check_strings(context, description=self.description, owner=self.owner)
-        keys = tuple(validate_column_name(context, key) for key in as_name_tuple(self.key))
+        names = () if self.key is None else as_name_tuple(self.key)
+        keys = tuple(validate_column_name(context, key) for key in names)
         has_type_list = isinstance(self.type, (tuple, list))
         types = tuple(
             dtype_of(t) for t in (self.type if has_type_list else [self.type] * len(keys))
@@ -83,9 +85,13 @@ class Entity(ByValue):
 
     def _check_keys(self) -> None:
         context = f"entity {self.name!r}"
-        if not self.keys or len(set(self.keys)) != len(self.keys):
+        if len(set(self.keys)) != len(self.keys):
             raise DefinitionError(
-                f"{context} has missing or duplicate key columns", "List each key column once."
+                f"{context} has duplicate key columns", "List each key column once."
+            )
+        if self.key is None and self.type is not str:
+            raise DefinitionError(
+                f"{context} has a type but no key", "Name its column with key='…', or remove type=."
             )
         if len(self.keys) != len(self.types):
             raise DefinitionError(

@@ -7,11 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from itertools import chain
 from typing import Any
 
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
+from tondo.features.definitions.key_mappings import (
+    KeyMapping,
+    check_key_type,
+    key_column_names,
+    key_expressions,
+    validate_event_key,
+    validate_lookup_key,
+)
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
@@ -27,6 +36,7 @@ from tondo.features.language.derivation import (
     check_expr_size,
     error_context,
     evaluation_order,
+    feature_references,
     infer_derived_types,
 )
 from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr
@@ -60,6 +70,8 @@ class FeatureView(Computed):
         ttl: The maximum age of features that have no window, as a duration.
         hop: A duration that overrides the default hop of all windows. It must not exceed the
             shortest window's default hop.
+        key: The column or expression that gives an event's entity key, such as
+            ``{"band": col("age").bins([30, 60])}``. The default is the column of the same name.
     """
 
     name: str
@@ -73,6 +85,7 @@ class FeatureView(Computed):
     description: str = ""
     tags: Sequence[str] = ()
     deprecated: str = ""
+    key: KeyMapping = field(default_factory=FrozenMap)
     _flat_features: Mapping[str, Feature] = field(init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -87,6 +100,7 @@ class FeatureView(Computed):
         check_strings(f"view {self.name!r}", description=self.description, owner=self.owner,
                     deprecated=self.deprecated)  # fmt: skip
         set_fields(self, tags=as_name_tuple(self.tags))
+        set_fields(self, key=validate_event_key(self.name, self.entity, self.key))
         self._set_features(_validate_features(self.name, self.features))
         for name, feature in self._flat_features.items():
             self._check_feature(public_name(name), feature)
@@ -102,6 +116,8 @@ class FeatureView(Computed):
             units = source_units(self.source)
             features = units.convert_all(self.name, self.features, self.evaluation_order())
             self._set_features(features)
+            keys = {n: units.convert(expr) for n, expr in key_expressions(self.key).items()}
+            set_fields(self, key=FrozenMap({**self.key, **keys}))
             self.dtypes()
         record_creation(self)
 
@@ -186,7 +202,11 @@ class FeatureView(Computed):
         return {name: dtypes[name] for name in self._flat_features}
 
     def _check_keys(self, columns: Mapping[str, DType]) -> None:
-        for key, dtype in zip(self.entity.keys, self.entity.types, strict=True):
+        for name, dtype in zip(self.entity.keys, self.entity.types, strict=True):
+            key = self.key.get(name, name)
+            if isinstance(key, Expr):
+                check_key_type(f"view {self.name!r}: key {name!r}", key, columns, dtype)
+                continue
             actual_type = columns.get(key)
             if actual_type != dtype:
                 raise DefinitionError(
@@ -197,24 +217,38 @@ class FeatureView(Computed):
                     else did_you_mean(key, columns, "columns"),
                 )
 
+    @property
+    def key_inputs(self) -> tuple[str, ...]:
+        """The source columns that determine an event's entity."""
+        parts = (self.key.get(name, name) for name in self.entity.keys)
+        names = ([part] if isinstance(part, str) else part.names() for part in parts)
+        return tuple(dict.fromkeys(chain(*names)))
+
+    @property
+    def event_key_columns(self) -> tuple[str, ...]:
+        """The source column for each entity key, or a hidden name if the key is computed."""
+        return key_column_names(self.name, self.entity, self.key)
+
     def columns_read(
         self, aggregations: Mapping[str, Aggregation] | None = None
     ) -> tuple[str, ...]:
         """Returns the source columns read by ``aggregations`` (default: all aggregations)."""
         source = self.source
-        names = [*self.entity.keys, source.event_time, source.available_at]
+        names = [*self.key_inputs, source.event_time, source.available_at]
         option_columns = (source.sequence, *source.id_columns, source.before_image)
         names += [name for name in option_columns if name is not None]
         for aggregation in (self.aggregations if aggregations is None else aggregations).values():
             names += aggregation.columns()
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
 
-    def as_(self, role: str, key: Mapping[str, str]) -> ViewRole:
-        """Returns an alias of the view that reads its entity keys from different columns.
+    def as_(self, role: str, key: KeyMapping) -> ViewRole:
+        """Returns an alias of the view that is looked up by other columns or by expressions.
 
         Args:
             role: The name to use for the view, such as ``"origin"``.
-            key: Maps entity keys to request or spine columns, such as ``{"airport": "origin"}``.
+            key: Maps entity keys to request or spine columns, such as ``{"airport": "origin"}``,
+                or to expressions of features, request fields and the query time, such as
+                ``{"city": ref("profile:city")}``.
         """
         return ViewRole(self, role, key)
 
@@ -273,30 +307,26 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
 class ViewRole(ByValue):
     """An alias of a feature view, created by ``FeatureView.as_``.
 
-    ``key`` maps entity keys to the request or spine columns to read them from.
+    ``key`` maps entity keys to request or spine columns, or to expressions.
     """
 
     view: FeatureView
     role: str
-    key: Mapping[str, str] = field(default_factory=FrozenMap)
+    key: KeyMapping = field(default_factory=FrozenMap)
 
     def __post_init__(self) -> None:
         validate_name("role", self.role)
-        context, entity = f"role {self.role!r}", self.view.entity
-        check_type(context, "key", self.key, Mapping)
-        for name, column in self.key.items():
-            validate_column_name(context, column)
-            if name not in entity.keys:
-                raise DefinitionError(
-                    f"{context}: {name!r} is not a key of the entity {entity.name!r}",
-                    did_you_mean(name, entity.keys, "keys"),
-                )
-        set_fields(self, key=FrozenMap({k: self.key[k] for k in entity.keys if k in self.key}))
+        set_fields(self, key=validate_lookup_key(self.role, self.view.entity, self.key))
 
     @property
     def key_columns(self) -> tuple[str, ...]:
-        """The request or spine column for each entity key, in key order."""
-        return tuple(self.key.get(key, key) for key in self.view.entity.keys)
+        """The request or spine column for each entity key, or a hidden name if it is computed."""
+        return key_column_names(self.role, self.view.entity, self.key)
+
+    @property
+    def key_references(self) -> tuple[str, ...]:
+        """The features that the key is computed from, as ``view:feature``."""
+        return tuple(chain(*map(feature_references, key_expressions(self.key).values())))
 
 
 @dataclass(frozen=True, slots=True, eq=False)

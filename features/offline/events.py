@@ -65,7 +65,7 @@ class EventFiles:
         The table must be bucketed by the view's key, and its bucket count must be a multiple of
         ``bucket_count``. This works because ``hash % 4 == hash % 16 % 4``.
         """
-        keys = view.view.entity.keys
+        keys = view.view.event_key_columns
         return keys == (self.bucket_by,) and self.buckets % bucket_count == 0
 
     def files_in_bucket(self, bucket: int, bucket_count: int) -> tuple[EventFile, ...]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -31,6 +31,7 @@ from tondo.features.offline.exchange import (
     write_parts,
 )
 from tondo.features.values.dtypes import as_dtype, to_arrow
+from tondo.features.values.frozen import structural_key
 from tondo.features.values.windows import resolve_hop, window_start
 
 _MAX_GROUPS = 8
@@ -134,9 +135,11 @@ class BucketRange:
         return f"{self.job.folder}/{name}"
 
 
-def event_partition_key(view: ViewPlan) -> tuple[str, tuple[str, ...]]:
+def event_partition_key(view: ViewPlan) -> tuple[str, Hashable]:
     """Returns the source and entity key, which determine how a view's events are split."""
-    return view.view.source.name, view.view.entity.keys
+    return view.view.source.name, tuple(
+        structural_key(view.view.key.get(name, name)) for name in view.view.entity.keys
+    )
 
 
 def find_split_times(task: BucketRange, max_rows: int) -> list[int]:

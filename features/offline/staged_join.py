@@ -8,6 +8,8 @@
    them by part of the spine. A bucket that is too large for one task is divided among several.
 3. *part*: The features of all views are joined to the spine's own columns, in its order.
 
+If keys come from other features, the spine passes through stages 1 and 2 once per round of lookups.
+
 No process loads a whole table. The caller runs the tasks in this process or on Ray.
 """
 
@@ -15,7 +17,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -24,10 +26,17 @@ from typing import Protocol, TypeVar
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.entity_keys import event_keys, keys_to_table, lookup_keys
 from tondo.features.batch.bad_values import BadValueCounts
-from tondo.features.batch.join import assemble_output_table, key_table, stored_features_table
+from tondo.features.batch.join import (
+    assemble_output_table,
+    key_table,
+    stored_features_table,
+    with_computed_keys,
+    with_key_errors,
+)
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
-from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFiles, group_files, read_files
 from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
@@ -60,6 +69,7 @@ _MAX_SMALL_BUCKETS = 32
 """Every task opens a file per spine part, which outweighs the gain from even more buckets."""
 ROW_COLUMN = "__row"
 
+_TasksByRole = Mapping[str, Sequence[BucketRange]]
 Work = TypeVar("Work")
 Result = TypeVar("Result")
 
@@ -97,30 +107,29 @@ def staged_join(
     spine_runner = run_sequentially if isinstance(spine, pa.Table) else io_runner
     (rows,) = spine_runner("spine", write_spine, [spine])
     parts = range(len(rows))
-    counts = run("exchange spine", partial(partition_spine, job), parts)
+    first_views, *later_rounds = lookup_rounds(job.plan)
+    counts = run("exchange spine", partial(partition_spine, job, first_views, {}), parts)
     duplicate_files = _find_duplicate_rows(job, sources, run)
     job = replace(job, plan=_without_ids(job.plan))
     chunks = list(_event_chunks(job, sources, duplicate_files))
     chunk_rows = run("exchange events", partial(partition_events, job), chunks)
     chunks_with_counts = list(zip(chunks, chunk_rows, strict=True))
-    tasks_by_view = [
-        _split_hot_buckets(
-            _plan_bucket_tasks(
-                job,
-                index,
-                counts,
-                sources[view.view.source.name],
-                duplicate_files,
-                chunks_with_counts,
-            ),
-            run,
-        )
-        for index, view in enumerate(job.plan.views)
-    ]
-    view_errors = run(
-        "join bucket", join_bucket, list(itertools.chain.from_iterable(tasks_by_view))
-    )
-    request_errors = run("finish part", partial(assemble_part, job, tasks_by_view), parts)
+    roles = [view.role for view in job.plan.views]
+    tasks_by_role, view_errors = dict[str, list[BucketRange]](), list[BadValueCounts]()
+    for views in (first_views, *later_rounds):
+        if views is not first_views:
+            counts = run(
+                "exchange keys", partial(partition_spine, job, views, tasks_by_role), parts
+            )
+        for view in views:
+            files, index = sources[view.view.source.name], roles.index(view.role)
+            ranges = _plan_bucket_tasks(
+                job, index, counts, files, duplicate_files, chunks_with_counts
+            )
+            tasks_by_role[view.role] = _split_hot_buckets(ranges, run)
+        tasks = [task for view in views for task in tasks_by_role[view.role]]
+        view_errors += run("join bucket", join_bucket, tasks)
+    request_errors = run("finish part", partial(assemble_part, job, tasks_by_role), parts)
     if bad_values is not None:
         bad_values.update(*view_errors, *request_errors)
 
@@ -164,24 +173,32 @@ def refine_bucket_count(
     return max(bucket_count, count)
 
 
-def partition_spine(job: JoinJob, part: int) -> list[list[int]]:
-    """Partitions a spine part by entity key. Returns row counts per view and bucket."""
-    spine = read_partition([job.spine], part)
+def partition_spine(
+    job: JoinJob, views: Sequence[ViewPlan], tasks_by_role: _TasksByRole, part: int
+) -> dict[str, list[int]]:
+    """Partitions a spine part by entity key. Returns row counts per role and bucket.
+
+    ``tasks_by_role`` are the finished tasks of earlier rounds, whose features the keys may read.
+    """
+    inputs = (key_inputs_plan(job.plan, v.role) for v in views if job.plan.keys_of(v.role))
+    input_tasks = {view.role: tasks_by_role[view.role] for each in inputs for view in each.views}
+    spine, stored_features = read_partition([job.spine], part), _read_stored(input_tasks, part)
+    spine = with_computed_keys(job.plan, views, spine, job.time_column, stored_features)
     counts: dict[tuple[str, ...], list[int]] = {}
-    for view in job.plan.views:
+    for view in views:
         if view.key_columns not in counts:
             keys = key_table(view, spine, job.time_column, job.plan.lag)
-            bucket_ids = assign_buckets(keys.select(view.key_columns), job.buckets)
+            bucket_ids = assign_buckets(keys_to_table(lookup_keys(view, keys)), job.buckets)
             keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(spine.num_rows)))
             path = job.part_keys_path(view, part)
             counts[view.key_columns] = write_partitioned(path, keys, bucket_ids, job.buckets)
-    return [counts[view.key_columns] for view in job.plan.views]
+    return {view.role: counts[view.key_columns] for view in views}
 
 
 def partition_events(job: JoinJob, task: EventChunk) -> list[int]:
     """Partitions a chunk of events by entity key. Returns the row count per bucket."""
     events = read_files(task.files, task.view.view.source, task.columns, task.repeated)
-    bucket_ids = assign_buckets(events.select(task.view.view.entity.keys), job.buckets)
+    bucket_ids = assign_buckets(keys_to_table(event_keys(task.view.view, events)), job.buckets)
     path = job.chunk_events_path(task.view, task.chunk)
     return write_partitioned(path, events, bucket_ids, job.buckets)
 
@@ -196,6 +213,7 @@ def join_bucket(task: BucketRange) -> BadValueCounts:
     spine = pa.concat_tables(spines).combine_chunks()
     keys, lag = spine.drop_columns([ROW_COLUMN]), job.plan.lag
     features = features_as_of(view, read_task_events(task), keys, inclusive=job.inclusive, lag=lag)
+    features = with_key_errors(view, features, keys)
     results = stored_features_table(job.plan, view, features).append_column(
         ROW_COLUMN, spine.column(ROW_COLUMN)
     )
@@ -207,23 +225,26 @@ def join_bucket(task: BucketRange) -> BadValueCounts:
     return bad_values
 
 
-def assemble_part(
-    job: JoinJob, tasks_by_view: Sequence[Sequence[BucketRange]], part: int
-) -> BadValueCounts:
+def assemble_part(job: JoinJob, tasks_by_role: _TasksByRole, part: int) -> BadValueCounts:
     """Assembles a spine part's stored features and computes its request features.
 
-    ``tasks_by_view`` are the tasks of stage 2. Returns the bad values of the request views.
+    ``tasks_by_role`` are the tasks of stage 2. Returns the bad values of the request views.
     """
-    stored_features = {
-        view.role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW_COLUMN])
-        for view, tasks in zip(job.plan.views, tasks_by_view, strict=True)
-    }
+    stored_features = _read_stored(tasks_by_role, part)
     bad_values = BadValueCounts()
     joined_table = assemble_output_table(
         job.plan, read_partition([job.spine], part), job.time_column, stored_features, bad_values
     )
     write_parts(job.joined_part_path(part), [joined_table])
     return bad_values
+
+
+def _read_stored(tasks_by_role: _TasksByRole, part: int) -> dict[str, pa.Table]:
+    """Returns each role's features for a spine part, in spine order."""
+    return {
+        role: _sort_by_row(_read_features(part, tasks)).drop_columns([ROW_COLUMN])
+        for role, tasks in tasks_by_role.items()
+    }
 
 
 def _read_features(part: int, ranges: Sequence[BucketRange]) -> pa.Table:
@@ -306,7 +327,7 @@ def _event_chunks(
     job: JoinJob, sources: Mapping[str, EventFiles], duplicate_files: Mapping[str, tuple[str, ...]]
 ) -> Iterator[EventChunk]:
     """Yields partitioning tasks for each source not already bucketed by entity key."""
-    views_by_key: dict[tuple[str, tuple[str, ...]], list[ViewPlan]] = {}
+    views_by_key: dict[tuple[str, Hashable], list[ViewPlan]] = {}
     for view in job.plan.views:
         if not sources[view.view.source.name].is_bucketed_for(view, job.buckets):
             views_by_key.setdefault(event_partition_key(view), []).append(view)
@@ -321,7 +342,7 @@ def _event_chunks(
 def _plan_bucket_tasks(
     job: JoinJob,
     index: int,
-    counts: Sequence[list[list[int]]],
+    counts: Sequence[Mapping[str, list[int]]],
     event_files: EventFiles,
     duplicates_by_source: Mapping[str, tuple[str, ...]],
     chunks_with_counts: Sequence[tuple[EventChunk, list[int]]],
@@ -338,7 +359,7 @@ def _plan_bucket_tasks(
     for bucket in range(job.buckets):
         files = event_files.files_in_bucket(bucket, job.buckets) if is_bucketed else ()
         events = sum(file.rows for file in files) + sum(rows[bucket] for _, rows in chunks)
-        for parts in row_ranges([count[index][bucket] for count in counts], TASK_ROWS):
+        for parts in row_ranges([count[view.role][bucket] for count in counts], TASK_ROWS):
             yield BucketRange(job, index, bucket, parts, events, files, duplicate_files, paths)
 
 

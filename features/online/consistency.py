@@ -7,8 +7,9 @@ freshness.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.entity_keys import event_keys, lookup_keys
 from tondo.features.algebra.view import (
     late_event_mask,
     to_micros_array,
@@ -26,13 +28,16 @@ from tondo.features.batch.join import (
     assemble_output_table,
     key_table,
     stored_features_table,
+    with_computed_keys,
+    with_key_errors,
 )
 from tondo.features.batch.kernel import PointInTimeFeatures, features_as_of
 from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
-from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import REPLACED_AT_KEY
+from tondo.features.offline.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.online.log_cut import events_for_cut
 from tondo.features.online.rejoined import RejoinFunction
@@ -164,21 +169,25 @@ def check_in_chunks(
     rejoin: RejoinFunction = _skip_rejoin,
     scratch: Path | None = None,
 ) -> ConsistencyReport:
-    """Checks consistency, reading each source once.
+    """Checks consistency, reading each source once, and again for keys from other features.
 
     With a ``scratch`` folder, only one group of entities has its events in memory at a time.
     """
     spine, gaps = logged_rows.spine, list[Ints]()
     at_position, at_time = dict[str, pa.Table](), dict[str, pa.Table]()
-    for name, read_chunks in sources.items():
-        collectors, source_gaps = _scan_source(plan, name, read_chunks, logged_rows, scratch)
-        gaps += source_gaps
-        for collector in collectors:
-            position_features, time_features = _recompute_groups(
-                plan, collector, logged_rows, rejoin
-            )
-            at_position |= position_features
-            at_time |= time_features
+    for views in lookup_rounds(plan):
+        recompute = partial(_recompute_round, replace(plan, views=views), sources, rejoin, scratch)
+        served_keys = with_computed_keys(plan, views, spine, REQUEST_TIME_COLUMN, at_position)
+        fresh_keys = with_computed_keys(plan, views, spine, REQUEST_TIME_COLUMN, at_time)
+        position_features, time_features, round_gaps = recompute(
+            replace(logged_rows, spine=served_keys)
+        )
+        key_columns = served_keys.column_names[spine.num_columns :]
+        if any(served_keys[name] != fresh_keys[name] for name in key_columns):
+            _, time_features, _ = recompute(replace(logged_rows, spine=fresh_keys))
+        at_position |= position_features
+        at_time |= time_features
+        gaps += round_gaps
     outputs_at_position = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_position)
     outputs_at_time = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_time)
     return ConsistencyReport(
@@ -195,6 +204,27 @@ def check_in_chunks(
     )
 
 
+def _recompute_round(
+    plan: ServicePlan,
+    sources: Mapping[str, ChunkReader],
+    rejoin: RejoinFunction,
+    scratch: Path | None,
+    logged_rows: LoggedRows,
+) -> tuple[dict[str, pa.Table], dict[str, pa.Table], list[Ints]]:
+    """Returns the features by role at the served positions and at request time, and the gaps."""
+    at_position, at_time, gaps = dict[str, pa.Table](), dict[str, pa.Table](), list[Ints]()
+    for name in filter(plan.views_of, sources):
+        collectors, source_gaps = _scan_source(plan, name, sources[name], logged_rows, scratch)
+        gaps += source_gaps
+        for collector in collectors:
+            position_features, time_features = _recompute_groups(
+                plan, collector, logged_rows, rejoin
+            )
+            at_position |= position_features
+            at_time |= time_features
+    return at_position, at_time, gaps
+
+
 def _scan_source(
     plan: ServicePlan,
     source_name: str,
@@ -207,9 +237,9 @@ def _scan_source(
     source, spine = views[0].view.source, logged_rows.spine
     gaps = [FreshnessGap(logged_rows.positions[view.role]) for view in views]
     columns = dict.fromkeys(name for view in views for name in view.source_columns)
-    views_by_key: dict[tuple[str, ...], list[ViewPlan]] = {}
+    views_by_key: dict[Hashable, list[ViewPlan]] = {}
     for view in views:
-        views_by_key.setdefault((*view.view.entity.keys, *view.key_columns), []).append(view)
+        views_by_key.setdefault((event_partition_key(view), view.key_columns), []).append(view)
     # Events with joined columns stay in one group, because each group rereads the joined tables.
     folder = None if any(name in source.joined for name in columns) else scratch
     collectors = [
@@ -251,6 +281,7 @@ def _recompute_groups(
             features = features_as_of(
                 view, counted_events, keys, lag=plan.lag, known_from=known_from
             )
+            features = with_key_errors(view, features, keys)
             at_time[view.role].append(stored_features_table(plan, view, features))
     order = np.argsort(np.concatenate(groups))
     return (
@@ -261,21 +292,23 @@ def _recompute_groups(
 
 def recompute_outputs(
     plan: ServicePlan,
-    events: Mapping[str, pa.Table],
+    read_events: Callable[[ViewPlan, pa.Table], pa.Table],
     logged_rows: LoggedRows,
     rejoin: RejoinFunction = _skip_rejoin,
 ) -> pa.Table:
     """Recomputes each row's outputs from the events visible at its served position.
 
-    ``events`` is keyed by role and only needs to cover the entities in the rows.
+    ``read_events`` returns a view's events, at least for the keys in the given spine.
     """
-    stored_features = {}
-    for view in plan.views:
-        positions = logged_rows.positions[view.role]
-        features = features_at_positions(
-            view, events[view.role], logged_rows.spine, positions, rejoin
+    stored_features: dict[str, pa.Table] = {}
+    for views in lookup_rounds(plan):
+        spine = with_computed_keys(
+            plan, views, logged_rows.spine, REQUEST_TIME_COLUMN, stored_features
         )
-        stored_features[view.role] = stored_features_table(plan, view, features)
+        for view in views:
+            events, positions = read_events(view, spine), logged_rows.positions[view.role]
+            features = features_at_positions(view, events, spine, positions, rejoin)
+            stored_features[view.role] = stored_features_table(plan, view, features)
     return assemble_output_table(plan, logged_rows.spine, REQUEST_TIME_COLUMN, stored_features)
 
 
@@ -339,7 +372,8 @@ def features_at_positions(
         n: pa.chunked_array(parts).combine_chunks().take(indexes) for n, parts in values.items()
     }
     masks = {n: np.concatenate(parts)[indexes.to_numpy()] for n, parts in errors.items()}
-    return PointInTimeFeatures(columns, {name: mask for name, mask in masks.items() if mask.any()})
+    masks = {name: mask for name, mask in masks.items() if mask.any()}
+    return with_key_errors(view, PointInTimeFeatures(columns, masks), keys)
 
 
 def compare_column(
@@ -376,7 +410,7 @@ def _monotonic_groups(
     Positions can only move backward with caching or multiple replicas.
     """
     request_times = to_int64_array(keys.column("__as_of").combine_chunks())
-    entities = [*zip(*(keys.column(name).to_pylist() for name in view.key_columns), strict=True)]
+    entities = [*zip(*(part.to_pylist() for part in lookup_keys(view, keys)), strict=True)]
     chains: dict[tuple[Any, ...], list[tuple[int, tuple[int, ...]]]] = {}
     groups: dict[int, list[int]] = {}
     for row in sorted(rows.tolist(), key=lambda r: (request_times[r], positions[r].offsets)):
@@ -418,11 +452,8 @@ def _visibility_times(
     Tail events are always visible. Head events become visible once the served position passes their
     log offset.
     """
-    row_keys = [
-        keys.column(name).combine_chunks().take(pa.array(rows)) for name in view.key_columns
-    ]
-    event_keys = [events.column(name).combine_chunks() for name in view.view.entity.keys]
-    row_codes, event_codes, *_ = entity_codes(row_keys, event_keys)
+    row_keys = [part.take(pa.array(rows)) for part in lookup_keys(view, keys)]
+    row_codes, event_codes, *_ = entity_codes(row_keys, event_keys(view.view, events))
     request_times = to_int64_array(keys.column("__as_of").combine_chunks())[rows]
     order = np.lexsort((request_times, row_codes))
     visible_from = np.full(events.num_rows, _MIN_TIME, dtype=np.int64)

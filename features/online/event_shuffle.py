@@ -21,6 +21,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.entity_keys import event_keys, keys_to_table
 from tondo.features.algebra.view import (
     ViewAlgebra,
     composite_ids,
@@ -194,10 +195,12 @@ class _Shuffle:
         return _filter(events, to_micros_array(events.column(self.view.source.available_at)) < cut)
 
     def _write_by_entity(self, name: str, events: pa.Table) -> _BucketFile:
-        keys = self.view.entity.keys
         events = events.select(self.event_columns or events.column_names)
-        events = self._drop_unreachable(_filter(events, _non_null_mask(events, keys)))
-        return self._write(name, events, self._hash(events, keys), self.bucket_count)
+        keys = keys_to_table(event_keys(self.view, events))
+        events = self._drop_unreachable(_filter(events, _non_null_mask(keys, keys.column_names)))
+        return self._write(
+            name, events, hash_rows(event_keys(self.view, events)), self.bucket_count
+        )
 
     def _drop_unreachable(self, events: pa.Table) -> pa.Table:
         """Drops the events before all windows, except for one per entity.
@@ -208,8 +211,7 @@ class _Shuffle:
         is_kept = to_micros_array(events.column(source.event_time)) >= self.earliest_time
         if source.has_facts or is_kept.all():
             return events
-        keys = typed_columns(events, source, self.view.entity.keys)
-        codes = id_codes(composite_ids([*keys.values()]))
+        codes = id_codes(composite_ids(event_keys(self.view, events)))
         row_by_entity = np.empty(codes.max() + 1, dtype=np.int64)
         row_by_entity[codes] = np.arange(len(codes))
         is_kept[row_by_entity] = True

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import reduce
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
@@ -16,7 +18,7 @@ from tondo.features.offline.added_rows import snapshot_rows
 from tondo.features.offline.events import LakeEvents, open_event_table
 from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.join import pin_snapshots, thread_runner
-from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake, filter_rows
+from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.cell_errors import CellErrors
@@ -168,10 +170,14 @@ def entity_events(
     source = view.source
     if None in key:
         return pa.concat_tables(chunks_before_cut(view, lake, 0, cut))
-    key_conditions = [
-        Condition(name, "==", part) for name, part in zip(view.entity.keys, key, strict=True)
-    ]
-    events = pa.concat_tables(chunks_before_cut(view, lake, snapshot, cut, key_conditions))
+
+    def select_entity(rows: pa.Table) -> pa.Table:
+        parts = zip(event_keys(view, rows), key, strict=False)
+        masks = [pc.equal(column, pa.scalar(part, column.type)) for column, part in parts]
+        return rows.filter(reduce(pc.and_, masks)) if masks else rows
+
+    chunks = chunks_before_cut(view, lake, snapshot, cut, key_conditions(view, key))
+    events = pa.concat_tables(map(select_entity, chunks))
     if not source.id_columns:
         return valid_events(events, source)
     ids = event_ids(events, source)
@@ -184,4 +190,13 @@ def entity_events(
         for chunk in chunks_before_cut(view, lake, snapshot, cut)
     )
     candidates = pa.concat_tables([events.filter(ids.is_null()), *duplicates])
-    return filter_rows(valid_events(candidates, source), key_conditions)
+    return select_entity(valid_events(candidates, source))
+
+
+def key_conditions(view: FeatureView, key: Sequence[Any]) -> list[Condition]:
+    """Returns scan filters for the non-null parts of an entity key that the table stores."""
+    return [
+        Condition(name, "==", part)
+        for name, part in zip(view.event_key_columns, key, strict=True)
+        if name in view.source.columns and part is not None
+    ]

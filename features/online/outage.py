@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from graphlib import TopologicalSorter
 from typing import Any
 
 from tondo.features.algebra.finishing import ValueAndState
@@ -141,7 +142,7 @@ class FallbackPolicy:
 def _view_dependencies(
     plan: ServicePlan, windows: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], dict[str, dict[int, int]]]:
-    """Maps each ``role:feature`` to the views that it depends on.
+    """Maps each ``role:feature`` to the views that it, or its entity key, depends on.
 
     Each result contains a bitmask of those views and the shortest window used from each view.
     """
@@ -155,15 +156,21 @@ def _view_dependencies(
         for view_index, (view, view_windows) in enumerate(zip(plan.views, windows, strict=True))
         for name, span in view_windows.items()
     }
+    inputs = {
+        f"{view.role}:{name}": plan.key_references(view.role)
+        for view in plan.views
+        for name in view.dtypes
+    }
     for request in plan.requests:
+        role = request.view.name
         for feature, expr in request.derived:
-            ref = f"{request.view.name}:{feature}"
-            view_masks[ref], window_spans[ref] = 0, {}
-            for name in feature_references(expr):
-                input_ref = name if ":" in name else f"{request.view.name}:{name}"
-                view_masks[ref] |= view_masks[input_ref]
-                for view_index, span in window_spans.get(input_ref, {}).items():
-                    window_spans[ref][view_index] = min(
-                        span, window_spans[ref].get(view_index, span)
-                    )
+            refs = feature_references(expr)
+            inputs[f"{role}:{feature}"] = {n if ":" in n else f"{role}:{n}" for n in refs}
+    for ref in TopologicalSorter(inputs).static_order():
+        view_masks.setdefault(ref, 0)
+        spans = window_spans.setdefault(ref, {})
+        for input_ref in inputs[ref]:
+            view_masks[ref] |= view_masks[input_ref]
+            for view_index, span in window_spans[input_ref].items():
+                spans[view_index] = min(span, spans.get(view_index, span))
     return view_masks, window_spans

@@ -7,6 +7,7 @@ import operator
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from typing import Any
 
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
@@ -15,6 +16,7 @@ from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
 from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
+from tondo.features.online.computed_keys import KeyEvaluator, compile_key_rounds
 from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.outage import FallbackPolicy
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
@@ -41,6 +43,10 @@ TIER_CACHE, TIER_STORE, TIER_EXPIRED_CACHE, TIER_SNAPSHOT = (
     "snapshot",
 )
 TIER_NONE = "none"
+_FAILED_KEY = "failed key"
+"""Takes the place of the tier if a view's key could not be computed."""
+_MAX_KEY_PASSES = 3
+"""How often a request may look up new keys because newer events advanced its query time."""
 ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
 """An entity's result for one view: (values, position, (cache tier, age))."""
 ViewLookup = Callable[[int, Row], ViewResult | None]
@@ -76,7 +82,7 @@ class FeatureReader:
         self._cache = CellCache(cache_us, budget)
         self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
-        self._key_names = [view.view.entity.keys for view in plan.views]
+        self._key_names = [view.view.event_key_columns for view in plan.views]
         self._max_staleness = plan.max_staleness
         self._views = [ViewReader(view) for view in plan.views]
         indexes: dict[str, int] = {}
@@ -92,8 +98,11 @@ class FeatureReader:
         self._fallback_policy = FallbackPolicy(plan, [view.windows for view in self._views])
         self._no_substitutes = ["none"] * len(plan.outputs)
         self._batch_reader: BatchFeatureReader | None = None
+        self._key_rounds = compile_key_rounds(plan, self._views)
+        self._computed_keys = [key for keys in self._key_rounds for key in keys if key.parts]
         with suppress(KeyError):
-            self._batch_reader = BatchFeatureReader(plan, self._views)
+            if not self._computed_keys:
+                self._batch_reader = BatchFeatureReader(plan, self._views)
 
     def set_mask(self, mask: ErasureMask) -> None:
         """Sets what to hide for erasures. Cells are masked before they are cached."""
@@ -123,13 +132,104 @@ class FeatureReader:
         self._tier_counts[TIER_CACHE] += (len(rows) - len(misses)) * len(self._views)
         if misses:
             times = [clock_times[i] for i in misses], [q[i] for i in misses]
-            for i, entries in zip(
-                misses, self._load_entries([rows[i] for i in misses], *times), strict=True
+            read_uncached = self._read_in_rounds if self._computed_keys else self._read_uncached
+            for i, result in zip(
+                misses, read_uncached([rows[i] for i in misses], *times), strict=True
             ):
-                results[i] = self._build_result(rows[i], q[i], clock_times[i], entries)
+                results[i] = result
             if mask is not self._mask:  # even the cache hits may predate an erasure
                 return self.read(rows, q)
         return results  # type: ignore[return-value]
+
+    def _read_uncached(
+        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
+    ) -> Iterable[Served]:
+        entries = self._load_entries(rows, clock_times, query_times)
+        return map(self._build_result, rows, query_times, clock_times, entries)
+
+    def _read_in_rounds(
+        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
+    ) -> Iterable[Served]:
+        """Reads rows with computed keys, with one store request per round of lookups.
+
+        A later round can advance a row's query time. Its keys are then computed again, so that
+        keys and values are as of the same time. A key that keeps changing is an error.
+        """
+        keyed_rows, times = [dict(row) for row in rows], list(query_times)
+        entries: list[RowEntries] = [[(None, TIER_NONE)] * len(self._views) for _ in rows]
+        loaded_keys: dict[tuple[int, int], bytes] = {}
+        pending_rows, pass_count = list(range(len(rows))), 0
+        while pending_rows:
+            pass_count += 1
+            for evaluators in self._key_rounds:
+                lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
+                for i, evaluator in itertools.product(pending_rows, evaluators):
+                    index, row = evaluator.view_index, keyed_rows[i]
+                    is_valid = self._set_key(evaluator, row, entries[i], times[i])
+                    key = self._views[index].key(row)
+                    if key is None:
+                        entries[i][index] = None, TIER_NONE if is_valid else _FAILED_KEY
+                        loaded_keys.pop((i, index), None)
+                    elif key != loaded_keys.get((i, index)):
+                        loaded_keys[i, index] = key
+                        entries[i][index] = None, _FAILED_KEY
+                        if pass_count <= _MAX_KEY_PASSES:
+                            lookups_by_time.setdefault(query_times[i], []).append((i, index, key))
+                self._load_round(lookups_by_time, clock_times, entries)
+            previous_times = times
+            if not self._is_replay:
+                times = [*map(self._effective_query_time, times, entries)]
+            pending_rows = [i for i in pending_rows if times[i] != previous_times[i]]
+        return map(self._build_result, keyed_rows, times, clock_times, entries)
+
+    def _load_round(
+        self,
+        lookups_by_time: Mapping[int, list[tuple[int, int, bytes]]],
+        clock_times: Sequence[int],
+        entries: list[RowEntries],
+    ) -> None:
+        """Fills in the entry for each (row index, view index, key), from the cache or the store."""
+        for query_time, lookups in lookups_by_time.items():
+            misses, mask = [], self._mask
+            for i, view_index, key in lookups:
+                entry = self._cache.get_fresh((view_index, key), clock_times[i], query_time)
+                entries[i][view_index] = entry, TIER_CACHE
+                if entry is None:
+                    misses.append((i, view_index, key))
+            if misses:
+                self._fetch(misses, query_time, clock_times, entries)
+            if mask is not self._mask:  # the cells may predate an erasure that just finished
+                self._cache.clear()
+
+    def _set_key(
+        self, evaluator: KeyEvaluator, row: dict[str, Any], entries: RowEntries, query_time: int
+    ) -> bool:
+        """Computes a key from the entries of earlier rounds. Returns False if it is an error."""
+        values: list[ValueAndState] = []
+        for index in evaluator.input_indexes:
+            values += self._entry_values(self._views[index], *entries[index], row, query_time)
+        return evaluator.set_key(row, values, query_time)
+
+    def _set_cached_keys(
+        self,
+        row: dict[str, Any],
+        now: int,
+        query_time: int,
+        results_by_view: list[dict[object, ViewResult | None]],
+    ) -> bool:
+        """Computes a row's keys from cached values. Returns False on a miss or an error."""
+        for evaluator in self._computed_keys:
+            values: list[ValueAndState] = []
+            for index in evaluator.input_indexes:
+                results, entity = results_by_view[index], self._views[index].entity(row)
+                if entity not in results:
+                    results[entity] = self._read_cached_view(index, row, now, query_time)
+                if (result := results[entity]) is None:
+                    return False
+                values += result[0]
+            if not evaluator.set_key(row, values, query_time):
+                return False
+        return True
 
     def _read_cached(
         self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
@@ -154,6 +254,10 @@ class FeatureReader:
         query_time: int,
         results_by_view: list[dict[object, ViewResult | None]],
     ) -> Served | None:
+        if self._computed_keys:
+            row = dict(row)
+            if not self._set_cached_keys(row, now, query_time, results_by_view):
+                return None
         values: list[ValueAndState] = []
         positions: dict[str, Position] = {}
         tiers: dict[str, tuple[str, int]] = {}
@@ -363,26 +467,15 @@ class FeatureReader:
         for view_index, (view, (entry, origin)) in enumerate(
             zip(self._views, entries, strict=True)
         ):
+            values += self._entry_values(view, entry, origin, row, effective_time)
             if entry is None:
-                has_null_key = any(row[name] is None for name in view.keys)
-                values += view.null if has_null_key else view.unknown
-                self._tier_counts[TIER_NONE] += not has_null_key
+                self._tier_counts[TIER_NONE] += view.key(row) is not None
                 continue
             positions[view.role] = entry.position
             if origin is TIER_SNAPSHOT:
-                values += self._mask_values(
-                    view, entry, outage.snapshot_values(view, entry, effective_time)
-                )
                 tiers[view.role] = (TIER_SNAPSHOT, effective_time - entry.through)
                 snapshot_mask |= 1 << view_index
                 continue
-            view_values = self._view_values(view, entry, effective_time)
-            is_in_grace_period = origin is TIER_EXPIRED_CACHE and self._max_staleness is None
-            values += (
-                outage.mask_missed_windows(view, view_values, effective_time - entry.since)
-                if is_in_grace_period
-                else view_values
-            )
             tier = TIER_CACHE
             if origin is TIER_STORE:
                 tier = entry.origin.tier if entry.origin else TIER_STORE
@@ -403,6 +496,20 @@ class FeatureReader:
         else:
             substitutes = self._no_substitutes.copy()
         return Served(outputs, states, substitutes, positions, effective_time, tiers)
+
+    def _entry_values(
+        self, view: ViewReader, entry: CachedEntity | None, origin: str, row: Row, query_time: int
+    ) -> Sequence[ValueAndState]:
+        """Returns a view's values for a row, from the entry that the tier ``origin`` provided."""
+        if entry is None:
+            has_null_key = origin is not _FAILED_KEY and view.key(row) is None
+            return view.null if has_null_key else view.unknown
+        if origin is TIER_SNAPSHOT:
+            return self._mask_values(view, entry, outage.snapshot_values(view, entry, query_time))
+        values = self._view_values(view, entry, query_time)
+        if origin is TIER_EXPIRED_CACHE and self._max_staleness is None:
+            return outage.mask_missed_windows(view, values, query_time - entry.since)
+        return values
 
     def _view_values(
         self, view: ViewReader, entry: CachedEntity, query_time: int

@@ -9,6 +9,7 @@ from typing import TypeAlias
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.entity_keys import event_keys, lookup_keys
 from tondo.features.algebra.view import event_ids, id_codes, to_micros_array
 from tondo.features.batch.kernel import AS_OF_COLUMN
 from tondo.features.batch.queries import Ints, entity_codes, to_int64_array
@@ -35,15 +36,14 @@ class EntityEvents:
 
     def __init__(self, views: Sequence[ViewPlan], keys: pa.Table, folder: Path | None) -> None:
         self.views = views
-        self._keys = [keys.column(name).combine_chunks() for name in views[0].key_columns]
+        self._keys = lookup_keys(views[0], keys)
         self._start_time = _earliest_window_start(views, keys)
         self._buffer = SpillBuffer(folder, lambda rows: rows[_BUCKET_COLUMN].to_numpy())
 
     def add(self, events: pa.Table) -> None:
         """Keeps the relevant events of a chunk from ``regroup_by_id``."""
         view = self.views[0].view
-        event_keys = [events.column(name).combine_chunks() for name in view.entity.keys]
-        codes = entity_codes(self._keys, event_keys)[1]
+        codes = entity_codes(self._keys, event_keys(view, events))[1]
         times = to_int64_array(events.column(view.source.event_time).combine_chunks())
         rows = np.flatnonzero((codes >= 0) & (times >= self._start_time))
         buckets = codes[rows] % SPILL_BUCKETS

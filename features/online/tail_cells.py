@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns
@@ -36,7 +37,7 @@ def tail_cells(
     columns = typed_columns(deduplicate_facts(events, view), source, algebra.columns)
     times = to_micros_array(columns[source.event_time])
     is_waiting = (times >= cut) & (times > to_micros_array(columns[source.available_at]))
-    key_columns = [columns[key] for key in view.entity.keys]
+    key_columns = event_keys(view, pa.table(columns))
     rows, entities, keys = group_by_entity(key_columns, times, np.ones(len(times), dtype=bool))
     row_ends = np.cumsum(np.bincount(entities))
     is_reachable = times[rows] >= earliest_reachable_time(algebra.slots, cut)

@@ -59,7 +59,7 @@ class ViewReader:
         self.id = view_id(plan.view)
         self.keys = plan.key_columns
         self.key = key_reader(plan.key_columns)
-        self.entity = itemgetter(*plan.key_columns)
+        self.entity = itemgetter(*plan.key_columns) if plan.key_columns else self.key
         self._slots = algebra.slots
         self._ttl = plan.view.ttl
         indexes = [i for i, slot in enumerate(self._slots) if slot.name in plan.aggregations]

@@ -15,9 +15,10 @@ from itertools import islice
 import pyarrow as pa
 
 from tondo.features.algebra.compiled import to_plain_list
+from tondo.features.algebra.entity_keys import lookup_keys
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
-from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array, typed_columns
+from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
@@ -129,8 +130,8 @@ class EventJoiner:
         """Adds the joined columns to the events."""
         times = to_micros_array(events.column(self._source.available_at)).tolist()
         for view in self._views:
-            keys = typed_columns(events, self._source, view.plan.key_columns)
-            for name, column in view.columns([*keys.values()], times).items():
+            keys = lookup_keys(view.plan, events)
+            for name, column in view.columns(keys, times).items():
                 events = events.append_column(name, column)
         return events
 

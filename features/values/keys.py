@@ -8,6 +8,8 @@ from typing import Any
 
 from tondo.features.compiled import native
 
+KEYLESS_PART = 0
+"""The stored key of an entity that has no key columns. Stores do not accept an empty key."""
 _SIGN_BIT = 1 << 63
 _STRING_PREFIXES = [b"s" + length.to_bytes(4, "big") for length in range(256)]
 """Precomputed prefixes for string key parts, indexed by byte length."""
@@ -19,7 +21,7 @@ def key_bytes(values: Sequence[Any]) -> bytes | None:
     Every part is prefixed with its type, and a string also with its length, so keys never collide.
     """
     parts = []
-    for value in values:
+    for value in values or (KEYLESS_PART,):
         if value is None:
             return None
         parts.append(_encode_part(value))
@@ -45,6 +47,9 @@ def decode_key(key: bytes) -> list[str | int]:
 
 def key_reader(names: Sequence[str]) -> Callable[[Mapping[str, Any]], bytes | None]:
     """Returns a function that extracts and encodes a row's key from the given columns."""
+    if not names:
+        constant_key = key_bytes(())
+        return lambda _row: constant_key
     if native is not None:
         return partial(native.key, tuple(names))
     if len(names) > 1:

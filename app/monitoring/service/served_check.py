@@ -29,11 +29,12 @@ from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
-from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.online import consistency
 from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.materialize import key_conditions
 from tondo.features.online.rejoined import rejoin_events
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
@@ -238,9 +239,8 @@ def _recompute_features(
     log_rows = consistency.comparable_rows(
         plan, lake, served_log.to_logged_rows(row, plan), platform.clock.now()
     )
-    events = {view.role: _read_entity_events(lake, view, log_rows) for view in plan.views}
     offline_values = consistency.recompute_outputs(
-        plan, events, log_rows, partial(rejoin_events, lake)
+        plan, partial(_read_entity_events, lake), log_rows, partial(rejoin_events, lake)
     )
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
@@ -253,15 +253,10 @@ def _recompute_features(
     return features
 
 
-def _read_entity_events(lake: Lake, view: ViewPlan, log_rows: LoggedRows) -> pa.Table:
+def _read_entity_events(lake: Lake, view: ViewPlan, spine: pa.Table) -> pa.Table:
     """Returns a view's events for the entity in the logged row."""
-    source, keys = view.view.source, log_rows.spine.select(view.key_columns).to_pylist()[0]
-    filters = [
-        Condition(column, "==", value)
-        for column, value in zip(view.view.entity.keys, keys.values(), strict=True)
-        if value is not None
-    ]
-    events = open_event_table(source, lake)
+    filters = key_conditions(view.view, [spine[name][0].as_py() for name in view.key_columns])
+    events = open_event_table(view.view.source, lake)
     return events.scan(
         events.latest(), [*view.source_columns, PARTITION_COLUMN, OFFSET_COLUMN], filters
     )

@@ -100,7 +100,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
                                                 "once"),
     # Things of another kind.
     "schema=['at'] has invalid type list": (lambda: replace(LANDINGS, schema=["at"]), "Mapping"),
-    "a list of names, got None": (lambda: f.Entity("e", key=None), "('a', 'b')"),
+    "a list of names, got 7": (lambda: f.Entity("e", key=7), "('a', 'b')"),
     "'' is not a valid column name": (lambda: f.Entity("e", key=""), "name"),
     "owner=3 has invalid type int": (lambda: view(f.count(), owner=3), "str"),
     "views=None has invalid type NoneType": (lambda: f.FeatureService("s", None), "tuple or list"),
