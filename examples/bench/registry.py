@@ -18,6 +18,7 @@ BASELINES = {
     "growth": "the first load; the same work with less history",
     "ingest": "reading and rewriting the same file with pyarrow",
     "joined": "DuckDB with two ASOF joins; the same stream without a join",
+    "language": "equivalent SQL in DuckDB; a service with one ordinary window",
     "models": "the most requested model, served in isolation",
     "online-store": "raw LMDB reads; an HTTP server with a constant response",
     "pipelines": "FastAPI with joblib; MLServer",
