@@ -9,7 +9,10 @@ from __future__ import annotations
 import math
 from typing import Any
 
+import numpy as np
+
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.exact import Floats
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, is_nan
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import (
@@ -67,11 +70,17 @@ class BoundedMap(Algebra):
             )
         return self._enforce_limit(merged_entries)
 
-    def sorted_entries(self, partial: Partial) -> dict[Any, Any]:
-        """Returns the sorted entries. Raises ValueStateError if the size limit was exceeded."""
-        if partial == OVERFLOW:
+    def entries(self, partial: Partial) -> dict[Any, Any]:
+        """Returns the entries. Raises ValueStateError if the size limit was exceeded."""
+        if not isinstance(partial, dict):
             raise ValueStateError(f"more than {self._bound:,} {self._entry_label}")
-        return {entry: partial[entry] for entry in sorted(partial, key=entry_sort_key)}
+        return partial
+
+    def sorted_entries(self, partial: Partial) -> dict[Any, Any]:
+        """Returns the ``entries`` in ascending order."""
+        entries = self.entries(partial)
+        keys = sorted(entries, key=entry_sort_key if None in entries else None)
+        return {entry: entries[entry] for entry in keys}
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         """Writes the sorted entries with their partials, or −1 if the limit was exceeded."""
@@ -100,7 +109,7 @@ class Distinct(BoundedMap):
     _bound, _entry_label = MAX_DISTINCT_VALUES, "distinct values"
 
     def finish(self, partial: Partial) -> int:
-        return len(self.sorted_entries(partial))
+        return len(self.entries(partial))
 
 
 class ValueHistogram(BoundedMap):
@@ -172,7 +181,7 @@ class Grouped(BoundedMap):
 
     def finish(self, partial: Partial) -> dict[str, Any] | None:
         """Returns the non-null results by group. An empty result is None, or {} for counts."""
-        entries = self.sorted_entries(partial)
+        entries = self.entries(partial)
         results = {
             format_map_key(group): self._inner.finish(entry_partial)
             for group, entry_partial in entries.items()
@@ -231,6 +240,14 @@ def bucket_midpoint(bucket: int) -> float:
     exponent, sub_bucket = divmod(abs(bucket) - _BUCKET_BIAS, _BUCKETS_PER_OCTAVE)
     midpoint = 0.5 + (sub_bucket + 0.5) / (2 * _BUCKETS_PER_OCTAVE)
     return math.copysign(_ldexp_or_inf(midpoint, exponent), bucket)
+
+
+def bucket_midpoints(values: Floats) -> Floats:
+    """The column-wise ``bucket_midpoint(bucket_index(value))``."""
+    fractions, exponents = np.frexp(np.abs(values))
+    steps = 2 * _BUCKETS_PER_OCTAVE
+    midpoints = np.ldexp((np.floor(fractions * steps) + 0.5) / steps, exponents)
+    return np.where(values == 0, 0.0, np.where(values < 0, -midpoints, midpoints))
 
 
 def _ldexp_or_inf(fraction: float, exponent: int) -> float:

@@ -3,32 +3,34 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra import kinds
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.collections import Distinct, Grouped, Quantiles, ValueHistogram
+from tondo.features.algebra.collections import Grouped
+from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.encoders import Encoder, get_encoder
 from tondo.features.algebra.exact import ScaledInt
-from tondo.features.algebra.hyperloglog import HyperLogLog
+from tondo.features.algebra.factories import create_algebra
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
-from tondo.features.algebra.lists import get_list_decoder, pack_lists
+from tondo.features.algebra.lists import pack_lists
+from tondo.features.algebra.pairs import pack_columns
 from tondo.features.errors import ValueStateError
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import value_dtype
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
+from tondo.features.language.expressions import Expr
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
 from tondo.features.values.windows import resolve_hop
 
 FAILED = object()
 """Marks a value that could not be computed."""
-_LARGE_KINDS = frozenset({"approx_distinct", "approx_quantiles", "distinct", "histogram"})
 _MAX_SMALL_K = 8
 
 
@@ -69,6 +71,7 @@ class CompiledAggregation:
     is_count: bool
     can_fail: bool
     _value: ColumnFunction | None
+    _group: ColumnFunction | None
     _condition: ColumnFunction | None
     _before_image: str | None = None
 
@@ -82,15 +85,28 @@ class CompiledAggregation:
             condition = self._condition(columns, query_times)
             error_mask = condition.errors
             is_selected = condition.values.fill_null(False).to_numpy(zero_copy_only=False)
-        groups = None if self.spec.group is None else columns[self.spec.group]
+        if isinstance(self.spec.group, str):
+            groups = columns[self.spec.group]
+        else:
+            groups, error_mask = self._compute(
+                self._group, columns, query_times, is_selected, error_mask
+            )
         if groups is not None:
             is_selected = is_selected & groups.is_valid().to_numpy(zero_copy_only=False)
-        values, error_mask = self._compute_values(columns, query_times, is_selected, error_mask)
+        values, error_mask = self._compute(
+            self._value, columns, query_times, is_selected, error_mask
+        )
         if error_mask is not None:
             is_selected = is_selected | error_mask
         return AggregationInput(
             is_selected, values, error_mask, groups, self._retraction_signs(columns)
         )
+
+    @property
+    def decay(self) -> Callable[[Any, int], Any] | None:
+        """For a decayed sum, converts the algebra's result to the value at a query time (µs)."""
+        inner = self.inner
+        return inner.decay if isinstance(inner, Decayed) and not inner.is_mean else None
 
     def _retraction_signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:
@@ -98,16 +114,17 @@ class CompiledAggregation:
         is_retraction = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
         return np.where(is_retraction, -1, 1)
 
-    def _compute_values(
-        self,
+    @staticmethod
+    def _compute(
+        function: ColumnFunction | None,
         columns: Mapping[str, pa.Array],
         query_times: pa.Array,
         is_selected: Any,
         error_mask: Any,
     ) -> tuple[pa.Array | None, Any]:
-        if self._value is None:
+        if function is None:
             return None, error_mask
-        column = self._value(columns, query_times)
+        column = function(columns, query_times)
         if column.errors is not None:
             errors = column.errors & is_selected
             error_mask = errors if error_mask is None else error_mask | errors
@@ -129,7 +146,7 @@ def compile_aggregation(
     """
     dtype = value_dtype(spec, schema)
     is_fallible = any(can_fail(annotate_types(e, schema)) for e in spec.expressions())
-    base_algebra = _base_algebra(spec, dtype)
+    base_algebra = create_algebra(spec, dtype)
     algebra: Algebra = (
         base_algebra
         if spec.group is None
@@ -146,7 +163,8 @@ def compile_aggregation(
         hop=None if spec.window is None else resolve_hop(spec.window, view_hop),
         is_count=spec.kind in COUNT_AGGREGATIONS,
         can_fail=is_fallible,
-        _value=None if spec.of is None else compile_columns(spec.of, schema),
+        _value=_compile_value(spec, schema),
+        _group=compile_columns(spec.group, schema) if isinstance(spec.group, Expr) else None,
         _condition=None if spec.condition is None else compile_columns(spec.condition, schema),
         _before_image=before_image,
     )
@@ -187,26 +205,22 @@ def to_plain_list(array: pa.Array, dtype: DType) -> list[Any]:
     return values
 
 
-def _base_algebra(spec: Aggregation, dtype: DType) -> Algebra:
-    kind = spec.kind
-    if kind == "count":
-        return kinds.Count()
-    if kind in ("sum", "mean"):
-        return kinds.FloatSum(kind) if dtype == "float" else kinds.IntSum(kind)
-    if kind in ("variance", "stddev"):
-        return kinds.Variance(kind)
-    if kind in ("min", "max"):
-        return kinds.MinMax(kind)
-    if kind in ("first", "last"):
-        return kinds.FirstLast(kind, spec.k, get_list_decoder(dtype) if is_list(dtype) else None)
-    if kind == "top_k":
-        return kinds.TopK(spec.k or 1)
-    if kind in ("distinct", "histogram"):
-        return Distinct(kinds.Count()) if kind == "distinct" else ValueHistogram(kinds.Count())
-    if kind == "approx_distinct":
-        return HyperLogLog()
-    assert kind == "approx_quantiles", kind
-    return Quantiles(spec.quantiles)
+def _compile_value(spec: Aggregation, schema: Mapping[str, DType]) -> ColumnFunction | None:
+    """Compiles an aggregation's input. Two inputs become one column of packed pairs."""
+    if spec.of is None:
+        return None
+    compute_left = compile_columns(spec.of, schema)
+    if spec.against is None:
+        return compute_left
+    compute_right = compile_columns(spec.against, schema)
+
+    def compute_pairs(columns: Mapping[str, pa.Array], query_times: pa.Array) -> Any:
+        left, right = compute_left(columns, query_times), compute_right(columns, query_times)
+        masks = [side.errors for side in (left, right) if side.errors is not None]
+        errors = np.logical_or.reduce(masks) if masks else None
+        return type(left)(pack_columns(left.values, right.values), errors)
+
+    return compute_pairs
 
 
 class _ReversibleAlgebra:
@@ -325,5 +339,5 @@ def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
 
 def _may_be_large(slot: CompiledAggregation) -> bool:
     spec = slot.spec
-    is_large = spec.kind in _LARGE_KINDS or (spec.k or 1) > _MAX_SMALL_K
+    is_large = KINDS[spec.kind].is_large or (spec.k or 1) > _MAX_SMALL_K
     return is_large or spec.group is not None or is_list(slot.dtype)

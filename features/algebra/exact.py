@@ -122,9 +122,9 @@ def non_finite_sum(counts: NonFiniteCounts) -> float | None:
     return math.inf if counts.plus else -math.inf
 
 
-def variance(count: int, total: ScaledInt, squares: ScaledInt) -> float:
-    """Computes the sample variance from exact sums, rounding once. Requires ``count >= 2``."""
+def variance(count: int, total: ScaledInt, squares: ScaledInt, ddof: int = 1) -> float:
+    """Computes the variance from exact sums, rounding once. Requires ``count > ddof``."""
     exponent = min(2 * total.exponent, squares.exponent)
     total_squared = total.mantissa * total.mantissa << (2 * total.exponent - exponent)
     numerator = count * (squares.mantissa << (squares.exponent - exponent)) - total_squared
-    return rounded_ratio(numerator, count * (count - 1), exponent)
+    return rounded_ratio(numerator, count * (count - ddof), exponent)

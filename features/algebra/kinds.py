@@ -139,14 +139,15 @@ class FloatSum(Algebra):
 
 
 class Variance(Algebra):
-    """The sample variance or standard deviation.
+    """The variance or standard deviation of a sample or a population.
 
     Partials are (count, sum, sum of squares, non-finite counts). Both sums are exact, for integers
     and floats alike.
     """
 
-    def __init__(self, kind: str) -> None:
+    def __init__(self, kind: str, is_population: bool = False) -> None:
         self._root = kind == "stddev"
+        self._ddof = 0 if is_population else 1
 
     def empty(self) -> Partial:
         return 0, ZERO, ZERO, ALL_FINITE
@@ -169,13 +170,13 @@ class Variance(Algebra):
         return a[0] + b[0], total, squares, merge_non_finite(a[3], b[3])
 
     def finish(self, partial: Partial) -> float | None:
-        """Returns the result, None for fewer than two values, or NaN for non-finite input."""
+        """Returns the result, None for too few values, or NaN for non-finite input."""
         count, total, squares, non_finite = partial
-        if count < 2:
+        if count <= self._ddof:
             return None
         if non_finite != ALL_FINITE:
             return math.nan
-        variance = exact.variance(count, total, squares)
+        variance = exact.variance(count, total, squares, self._ddof)
         return math.sqrt(variance) if self._root else variance
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:

@@ -6,6 +6,7 @@ import struct
 
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.kinds import IntSum
+from tondo.features.algebra.ranking import MAX_ROUNDED_VALUES
 from tondo.features.compiled import native
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,
@@ -17,7 +18,7 @@ from tondo.features.language.aggregations import (
 _COUNT, _INT_SUM, _FLOAT_SUM, _VARIANCE, _MINIMUM, _MAXIMUM, _FIRST, _LAST = range(8)
 _SLOT_STRUCT = struct.Struct("=8q")
 _KINDS = {
-    **dict.fromkeys(("count", "distinct", "histogram"), _COUNT),
+    **dict.fromkeys(("count", "distinct", "histogram", "mode", "median", "quantile"), _COUNT),
     **dict.fromkeys(("sum", "mean"), _FLOAT_SUM),
     **dict.fromkeys(("variance", "stddev"), _VARIANCE),
     "min": _MINIMUM,
@@ -25,12 +26,19 @@ _KINDS = {
     "first": _FIRST,
     "last": _LAST,
 }
-_MAP_LIMITS = {"distinct": MAX_DISTINCT_VALUES, "histogram": MAX_HISTOGRAM_ENTRIES}
+_MAP_LIMITS = {
+    "distinct": MAX_DISTINCT_VALUES,
+    "histogram": MAX_HISTOGRAM_ENTRIES,
+    "mode": MAX_DISTINCT_VALUES,
+    **dict.fromkeys(("median", "quantile"), MAX_ROUNDED_VALUES),
+}
 
 
 def native_layout(slots: Slots) -> bytes | None:
     """Returns the packed slots, or None if the extension is missing or cannot merge them all."""
     if not hasattr(native, "merge_cells") or any(slot.spec.kind not in _KINDS for slot in slots):
+        return None
+    if any(slot.spec.is_distinct for slot in slots):
         return None
     return b"".join(map(pack_slot, slots, (group for group, _ in slots.places)))
 

@@ -1,4 +1,4 @@
-"""Computes maps, histograms and quantiles by treating each group as a separate entity.
+"""Computes maps and histograms by treating each group as a separate entity.
 
 A group is computed only for the range of queries in which it has events, so the work is
 proportional to the result size. The aggregation code is shared with ungrouped features. Queries are
@@ -13,7 +13,6 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.collections import bucket_index, bucket_midpoint, nearest_rank
 from tondo.features.batch import covering
 from tondo.features.batch.distinct import encode_as_strings
 from tondo.features.batch.order import argsort_by_code_and_time, argsort_by_pair, run_starts
@@ -26,8 +25,11 @@ _CELLS = 1 << 20
 
 Every part scans all events, which would dominate the work if parts were smaller.
 """
-GroupAggregator = Callable[[Intervals, Ints], AggregateResult]
-"""Aggregates the events with the given indices over the given intervals."""
+GroupAggregator = Callable[[Intervals, Ints, Ints], AggregateResult]
+"""Aggregates the events with the given indices over intervals of (group, query) pairs.
+
+The last argument is the query index of each pair.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,7 @@ def expand_groups(
             pair_codes[overlapping_events],
             order[overlapping_events],
             aggregate_group,
+            start,
         )
 
 
@@ -104,6 +107,7 @@ def _expand_batch(
     pair_codes: Ints,
     events: Ints,
     aggregate_group: GroupAggregator | None,
+    first_query: int = 0,
 ) -> GroupRows:
     """Builds the (query, group) rows for one batch. The events must be sorted by group."""
     starts = run_starts(pair_codes)
@@ -117,8 +121,10 @@ def _expand_batch(
         intervals.first + event_shifts, intervals.end + event_shifts, size
     )
     counts = covering.count(shifted_intervals)
-    result = None if aggregate_group is None else aggregate_group(shifted_intervals, events)
     query_indexes = np.arange(size) - np.repeat(group_shifts, lengths)
+    result = None
+    if aggregate_group is not None:
+        result = aggregate_group(shifted_intervals, events, query_indexes + first_query)
     group_codes = np.repeat(groups[starts], lengths)
     rows = np.flatnonzero(counts > 0)
     rows = rows[argsort_by_code_and_time(query_indexes[rows], group_codes[rows])]
@@ -127,9 +133,6 @@ def _expand_batch(
     return GroupRows(
         intervals.size, query_indexes[rows], group_codes[rows], counts[rows], values, errors
     )
-
-
-Floats = np.ndarray[tuple[int], np.dtype[np.float64]]
 
 
 def aggregate_by_group(
@@ -170,69 +173,6 @@ def _batch_histogram(group_rows: GroupRows, labels: pa.Array) -> AggregateResult
     return _build_map_array(
         group_rows.question, labels, group_rows.group, pa.array(group_rows.counts), errors, True
     )
-
-
-def quantiles(
-    shares: tuple[float, ...], intervals: Intervals, values: pa.Array, entities: Ints
-) -> AggregateResult:
-    """Returns nearest-rank quantiles as bucket midpoints, or null if a query has no values."""
-    buckets = np.array([bucket_index(v) for v in values.to_pylist()], dtype=np.int64)
-    distinct_buckets, codes = np.unique(buckets, return_inverse=True)
-    midpoints = np.array([bucket_midpoint(int(b)) for b in distinct_buckets], dtype=np.float64)
-    batches = expand_groups(intervals, codes, entities, None)
-    return _concat_results(_batch_quantiles(shares, batch, midpoints) for batch in batches)
-
-
-def _batch_quantiles(
-    fractions: tuple[float, ...], group_rows: GroupRows, midpoints: Floats
-) -> AggregateResult:
-    totals = np.bincount(group_rows.question, weights=group_rows.counts, minlength=group_rows.size)
-    cumulative_counts = np.cumsum(group_rows.counts)
-    starts = np.searchsorted(group_rows.question, np.arange(group_rows.size))
-    preceding_counts = np.concatenate([[0], cumulative_counts])[starts]
-    columns = [
-        _compute_quantile(
-            q,
-            totals.astype(np.int64),
-            cumulative_counts,
-            preceding_counts,
-            midpoints,
-            group_rows.group,
-        )
-        for q in fractions
-    ]
-    non_empty_queries = np.flatnonzero(totals > 0)
-    flat_values = (
-        np.stack(columns, axis=1)[non_empty_queries].ravel()
-        if len(non_empty_queries)
-        else np.zeros(0)
-    )
-    sizes = np.where(totals > 0, len(fractions), 0)
-    offsets = np.concatenate([[0], np.cumsum(sizes)]).astype(np.int32)
-    is_empty = pa.array(totals == 0)
-    return AggregateResult(
-        pa.ListArray.from_arrays(pa.array(offsets), pa.array(flat_values), mask=is_empty)
-    )
-
-
-def _compute_quantile(
-    quantile: float,
-    totals: Ints,
-    cumulative_counts: Ints,
-    preceding_counts: Ints,
-    midpoints: Floats,
-    group_codes: Ints,
-) -> Floats:
-    ranks = np.array([nearest_rank(quantile, int(n)) for n in totals], dtype=np.int64)
-    if not len(group_codes):
-        return np.zeros(len(totals))
-    return midpoints[
-        group_codes[
-            np.minimum(
-                np.searchsorted(cumulative_counts, preceding_counts + ranks), len(group_codes) - 1
-            )
-        ]
-    ]
 
 
 def _exceeds_limit(group_rows: GroupRows, limit: int) -> Mask:

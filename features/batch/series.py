@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import cached_property
 
 import numpy as np
@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
-from tondo.features.batch import covering, distinct, groups, picks
+from tondo.features.batch import covering, groups, picks
+from tondo.features.batch.aggregators import aggregate_values
 from tondo.features.batch.history import EventHistory, VisibleEvents
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import AggregateResult, SumAggregator, count_events
-from tondo.features.language.aggregations import Aggregation
 
 
 class WindowSeries:
@@ -43,15 +43,15 @@ class WindowSeries:
     def answer(self, slot: CompiledAggregation) -> AggregateResult:
         """Computes an aggregation for every query. Expired and failed values are null."""
         is_grouped = self._inputs.groups is not None
-        result = self._aggregate_by_group(slot) if is_grouped else self._aggregate(slot.spec)
+        result = self._aggregate_by_group(slot) if is_grouped else self._aggregate(slot)
         return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
 
-    def _aggregate(self, spec: Aggregation) -> AggregateResult:
+    def _aggregate(self, slot: CompiledAggregation) -> AggregateResult:
         if self._inputs.values is None:
             return count_events(
                 self._events.intervals, _select_signs(self._inputs.signs, self._events)
             )
-        return _AGGREGATORS_BY_KIND[spec.kind](spec, self._values)
+        return aggregate_values(slot, self._values)
 
     def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
         assert self._inputs.groups is not None
@@ -62,13 +62,13 @@ class WindowSeries:
             has_group = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
             visible_events, names = visible_events.chosen(has_group), names.drop_null()
 
-        def aggregate_group(group_intervals: Intervals, events: Ints) -> AggregateResult:
+        def aggregate_group(
+            group_intervals: Intervals, events: Ints, queries: Ints
+        ) -> AggregateResult:
             if self._inputs.values is None:
                 return count_events(group_intervals)
             group_events = visible_events.chosen(events).over(group_intervals)
-            return _AGGREGATORS_BY_KIND[slot.spec.kind](
-                slot.spec, self._select_values(group_events)
-            )
+            return aggregate_values(slot, self._select_values(group_events), queries)
 
         entities = self._history.codes[visible_events.events]
         return groups.aggregate_by_group(
@@ -166,6 +166,20 @@ class EventValues:
         """Each event's entity code."""
         return self._history.codes[self._visible_events.events]
 
+    @property
+    def times(self) -> Ints:
+        """Each event's event time (µs)."""
+        return self._history.times[self._visible_events.events]
+
+    @property
+    def query_times(self) -> Ints:
+        """The time of each query of the spine (µs)."""
+        return self._history.questions.times
+
+    def in_order(self) -> EventValues:
+        """Returns the events in the order of ``first`` and ``last``."""
+        return EventValues(self._sorted_events, self._history, self._values_by_row, None)
+
     def ends(self, kind: str, k: int | None) -> AggregateResult:
         """Returns the first or last value per query, or a list of ``k`` values."""
         visible_events = self._sorted_events
@@ -203,32 +217,6 @@ class EventValues:
     def _value_sort_keys(self, events: Ints) -> Sequence[Ints]:
         values = self._values_by_row.take(pa.array(self._visible_events.rows[events]))
         return (picks.tie_break_keys(values),)
-
-
-_AGGREGATORS_BY_KIND: dict[str, Callable[[Aggregation, EventValues], AggregateResult]] = {
-    "count": lambda spec, values: count_events(values.intervals, values.signs),
-    "sum": lambda spec, values: values.sums.sum(),
-    "mean": lambda spec, values: values.sums.mean(),
-    "variance": lambda spec, values: values.sums.variance(),
-    "stddev": lambda spec, values: values.sums.stddev(),
-    "min": lambda spec, values: picks.min_or_max("min", values.intervals, values.column),
-    "max": lambda spec, values: picks.min_or_max("max", values.intervals, values.column),
-    "first": lambda spec, values: values.ends("first", spec.k),
-    "last": lambda spec, values: values.ends("last", spec.k),
-    "top_k": lambda spec, values: picks.top_k_values(spec.k or 1, values.intervals, values.column),
-    "distinct": lambda spec, values: distinct.distinct(
-        values.intervals, values.column, values.entities
-    ),
-    "approx_distinct": lambda spec, values: distinct.approx_distinct(
-        values.intervals, values.column, values.entities
-    ),
-    "histogram": lambda spec, values: groups.histogram(
-        values.intervals, values.column, values.entities
-    ),
-    "approx_quantiles": lambda spec, values: groups.quantiles(
-        spec.quantiles, values.intervals, values.column, values.entities
-    ),
-}
 
 
 def _select_signs(signs: Ints | None, visible_events: VisibleEvents) -> Ints | None:

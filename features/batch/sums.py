@@ -76,9 +76,9 @@ class SumAggregator:
             pa.array(self._float_sums((np.maximum(self._counts, 1),)), mask=self._counts == 0)
         )
 
-    def variance(self) -> AggregateResult:
-        """Returns the sample variance, or null with fewer than two values."""
-        counts = np.maximum(self._counts, 2)
+    def variance(self, ddof: int = 1) -> AggregateResult:
+        """Returns the variance, or null with at most ``ddof`` values."""
+        counts = np.maximum(self._counts, ddof + 1)
         exponent = 2 * self._scaled_integers.exponent
         squares = _sum_digits(self._intervals, square_exactly(self._scaled_integers))
 
@@ -87,19 +87,19 @@ class SumAggregator:
             numerator = _variance_numerator(
                 n, _slice_columns(self._digit_sums, block), _slice_columns(squares, block)
             )
-            return divide_and_round(resolve_carries(numerator), exponent, (n, n - 1))
+            return divide_and_round(resolve_carries(numerator), exponent, (n, n - ddof))
 
         variances = map_blocks(len(counts), block_variance)
         if not self._finite_mask.all():
             has_non_finite = covering.count(self._intervals.chosen(~self._finite_mask)) > 0
             variances = np.where(has_non_finite, math.nan, variances)
-        return AggregateResult(pa.array(variances, mask=self._counts < 2))
+        return AggregateResult(pa.array(variances, mask=self._counts <= ddof))
 
-    def stddev(self) -> AggregateResult:
-        """Returns the sample standard deviation, or null with fewer than two values."""
-        variances = self.variance().values
+    def stddev(self, ddof: int = 1) -> AggregateResult:
+        """Returns the standard deviation, or null with at most ``ddof`` values."""
+        variances = self.variance(ddof).values
         roots = np.sqrt(variances.fill_null(0.0).to_numpy(zero_copy_only=False))
-        return AggregateResult(pa.array(roots, mask=self._counts < 2))
+        return AggregateResult(pa.array(roots, mask=self._counts <= ddof))
 
     @cached_property
     def _counts(self) -> Ints:

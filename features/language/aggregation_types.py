@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tondo.features.errors import DefinitionError
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.aggregation_kinds import KINDS
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
-from tondo.features.language.expressions import Aggregated, uses_query_time, walk
+from tondo.features.language.expressions import Aggregated, Expr, uses_query_time, walk
 from tondo.features.language.types import annotate_types, can_fail, infer_dtype
 from tondo.features.values.dtypes import DType, is_list
 from tondo.features.values.naming import did_you_mean
 
-NUMERIC_AGGREGATIONS = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})
 LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
 REVERSIBLE_AGGREGATIONS = ("count", "sum", "mean")
 """Aggregations that can subtract a canceled event exactly, without storing every event."""
@@ -43,7 +43,8 @@ def check_aggregation_inputs(aggregation: Aggregation) -> None:
 def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     """Type-checks an aggregation and returns its input type (``int`` for a bare ``count()``).
 
-    Raises DefinitionError if the expression, filter or grouping column is invalid.
+    Two inputs have a type such as ``pair<float,time>``. Raises DefinitionError if an input, the
+    filter or the group is invalid.
     """
     check_aggregation_inputs(aggregation)
     if aggregation.condition is not None and infer_dtype(aggregation.condition, schema) != "bool":
@@ -55,30 +56,48 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     return _infer_value_dtype(aggregation, schema)
 
 
-def _check_group(column: str, schema: Mapping[str, DType]) -> None:
-    if column not in schema:
+def _check_group(group: str | Expr, schema: Mapping[str, DType]) -> None:
+    if isinstance(group, Expr):
+        dtype, problem = infer_dtype(group, schema), "by() cannot group by an expression"
+    elif group in schema:
+        dtype, problem = schema[group], f"by({group!r}) cannot group by a column"
+    else:
         raise DefinitionError(
-            f"by({column!r}): column not found", did_you_mean(column, schema, "columns")
+            f"by({group!r}): column not found", did_you_mean(group, schema, "columns")
         )
-    if schema[column] not in ("str", "int", "bool"):
+    if dtype not in ("str", "int", "bool", "time"):
+        hint = " For a float, use .bins([0, 10]) or .floor().cast(int)." * (dtype == "float")
         raise DefinitionError(
-            f"by({column!r}) cannot group by a column of type {schema[column]}",
-            "Group by a str, int or bool column.",
+            f"{problem} of type {dtype}", f"Group by a str, int, bool or time.{hint}"
         )
 
 
 def _infer_value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     if aggregation.of is None:
         return "int"
-    dtype = infer_dtype(aggregation.of, schema)
+    kind, dtype = aggregation.kind, infer_dtype(aggregation.of, schema)
+    _check_input(aggregation, dtype, allow_time=kind == "corr")
+    if aggregation.against is None:
+        return dtype
+    other_dtype = infer_dtype(aggregation.against, schema)
+    _check_input(aggregation, other_dtype, allow_time=kind in ("corr", "slope"))
+    return f"pair<{dtype},{other_dtype}>"
+
+
+def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) -> None:
     if "<" in dtype:
         _check_lists(aggregation, dtype)
-    allowed_types = ("int", "float", "bool") if aggregation.kind == "mean" else ("int", "float")
-    if aggregation.kind in NUMERIC_AGGREGATIONS and dtype not in allowed_types:
+    kind, accepted_types = aggregation.kind, KINDS[aggregation.kind].accepts
+    if accepted_types is None or dtype in accepted_types or (allow_time and dtype == "time"):
+        return
+    if kind == "slope" and dtype == "time":
         raise DefinitionError(
-            f"{aggregation.kind} does not support type {dtype}", "Cast the input to int or float."
+            "slope does not support a time as its first input",
+            "Pass the time second, as in slope(col('price'), col('at')).",
         )
-    return dtype
+    raise DefinitionError(
+        f"{kind} does not support type {dtype}", "Cast the input to int or float."
+    )
 
 
 def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
@@ -99,20 +118,14 @@ def _check_lists(aggregation: Aggregation, dtype: DType) -> None:
 def output_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     """Returns an aggregation's result type, which is a map if it is grouped."""
     dtype = _ungrouped_dtype(aggregation, value_dtype(aggregation, schema))
-    return f"map<str,{dtype}>" if aggregation.group else dtype
+    return f"map<str,{dtype}>" if aggregation.group is not None else dtype
 
 
 def _ungrouped_dtype(aggregation: Aggregation, input_dtype: DType) -> DType:
-    kind = aggregation.kind
-    if kind in COUNT_AGGREGATIONS:
+    if aggregation.kind == "sum" and input_dtype == "bool":
         return "int"
-    if kind in {"mean", "variance", "stddev"}:
-        return "float"
-    if kind == "approx_quantiles":
-        return "list<float>"
-    if kind == "histogram":
-        return "map<str,int>"
-    return f"list<{input_dtype}>" if aggregation.k is not None else input_dtype
+    dtype = KINDS[aggregation.kind].result or input_dtype
+    return dtype if aggregation.k is None else f"list<{dtype}>"
 
 
 def check_reversible(view: str, aggregations: Mapping[str, Aggregation], ttl: int | None) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Call, Expr, Ref, uses_query_time
 from tondo.features.language.types import infer_dtype
@@ -89,9 +90,11 @@ def with_dependencies(
     return required_features
 
 
-def time_dependent_features(derived_features: Sequence[tuple[str, Expr]]) -> set[str]:
-    """The derived features whose value changes with the query time."""
-    names: set[str] = set()
+def time_dependent_features(
+    derived_features: Sequence[tuple[str, Expr]], aggregations: Mapping[str, Aggregation]
+) -> set[str]:
+    """The features whose value changes with the query time, even if their events do not."""
+    names = {name for name, each in aggregations.items() if each.kind == "decayed_sum"}
     for name, expr in derived_features:
         if uses_query_time(expr) or not names.isdisjoint(feature_references(expr)):
             names.add(name)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
@@ -19,10 +20,6 @@ class SizeLimit(str):
     """The cause of an error that only occurs when a collection overflows."""
 
 
-_LIMIT_DESCRIPTIONS = {
-    "distinct": "more than 10,000 distinct values (approx_distinct has no limit)",
-    "histogram": "more than 1,000 distinct values in a histogram",
-}
 ErrorCauses = dict[str, tuple[str, ...]]
 """The possible causes of an error value, by ``view:feature``."""
 
@@ -111,10 +108,11 @@ def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) 
         and annotate_types(input_expr, columns).dtype == "int"
     ):
         yield "a 64-bit integer overflow"
-    if aggregation.kind in _LIMIT_DESCRIPTIONS:
-        yield SizeLimit(_LIMIT_DESCRIPTIONS[aggregation.kind])
+    if limit := KINDS[aggregation.kind].limit:
+        yield SizeLimit(limit)
     if aggregation.group is not None:
-        yield SizeLimit(f"more than 1,000 groups by {aggregation.group!r}")
+        group = repr(aggregation.group) if isinstance(aggregation.group, str) else "an expression"
+        yield SizeLimit(f"more than 1,000 groups by {group}")
 
 
 def _derived_causes(

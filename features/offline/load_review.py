@@ -118,7 +118,10 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
     """
     aggregations = (each for each in view.aggregations.values() if each.kind in ("first", "last"))
     columns = {
-        name for each in aggregations if not each.k and not each.group for name in each.columns()
+        name
+        for each in aggregations
+        if not each.k and each.group is None
+        for name in each.columns()
     }
     order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
     names = [*dict.fromkeys((*view.entity.keys, *order_columns))]

@@ -140,7 +140,9 @@ def _compute_features(
         snapshots=snapshots,
     )
     time_features = tuple(
-        name for name in view.features if name in time_dependent_features(view.derived)
+        name
+        for name in view.features
+        if name in time_dependent_features(view.derived, view.aggregations)
     )
     if time_features:
         subset = ViewPlan.from_view(view.role, view.view, view.key_columns, time_features)

@@ -13,7 +13,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.values.dtypes import DType
 
-_SELECTOR_AGGREGATIONS = ("first", "last", "min", "max")
+_SELECTOR_AGGREGATIONS = ("first", "last", "min", "max", "mode")
 """The aggregations whose result is the value of one event."""
 _MAX_ORIGINS = 100
 

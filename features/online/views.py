@@ -84,7 +84,11 @@ class ViewReader:
         )
 
     def _compile_derived_features(self, names: list[str], plan: ViewPlan) -> None:
-        time_dependent_names = time_dependent_features(plan.derived)
+        time_dependent_names = time_dependent_features(plan.derived, plan.aggregations)
+        # Decayed sums are memoized without their decay, which depends on the query time.
+        self._decays = [
+            (names.index(slot.name), slot.decay) for _, slot in self._ordered_slots if slot.decay
+        ]
         indexes = {name: index for index, name in enumerate(names)}
         self._time_independent_features: list[DerivedEvaluator] = []
         self._time_dependent_features: list[DerivedEvaluator] = []
@@ -153,9 +157,12 @@ class ViewReader:
         self, base_values: list[ValueAndState], query_time: int
     ) -> list[ValueAndState]:
         """Returns the time-independent values followed by the values derived at ``query_time``."""
-        if not self._time_dependent_features:
+        if not (self._time_dependent_features or self._decays):
             return base_values
         values = list(base_values)
+        for index, decay in self._decays:
+            total, state = values[index]
+            values[index] = decay(total, query_time), state
         append_derived_values(values, self._time_dependent_features, _EMPTY_ROW, query_time)
         return values
 

@@ -161,12 +161,12 @@ def _read_online_features(
 
 def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
     """Returns the output columns that depend on the request time."""
-    derived_by_role = [(view.role, view.derived) for view in plan.views]
-    derived_by_role += [(request.view.name, request.derived) for request in plan.requests]
+    derived_by_role = [(view.role, view.derived, view.aggregations) for view in plan.views]
+    derived_by_role += [(request.view.name, request.derived, {}) for request in plan.requests]
     refs = {
         f"{role}:{name}"
-        for role, derived_features in derived_by_role
-        for name in time_dependent_features(derived_features)
+        for role, derived_features, aggregations in derived_by_role
+        for name in time_dependent_features(derived_features, aggregations)
     }
     return {output.column for output in plan.outputs if output.ref in refs}
 

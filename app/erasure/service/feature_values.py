@@ -9,6 +9,7 @@ from tondo.app.erasure.service.lineage import KeyLineage
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Col, Expr
@@ -19,8 +20,6 @@ KeyBearingColumns = dict[str, bool]
 If False, only strings are matched, because numbers such as histogram counts would equal the key
 only by coincidence.
 """
-_VALUE_RETURNING_KINDS = ("first", "last", "min", "max", "top_k")
-_VALUE_STORING_KINDS = (*_VALUE_RETURNING_KINDS, "histogram", "distinct")
 
 
 def plan_key_features(lineage: KeyLineage, plan: ServicePlan) -> KeyBearingColumns:
@@ -62,11 +61,22 @@ def cell_key_columns(lineage: KeyLineage, view: FeatureView) -> set[str]:
 
 
 def _stored_columns(aggregation: Aggregation) -> list[str]:
-    operand, group = aggregation.of, aggregation.group
-    values = (
-        operand.names() if operand is not None and aggregation.kind in _VALUE_STORING_KINDS else ()
-    )
-    return [*values, *([] if group is None else [group])]
+    kind = KINDS[aggregation.kind]
+    # A window of events keeps their inputs, whatever it computes from them.
+    has_values = kind.returns_values or kind.counts_values or aggregation.event_count is not None
+    return _input_columns(aggregation, with_values=has_values)
+
+
+def _returned_columns(aggregation: Aggregation) -> list[str]:
+    has_values = KINDS[aggregation.kind].returns_values or aggregation.kind == "histogram"
+    return _input_columns(aggregation, with_values=has_values)
+
+
+def _input_columns(aggregation: Aggregation, *, with_values: bool) -> list[str]:
+    """Returns the columns that the group is computed from, and optionally those of the values."""
+    group = Col(aggregation.group) if isinstance(aggregation.group, str) else aggregation.group
+    inputs = (aggregation.of, aggregation.against, group) if with_values else (group,)
+    return [name for expr in inputs if expr is not None for name in expr.names()]
 
 
 def _source_key_columns(lineage: KeyLineage, source: Source) -> KeyBearingColumns:
@@ -85,15 +95,12 @@ def view_key_features(lineage: KeyLineage, view: FeatureView) -> KeyBearingColum
     columns, features = _source_key_columns(lineage, view.source), KeyBearingColumns()
     for name, aggregation in view.aggregations.items():
         if (
-            aggregation.kind in _VALUE_RETURNING_KINDS
+            KINDS[aggregation.kind].returns_values
             and isinstance(aggregation.of, Col)
             and aggregation.of.name in columns
         ):
             features[name] = columns[aggregation.of.name]
-        elif aggregation.group in columns or (
-            aggregation.kind != "distinct"
-            and not columns.keys().isdisjoint(_stored_columns(aggregation))
-        ):
+        elif not columns.keys().isdisjoint(_returned_columns(aggregation)):
             features[name] = False
     return _add_derived_features(features, view.derived)
 

@@ -211,8 +211,8 @@ def _break_time_ties(events: _Selection, suffixes: Suffixes) -> _Selection:
 
 
 def _encode_groups(events: _Selection, suffixes: Suffixes) -> Encoded:
-    assert events.slot.spec.group is not None
-    groups = events.column(events.slot.spec.group)
+    assert events.inputs.groups is not None
+    groups = _to_plain_array(events.inputs.groups.take(events.rows))
     return _encode_map(events, suffixes, groups, _encode_non_null, MAX_GROUPS)
 
 

@@ -6,11 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar, cast
 
-from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, public_name, unflatten
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
+from tondo.features.language.units.aggregated import aggregated_quantity
 from tondo.features.language.units.epochs import EpochCheck
 from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
 from tondo.features.language.units.products import ProductConverter
@@ -38,9 +39,6 @@ _ORDERING_OPS = frozenset({"lt", "le", "gt", "ge"})
 _COMPARISON_OPS = _ORDERING_OPS | {"eq", "ne", "is_in"}
 _SAME_UNIT_OPS = frozenset({"add", "sub", "mod", "clip", "fill_null"})
 _UNIT_PRESERVING_OPS = frozenset({"abs", "neg", "floor", "ceil", "cast"})
-_UNIT_PRESERVING_AGGREGATIONS = frozenset(
-    {"sum", "mean", "min", "max", "first", "last", "stddev", "top_k", "approx_quantiles"}
-)
 
 
 class Units:
@@ -104,16 +102,10 @@ class Units:
         if isinstance(feature, Expr):
             term = self._convert_term(feature)
             return term.expr, term.quantity
-        value = None if feature.of is None else self._convert_term(feature.of)
-        operand = feature.of
-        feature = feature.map_expressions(
-            lambda expr: value.expr if value is not None and expr is operand else self.convert(expr)
-        )
-        if value is None or feature.kind in COUNT_AGGREGATIONS:
-            return feature, COUNT
-        if feature.kind == "variance":
-            return feature, raise_to_power(value.quantity, 2)
-        return feature, value.quantity if feature.kind in _UNIT_PRESERVING_AGGREGATIONS else UNKNOWN
+        terms = {id(expr): self._convert_term(expr) for expr in feature.expressions()}
+        inputs = [terms[id(e)].quantity for e in (feature.of, feature.against) if e is not None]
+        converted = feature.map_expressions(lambda expr: terms[id(expr)].expr)
+        return converted, aggregated_quantity(feature.kind, inputs)
 
     def _convert_term(self, expr: Expr) -> Term:
         if not isinstance(expr, Call):
@@ -189,7 +181,7 @@ class Units:
 
 def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:
     """Checks whether a feature's last operation multiplies a time interval by a duration."""
-    if isinstance(feature, Aggregation) and feature.kind == "variance":
+    if isinstance(feature, Aggregation) and feature.kind in ("variance", "cov"):
         return False
     value = feature.of if isinstance(feature, Aggregation) else feature
     factors = value.args if isinstance(value, Call) and value.op == "mul" else ()

@@ -22,6 +22,7 @@ from tondo.features.values.dtypes import DType
 _COMPARISON_OPS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
 _SELECTION_OPS = frozenset({"clip", "fill_null", "if"})
 _PASSTHROUGH_OPS = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
+_TYPICAL_VALUES = frozenset({"median", "quantile", "mode", "decayed_mean"})
 _MICROS_PER_UNIT = {"seconds": 1_000_000, "milliseconds": 1_000}
 _SUFFIXES_BY_UNIT = {
     "seconds": ("_s", "_sec", "_secs", "_seconds"),
@@ -76,7 +77,9 @@ class EpochCheck:
             if feature.condition is not None:
                 self._visit(feature.condition)
             value = _InferredValue() if feature.of is None else self._visit(feature.of)
-            value = value if feature.kind in _PASSTHROUGH_OPS else _InferredValue()
+            value = (
+                value if feature.kind in _PASSTHROUGH_OPS | _TYPICAL_VALUES else _InferredValue()
+            )
         self._values[name] = _InferredValue(value.type) if has_microsecond_suffix(name) else value
 
     def _visit(self, expr: Expr) -> _InferredValue:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.units.findings import looks_like_microseconds
@@ -64,7 +65,7 @@ class ScaleCheck:
         if isinstance(feature, Expr):
             return self._visit(feature)
         scales = [self._visit(expr) for expr in feature.expressions()]
-        return scales[0] if feature.kind in _UNIT_PRESERVING_OPS else None
+        return scales[0] if KINDS[feature.kind].keeps_unit else None
 
     def check_name(self, name: str, scale: Scale | None) -> None:
         """Warns if a feature's name, such as days_since, does not match its actual unit."""

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
+from tests.support.features import oracle_statistics as statistics
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -169,7 +170,7 @@ def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> 
     if _is_expired(plan, spec, taken, q):
         return None, "expired"
     try:
-        value = _value(plan, spec, taken)
+        value = _value(plan, spec, taken, q)
     except ValueStateError:
         return None, "error"
     if not seen:
@@ -181,13 +182,13 @@ def _taken(plan: ViewPlan, spec: Aggregation, events: list[Row]) -> list[tuple[R
     """The events that the aggregation counts, with their values."""
     schema = plan.view.source.view_columns
     condition = None if spec.condition is None else compile_row(spec.condition, schema)
-    value = None if spec.of is None else compile_row(spec.of, schema)
+    value = statistics.compile_input(spec, schema)
     taken = []
     for row in events:
         try:
             if condition is not None and condition(row, 0) is not True:
                 continue
-            if spec.group is not None and row[spec.group] is None:
+            if spec.group is not None and statistics.group_of(spec, schema, row) is None:
                 continue
             found = 1 if value is None else value(row, 0)
         except ValueStateError:
@@ -205,25 +206,28 @@ def _is_expired(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]],
     return bool(q - max(times) > ttl)
 
 
-def _value(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]]) -> Any:
+def _value(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]], q: int) -> Any:
     if any(value is _FAILED for _, value in taken):
         raise ValueStateError("a value could not be computed")
     if spec.group is None:
-        return _finish(plan, spec, taken)
+        return _finish(plan, spec, taken, q)
     groups: dict[Any, list[tuple[Row, Any]]] = {}
     for row, value in taken:
-        groups.setdefault(row[spec.group], []).append((row, value))
+        group = statistics.group_of(spec, plan.view.source.view_columns, row)
+        groups.setdefault(group, []).append((row, value))
     if len(groups) > 1_000:
         raise ValueStateError("too many groups")
     values = {
-        _text(group): _finish(plan, spec, [(r, v) for r, v in of_group if v is not None])
+        _text(group): _finish(plan, spec, [(r, v) for r, v in of_group if v is not None], q)
         for group, of_group in groups.items()
     }
     kept = {group: value for group, value in sorted(values.items()) if value is not None}
     return kept if kept or spec.kind in COUNT_AGGREGATIONS else None
 
 
-def _finish(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]]) -> Any:
+def _finish(plan: ViewPlan, spec: Aggregation, taken: list[tuple[Row, Any]], q: int) -> Any:
+    if spec.half_life is not None:
+        return statistics.decayed(spec, [(r[plan.view.source.event_time], v) for r, v in taken], q)
     ordered = sorted(taken, key=lambda event: _order(plan, *event))
     values = [value for _, value in ordered]
     return _FINISH[spec.kind](spec, values)
@@ -281,13 +285,14 @@ def _rounded(value: Fraction) -> float:
 
 
 def _variance(spec: Aggregation, values: list[Any]) -> Any:
-    if len(values) < 2:
+    freedom = len(values) - (not spec.is_population)
+    if freedom < 1:
         return None
     if _special(values) is not None:
         return math.nan
     exact = [Fraction(value) for value in values]
     mean = sum(exact, Fraction()) / len(exact)
-    return _rounded(sum(((value - mean) ** 2 for value in exact), Fraction()) / (len(exact) - 1))
+    return _rounded(sum(((value - mean) ** 2 for value in exact), Fraction()) / freedom)
 
 
 def _stddev(spec: Aggregation, values: list[Any]) -> Any:
@@ -308,6 +313,7 @@ def _ends(spec: Aggregation, values: list[Any]) -> Any:
     if not values:
         return None
     ordered = values if spec.kind == "first" else values[::-1]
+    ordered = statistics.without_repeats(ordered) if spec.is_distinct else ordered
     return ordered[0] if spec.k is None else ordered[: spec.k]
 
 
@@ -383,6 +389,7 @@ def _quantiles(spec: Aggregation, values: list[Any]) -> Any:
 
 
 _FINISH: dict[str, Callable[[Aggregation, list[Any]], Any]] = {
+    **statistics.FINISH,
     "approx_distinct": _approx_distinct,
     "approx_quantiles": _quantiles,
     "count": lambda spec, values: len(values),

@@ -1,0 +1,42 @@
+"""The unit of an aggregation's result."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tondo.features.durations import DAY
+from tondo.features.language.aggregation_kinds import KINDS
+from tondo.features.language.aggregations import COUNT_AGGREGATIONS
+from tondo.features.language.units.quantities import (
+    COUNT,
+    PENDING,
+    UNKNOWN,
+    Kind,
+    Quantity,
+    raise_to_power,
+)
+
+_WITHOUT_UNIT = COUNT_AGGREGATIONS | {"corr", "skew", "kurtosis"}
+_DAYS = Quantity(Kind.LENGTH, DAY)
+
+
+def aggregated_quantity(kind: str, inputs: Sequence[Quantity]) -> Quantity:
+    """Returns what an aggregation measures, given what its inputs measure."""
+    if kind in _WITHOUT_UNIT:
+        return COUNT
+    if kind == "variance":
+        return raise_to_power(inputs[0], 2)
+    if kind in ("slope", "cov"):
+        return _product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
+    return inputs[0] if KINDS[kind].keeps_unit else UNKNOWN
+
+
+def _product_quantity(y: Quantity, x: Quantity, power: int) -> Quantity:
+    """Returns the quantity of ``y · x**power``. A time counts as a number of days."""
+    if Kind.PENDING in (y.kind, x.kind):
+        return PENDING
+    if not y.has_unit:
+        return raise_to_power(_DAYS if x.kind is Kind.TIME else x, power)
+    if not x.has_unit:
+        return y
+    return raise_to_power(y, 1 + power) if x == y else UNKNOWN
