@@ -69,7 +69,7 @@ def service_view_names(service: FeatureService) -> set[str]:
             names.add(member.partition(":")[0].partition("@")[0])
         else:
             names.add(member.view.name if isinstance(member, ViewRole) else member.name)
-    return names
+    return names | {ref.partition(":")[0].partition("@")[0] for ref in service.key_references}
 
 
 def refresh_nested_definitions(changed: Resource, others: Iterable[Resource]) -> list[Resource]:

@@ -130,7 +130,7 @@ def _display_value(value: Any) -> Any:
     if isinstance(value, Aggregation | Expr):
         return format_feature(value)
     if isinstance(value, ViewRole):
-        keys = "".join(f", {key}={column}" for key, column in value.key.items())
+        keys = "".join(f", {key}={_display_value(column)}" for key, column in value.key.items())
         return f"{value.view.name} as {value.role}{keys}"
     if isinstance(value, list | tuple):
         return [_display_value(item) for item in value]

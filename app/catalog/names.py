@@ -34,9 +34,16 @@ from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError, NotFound
+from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
-from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
+from tondo.features.definitions.views import (
+    FeatureService,
+    FeatureView,
+    RequestView,
+    ServiceMember,
+    ViewRole,
+)
 from tondo.features.language.derivation import feature_references, rename_refs
 from tondo.features.values.naming import did_you_mean, short_name
 
@@ -258,6 +265,13 @@ def _view_roles(resource: Resource) -> Iterator[str]:
         yield from (member.role for member in service.views if isinstance(member, ViewRole))
 
 
+def _rename_key_refs(member: ServiceMember, names: Mapping[str, str]) -> ServiceMember:
+    if not isinstance(member, ViewRole):
+        return member
+    keys = {name: rename_refs(expr, names) for name, expr in key_expressions(member.key).items()}
+    return replace(member, key={**member.key, **keys})
+
+
 def _split_version(reference: str) -> tuple[str, str]:
     """Splits a model reference into the family and its ``@alias`` or ``:version`` suffix."""
     family = reference.partition("@")[0].partition(":")[0]
@@ -421,7 +435,10 @@ class _ResourceRenamer:
                 definition, name=self._definition_name(VIEW, definition.name), features=features
             )
         if isinstance(definition, FeatureService):
-            views = [self._rename_nested(member) for member in definition.views]
+            names = {ref: self._resolve_feature(ref) for ref in definition.key_references}
+            views = [
+                _rename_key_refs(self._rename_nested(each), names) for each in definition.views
+            ]
             return replace(
                 definition,
                 name=self._definition_name("FeatureService", definition.name),

@@ -5,6 +5,8 @@ An entity without a key gets one constant part, so that the engines need no spec
 
 from __future__ import annotations
 
+import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.definitions.plan import ViewPlan
@@ -31,6 +33,12 @@ def event_keys(view: FeatureView, events: pa.Table) -> list[pa.Array]:
 
     parts = [evaluate(view.key.get(name, name)) for name in view.entity.keys]
     return parts or _constant_key(events)
+
+
+def has_key_mask(view: FeatureView, events: pa.Table) -> npt.NDArray[np.bool_]:
+    """Returns a mask of the events that belong to an entity."""
+    masks = [part.is_valid().to_numpy(zero_copy_only=False) for part in event_keys(view, events)]
+    return np.asarray(np.logical_and.reduce(masks))
 
 
 def lookup_keys(plan: ViewPlan, rows: pa.Table) -> list[pa.Array]:

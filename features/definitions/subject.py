@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.sources import Entity
+from tondo.features.errors import BadInput
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
 
@@ -47,6 +48,11 @@ class Subject:
     @classmethod
     def from_keys(cls, entity: Entity, keys: Iterable[Sequence[Any]]) -> Subject:
         """Creates a subject that matches any of the keys in the entity's key columns."""
+        if not entity.keys:
+            raise BadInput(
+                f"entity {entity.name!r} has no key, so it cannot be erased",
+                "Erase an entity that has a key. Views over all rows are then rebuilt without it.",
+            )
         return cls(entity, frozenset(map(tuple, keys)), (entity.keys,))
 
     def with_key_columns(self, columns: Iterable[tuple[str, ...]]) -> Subject:

@@ -16,6 +16,7 @@ from tondo.features.definitions.facts import check_fact_view
 from tondo.features.definitions.key_mappings import (
     KeyMapping,
     check_key_type,
+    is_computed_column,
     key_column_names,
     key_expressions,
     validate_event_key,
@@ -228,6 +229,11 @@ class FeatureView(Computed):
     def event_key_columns(self) -> tuple[str, ...]:
         """The source column for each entity key, or a hidden name if the key is computed."""
         return key_column_names(self.name, self.entity, self.key)
+
+    @property
+    def stored_key_columns(self) -> tuple[str, ...]:
+        """The source columns that are part of the entity key as they are."""
+        return tuple(name for name in self.event_key_columns if not is_computed_column(name))
 
     def columns_read(
         self, aggregations: Mapping[str, Aggregation] | None = None
@@ -453,6 +459,13 @@ class FeatureService(ByValue):
         check_choice(context, "clock", self.clock, ("wall", "replay"))
         check_choice(context, "on_stale", self.on_stale, ("default", "error"))
         record_creation(self)
+
+    @property
+    def key_references(self) -> list[str]:
+        """The features that the roles' keys read, except for those of the roles themselves."""
+        roles = {member.role: member for member in self.views if isinstance(member, ViewRole)}
+        refs = chain(*(role.key_references for role in roles.values()))
+        return [ref for ref in refs if ref.partition(":")[0].partition("@")[0] not in roles]
 
 
 def _validate_default(context: str, ref: str, value: Any) -> Any:

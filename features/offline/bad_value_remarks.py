@@ -91,6 +91,9 @@ def _plan_causes(plan: ServicePlan) -> ErrorCauses:
         for view in plan.views
         for ref, feature_causes in view_error_causes(view).items()
     }
+    for view in (view for view in plan.views if plan.keys_of(view.role)):
+        for name in view.features:
+            causes[f"{view.role}:{name}"] += (f"an error in the key of {view.role}",)
     for request in plan.requests:
         view = request.view.name
         for name, expr in request.derived:

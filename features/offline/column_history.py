@@ -32,7 +32,7 @@ def missing_history_remarks(
         external_table = open_external(source)
         snapshot = external_table.latest() if snapshot is None else snapshot
         required_columns = [
-            *dict.fromkeys((*_time_columns(source), *view.entity.keys, *source.id_columns))
+            *dict.fromkeys((*_time_columns(source), *view.stored_key_columns, *source.id_columns))
         ]
         counts = external_table.null_counts(snapshot, required_columns, columns)
         yield from _ColumnGaps(view, counts).remarks()
@@ -103,7 +103,7 @@ class _ColumnGaps:
 
     def remarks(self) -> Iterator[str]:
         view, source = self.view, self.view.source
-        required_columns = dict.fromkeys((*_time_columns(source), *view.entity.keys))
+        required_columns = dict.fromkeys((*_time_columns(source), *view.stored_key_columns))
         for name in required_columns:
             yield from self._skipped_row_remarks(name)
         yield from _id_remarks(source, self.counts)

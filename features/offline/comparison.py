@@ -83,7 +83,7 @@ def reload_remarks(
         f"tondo features ingest {source.name} FILE --replace all"
     )
     if not source.has_facts:
-        time_column, keys = source.event_time, (key for view in views for key in view.entity.keys)
+        time_column, keys = source.event_time, (key for view in views for key in view.key_inputs)
         columns = [*dict.fromkeys([time_column, *(key for key in keys if key in source.columns)])]
         times = [
             to_micros_array(rows[time_column]) for rows in read_new([time_column]) if rows.num_rows

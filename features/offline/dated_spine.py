@@ -10,9 +10,10 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.view import to_micros_array, valid_events
 from tondo.features.definitions.facts import EARLIEST_VALID_FROM
-from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
 from tondo.features.offline.buckets import assign_buckets
@@ -93,9 +94,14 @@ def write_dated_spine(
     return out
 
 
+def _keyed_views(plan: ServicePlan) -> list[ViewPlan]:
+    """Returns the views whose whole key comes from the spine. Only they can list its entities."""
+    return [view for view in plan.views if view.key_columns and not plan.keys_of(view.role)]
+
+
 def _shared_key(plan: ServicePlan) -> tuple[str, ...]:
-    keys = {view.key_columns for view in plan.views}
-    if len(keys) != 1 or plan.request_columns:
+    keys = {view.key_columns for view in _keyed_views(plan)}
+    if len(keys) != 1 or plan.request_columns or plan.key_columns.keys() - min(keys):
         column_list = ", ".join((*plan.key_columns, *plan.request_columns)) or "no key"
         raise BadInput(
             f"the selected features must all belong to one entity, but they require {column_list}",
@@ -113,14 +119,14 @@ def _read_first_events(
     folder: Path,
 ) -> Iterator[pa.Table]:
     """Yields batches of entity keys with each key's earliest availability time."""
-    views = {event_partition_key(view): view.view for view in plan.views}.values()
+    views = {event_partition_key(view): view.view for view in _keyed_views(plan)}.values()
     has_events = not all(view.source.has_facts for view in views)
     for view in views:
         source = view.source
         for events in _read_valid_events(view, lake, snapshots[source.table], dates.end, folder):
             event_times = to_micros_array(events.column(source.event_time))
             known_at = np.maximum(event_times, to_micros_array(events.column(source.available_at)))
-            table = events.select(view.entity.keys).rename_columns(list(keys))
+            table = pa.table(event_keys(view, events), list(keys))
             table = table.append_column(_KNOWN_AT_COLUMN, pa.array(known_at))
             if dates.step is None and has_events:
                 table = table.filter(pa.array(event_times >= dates.start))
@@ -135,7 +141,7 @@ def _read_valid_events(
 ) -> Iterator[pa.Table]:
     """Yields batches of events available by ``end``, excluding late and duplicate events."""
     source = view.source
-    required_columns = (*view.entity.keys, source.event_time, source.available_at)
+    required_columns = (*view.key_inputs, source.event_time, source.available_at)
     columns = tuple(dict.fromkeys((*required_columns, *source.deciding_columns(required_columns))))
     conditions = [Condition(source.available_at, "<=", end)]
     batches = open_event_table(source, lake).pieces(snapshot, columns, conditions)

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.compiled import compile_aggregation
+from tondo.features.algebra.entity_keys import event_keys, has_key_mask
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import typed_columns
 from tondo.features.definitions.sources import Source
@@ -18,7 +19,6 @@ from tondo.features.offline.known_rows import (
     Mask,
     NumberSet,
     UInt64Array,
-    non_null_mask,
     row_digests,
 )
 from tondo.features.offline.load_review import LoadReader
@@ -61,7 +61,7 @@ class _LastValueFields:
         self._features = {
             name: compile_aggregation(name, spec, source.columns, None)
             for name, spec in view.aggregations.items()
-            if _is_last_value(spec) and {*view.entity.keys, *spec.columns()} <= {*source.columns}
+            if _is_last_value(spec) and {*view.key_inputs, *spec.columns()} <= {*source.columns}
         }
 
     def input_columns(self, feature: str) -> list[str]:
@@ -89,7 +89,7 @@ class _LastValueFields:
 
     def format_key(self, read: LoadReader, digest: np.uint64) -> str:
         """Finds the key with this digest and formats it, such as ``user=ann``."""
-        tables = read(self._view.entity.keys)
+        tables = read(self._view.key_inputs or [*self._source.given_columns])
         matches = (rows.filter(pa.array(self._digests(rows) == digest)) for rows in tables)
         (key,) = next(rows for rows in matches if rows.num_rows).slice(0, 1).to_pylist()
         return ", ".join(f"{name}={value}" for name, value in key.items())
@@ -100,7 +100,7 @@ class _LastValueFields:
         for batch in read(names) if self._features else ():
             rows = deduplicate_facts(batch, self._view)
             columns, keys = typed_columns(rows, self._source, names), self._digests(rows)
-            has_key = non_null_mask(rows, self._view.entity.keys)
+            has_key = has_key_mask(self._view, rows)
             for name, feature in self._features.items():
                 inputs = feature.take(columns, rows.num_rows)
                 if inputs.values is not None:
@@ -109,8 +109,7 @@ class _LastValueFields:
                     yield name, keys[mask], has_value[mask]
 
     def _digests(self, rows: pa.Table) -> UInt64Array:
-        keys = typed_columns(rows, self._source, self._view.entity.keys)
-        return np.asarray(row_digests([*keys.values()])[0])
+        return np.asarray(row_digests(event_keys(self._view, rows))[0])
 
 
 def _is_last_value(spec: Aggregation) -> bool:

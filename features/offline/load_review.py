@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.entity_keys import has_key_mask
 from tondo.features.algebra.fact_rows import fact_id_columns
 from tondo.features.algebra.view import late_event_mask, on_time_events, typed_columns, valid_events
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
+from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
@@ -69,11 +71,12 @@ def review_loaded_rows(
 ) -> Iterator[str]:
     """Yields warnings about late rows, missing keys and conflicting rows in a load."""
     yield from late_row_remarks(read, source)
-    for keys in dict.fromkeys(view.entity.keys for view in views):
-        if {*keys} <= source.columns.keys():
+    for keys in dict.fromkeys(view.event_key_columns for view in views):
+        if keys and {*keys} <= source.columns.keys():
             count = sum(int((~non_null_mask(rows, keys)).sum()) for rows in read(keys))
             if count:
                 yield f"features ignore {format_row_count(count)} without {' or '.join(keys)}"
+    yield from computed_key_remarks(read, source, views)
     yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
         read_on_time = partial(read_on_time_rows, read, source)
@@ -88,11 +91,28 @@ def review_loaded_rows(
     yield from dict.fromkeys(text for view in views for text in tie_remarks(read, source, view))
 
 
+def computed_key_remarks(
+    read: LoadReader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
+    """Warns about rows whose key expression is null or fails."""
+    for view in views:
+        names, inputs = key_expressions(view.key), view.key_inputs
+        if names and inputs and {*inputs} <= source.columns.keys():
+            typed_view = replace(view, source=source) if view.source.is_open else view
+            if count := sum(int((~has_key_mask(typed_view, rows)).sum()) for rows in read(inputs)):
+                yield (
+                    f"{view.name} ignores {format_row_count(count)} whose key "
+                    f"{' or '.join(view.entity.keys)} is null or cannot be computed"
+                )
+
+
 def key_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView], label: str
 ) -> Iterator[str]:
     """Reports suspiciously formatted string keys and ids."""
-    keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
+    keys = dict.fromkeys(
+        [*source.id_columns, *(key for v in views for key in v.stored_key_columns)]
+    )
     if string_columns := [name for name in keys if source.columns.get(name) == "str"]:
         yield from key_spelling_remarks(
             (rows.select(string_columns) for rows in read(string_columns)), label
@@ -124,7 +144,7 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
         for name in each.columns()
     }
     order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
-    names = [*dict.fromkeys((*view.entity.keys, *order_columns))]
+    names = [*dict.fromkeys((*view.key_inputs, *order_columns))]
     value_columns = [name for name in source.given_columns if name in columns and name not in names]
     if source.has_facts or len(value_columns) < 2 or not {*names} <= source.columns.keys():
         return
@@ -138,8 +158,9 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
 
     conflicts = find_conflicts(read_valid, source, names, value_columns)
     if len(conflicts.columns) > 1:
+        key_prefix = f"{', '.join(view.key_inputs)} and " if view.key_inputs else ""
         yield (
-            f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
+            f"rows with the same {key_prefix}{source.event_time} differ in "
             f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
             f"{view.name} may take their values from different rows. "
             "To break ties, set sequence= in the source"

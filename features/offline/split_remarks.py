@@ -49,7 +49,7 @@ def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]
             )
         yield remark
     if partial_keys := [
-        view.key_columns for view in plan.views if set(view.key_columns) < set(keys)
+        view.key_columns for view in plan.views if set() < set(view.key_columns) < set(keys)
     ]:
         yield (
             f"Rows are split by the combination of {', '.join(keys)}, so the same "

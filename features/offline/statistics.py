@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
@@ -191,7 +192,7 @@ def sample_events(
         visible_times = pc.if_else(
             pc.greater(available_times, event_times), available_times, event_times
         )
-        columns = [*(batch.column(k) for k in keys), event_times, visible_times]
+        columns = [*event_keys(view, batch)[: len(keys)], event_times, visible_times]
         events = pa.table(columns, [*keys, _EVENT_TIME_COLUMN, _KNOWN_AT_COLUMN]).drop_null()
         events = events.filter(pc.less_equal(events.column(_KNOWN_AT_COLUMN).cast(pa.int64()), now))
         candidates = events.append_column(_PRIORITY_COLUMN, pa.array(rng.random(events.num_rows)))
@@ -212,7 +213,7 @@ def _read_batches(
     source, (start, end) = view.source, time_range
     flag_columns = [source.before_image] if source.before_image else []
     time_columns = [source.event_time, source.available_at]
-    columns = list(dict.fromkeys([*view.entity.keys, *time_columns, *flag_columns]))
+    columns = list(dict.fromkeys([*view.key_inputs, *time_columns, *flag_columns]))
     conditions = [] if start is None else [Condition(source.event_time, ">=", start)]
     conditions += [] if end is None else [Condition(source.event_time, "<", end)]
     return open_event_table(source, lake).pieces(snapshot, columns, conditions)

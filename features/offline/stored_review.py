@@ -180,7 +180,9 @@ def before_image_remarks(
     """Warns about before-images that have no matching row to retract."""
     for view in {view.name: view for view in views}.values() if source.before_image else ():
         columns = _retraction_match_columns(view)
-        if count := count_unmatched_before_images(read, source, view.entity.keys, columns):
+        if not columns:  # a count of all rows
+            continue
+        if count := count_unmatched_before_images(read, source, view.stored_key_columns, columns):
             yield (
                 f"{source.table} has {format_row_count(count)} with {source.before_image} "
                 "= true but no "
@@ -195,7 +197,7 @@ def _retraction_match_columns(view: FeatureView) -> list[str]:
     aggregations = view.aggregations.values()
     has_window = any(aggregation.window is not None for aggregation in aggregations)
     values = sorted({name for aggregation in aggregations for name in aggregation.columns()})
-    names = dict.fromkeys([*view.entity.keys, *[view.source.event_time] * has_window, *values])
+    names = dict.fromkeys([*view.key_inputs, *[view.source.event_time] * has_window, *values])
     return [name for name in names if name != view.source.before_image]
 
 
@@ -210,7 +212,7 @@ def count_unmatched_before_images(
 
     def iter_hashed_batches() -> Iterator[tuple[pa.Table, UInt64Array, Mask]]:
         for batch in read_on_time_rows(read, source, [*columns, *source.id_columns, flag_column]):
-            rows = batch.filter(pa.array(non_null_mask(batch, keys)))
+            rows = batch.filter(pa.array(non_null_mask(batch, keys))) if keys else batch
             if rows.num_rows:
                 is_before_image = rows[flag_column].fill_null(False).to_numpy()
                 yield rows, column_digests(rows, source, columns), is_before_image

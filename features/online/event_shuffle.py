@@ -21,7 +21,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.algebra.entity_keys import event_keys, keys_to_table
+from tondo.features.algebra.entity_keys import event_keys, has_key_mask
 from tondo.features.algebra.view import (
     ViewAlgebra,
     composite_ids,
@@ -196,8 +196,7 @@ class _Shuffle:
 
     def _write_by_entity(self, name: str, events: pa.Table) -> _BucketFile:
         events = events.select(self.event_columns or events.column_names)
-        keys = keys_to_table(event_keys(self.view, events))
-        events = self._drop_unreachable(_filter(events, _non_null_mask(keys, keys.column_names)))
+        events = self._drop_unreachable(_filter(events, has_key_mask(self.view, events)))
         return self._write(
             name, events, hash_rows(event_keys(self.view, events)), self.bucket_count
         )

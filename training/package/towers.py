@@ -48,7 +48,9 @@ def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePla
     outputs = {name for column in columns for name in column.expr.names()}
     subplan = select_outputs(plan, outputs)
     requests = tuple(request for request in subplan.requests if request.features)
-    return replace(subplan, requests=requests, unread=FrozenMap())
+    keys = tuple(key for view in subplan.views for key in plan.keys_of(view.role))
+    unread = {n: dtype for key in keys for n, dtype in key.fields.items() if n in subplan.unread}
+    return replace(subplan, requests=requests, unread=FrozenMap(unread), computed_keys=keys)
 
 
 def _build_tower_content(

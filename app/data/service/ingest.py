@@ -259,7 +259,10 @@ def _required_columns(library: Library, source: Source) -> dict[str, DType | Non
     views = _source_views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
-        k: t for v in views for k, t in zip(v.entity.keys, v.entity.types, strict=True)
+        k: t
+        for v in views
+        for k, t in zip(v.event_key_columns, v.entity.types, strict=True)
+        if k in columns
     }
 
 

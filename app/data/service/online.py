@@ -12,8 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import pyarrow as pa
-
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
@@ -35,7 +33,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.streams.service.processors import get_running_actor, open_local_processors
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.join import resolve_snapshots
@@ -43,12 +41,10 @@ from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
-from tondo.features.online.materialize import entity_events
+from tondo.features.online.lake_reads import LakeReads
 from tondo.features.online.materialize import materialize as materialize_view
-from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.online.store import Cell, Version
-from tondo.features.online.tail_cells import tail_cells
+from tondo.features.online.store import Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.clock import Clock
@@ -498,35 +494,14 @@ def _read_offline(
     explain: bool,
 ) -> OnlineValues:
     """Recomputes the feature values for ``query_time`` from the lake."""
-    store = MemoryStore()
     snapshots = resolve_snapshots(plan, lake)
-    for version, cells in _compute_tails(plan, lake, snapshots, row, query_time):
-        store.write_tail(version, cells)
-        store.publish(version)
+    store = LakeReads(plan, lake, snapshots, query_time)
     reader = FeatureReader(plan, store, cache_us=0, clock=clock)
     served_row = replace(reader.read([row], [query_time])[0], positions={}, tiers={})
+    if store.failure is not None:
+        raise store.failure
     result = _online_values(shape, served_row)
     if explain:
         result["provenance"] = provenance(shape, served_row, query_time)
         result["offline"] = {"snapshots": dict(snapshots)}
     return result
-
-
-def _compute_tails(
-    plan: ServicePlan,
-    lake: Lake,
-    snapshots: Mapping[str, int],
-    row: Mapping[str, Any],
-    query_time: int,
-) -> Iterator[tuple[Version, list[Cell]]]:
-    """Yields each view's version and tail cells for the row's entities at ``query_time``."""
-    plans_by_view = defaultdict[str, list[ViewPlan]](list)
-    for view_plan in plan.views:
-        plans_by_view[view_id(view_plan.view)].append(view_plan)
-    for name, views in plans_by_view.items():
-        view, snapshot = views[0].view, snapshots[views[0].view.source.table]
-        keys = {tuple(row[column] for column in view_plan.key_columns) for view_plan in views}
-        events = pa.concat_tables(
-            entity_events(view, lake, snapshot, query_time, key) for key in keys
-        )
-        yield Version(name, 1, query_time, 0, snapshot), list(tail_cells(view, events, query_time))

@@ -23,6 +23,7 @@ from tondo.app.monitoring.service.served_rows import sample_predictions
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import time_dependent_features
+from tondo.features.language.expressions import uses_query_time
 from tondo.features.online.reader import FeatureReader
 from tondo.features.system.clock import Clock
 from tondo.features.values.dtypes import to_arrow
@@ -131,7 +132,7 @@ def _find_drift(
 
 def _effective_sample_sizes(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
     """Returns the effective sample size of the requests for each output."""
-    keys = {view.role: [*view.key_columns] for view in plan.views}
+    keys = {view.role: [*view.key_columns] for view in plan.views if not plan.keys_of(view.role)}
     all_keys = [*plan.key_columns, *plan.request_columns]
     sizes: dict[str, float] = {}
     for output in plan.outputs:
@@ -168,7 +169,12 @@ def _time_dependent_outputs(plan: ServicePlan) -> set[str]:
         for role, derived_features, aggregations in derived_by_role
         for name in time_dependent_features(derived_features, aggregations)
     }
-    return {output.column for output in plan.outputs if output.ref in refs}
+    roles = {
+        key.role
+        for key in plan.computed_keys
+        if uses_query_time(key.expr) or refs & plan.key_references(key.role)
+    }
+    return {each.column for each in plan.outputs if each.ref in refs or each.view in roles}
 
 
 def _describe_drift(drift: FeatureDrift) -> str:

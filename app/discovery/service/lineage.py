@@ -31,7 +31,8 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
     if isinstance(definition, FeatureView | RequestView):
         return list(dict.fromkeys(_view_edges(definition)))
     if isinstance(definition, FeatureService):
-        return [(f"service/{definition.name}", _member_node(member)) for member in definition.views]
+        members = (*definition.views, *definition.key_references)
+        return [(f"service/{definition.name}", _member_node(member)) for member in members]
     if resource.kind == "ModelFamily":
         return [(f"model/{resource.name}", f"service/{resource.spec['service']}")]
     if resource.kind == "Deployment":

@@ -56,7 +56,7 @@ def cell_key_columns(lineage: KeyLineage, view: FeatureView) -> set[str]:
     """Returns the source columns that may put the key in other entities' online features."""
     stored_columns = chain(*(_stored_columns(each) for each in view.aggregations.values()))
     return {*stored_columns}.intersection(_source_key_columns(lineage, view.source)) - {
-        *view.entity.keys
+        *view.event_key_columns
     }
 
 

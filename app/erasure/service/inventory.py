@@ -131,7 +131,7 @@ class Inventory:
 
     def view_use(self, view: OwnedVersion[FeatureView]) -> ViewUse:
         """Returns the ``ViewUse`` for a view reading its own source."""
-        keys = view.item.entity.keys
+        keys = view.item.event_key_columns
         return ViewUse(view.item, self._view_entity(view), keys, view.project, view.is_current)
 
     def join_uses(self, source: OwnedVersion[Source]) -> list[ViewUse]:
@@ -258,6 +258,8 @@ class Inventory:
         """Yields the views a service member reads and their key columns, skipping ``seen``."""
         if isinstance(member, ViewRole):
             yield member.view, member.key_columns
+            for read in member.key_references:
+                yield from self._member_views(read, seen)
         elif isinstance(member, FeatureView):
             yield member, member.entity.keys
         elif isinstance(member, RequestView):

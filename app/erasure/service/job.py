@@ -25,6 +25,7 @@ from tondo.app.erasure.results import (
 )
 from tondo.app.erasure.service import locations, stale_views
 from tondo.app.erasure.service.audit import audit_failures
+from tondo.app.erasure.service.computed_keys import rows_with_computed_key
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
 from tondo.app.erasure.service.former_homes import check_former_homes
 from tondo.app.erasure.service.locations import LocationResult
@@ -201,6 +202,7 @@ def erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
+        *rows_with_computed_key(scope),
         *(
             f"run {run} may have read the entity's rows: erase again when it has finished"
             for run in active_runs

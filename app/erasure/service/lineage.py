@@ -252,7 +252,7 @@ class KeyLineage:
         parts: dict[KeyColumns, set[EntityId]] = {}
         for uses in uses_by_reader:
             for columns in filter(None, map(self._declared_keys, uses)):
-                for use in (use for use in uses if set(use.columns) < set(columns)):
+                for use in (use for use in uses if set() < set(use.columns) < set(columns)):
                     parts.setdefault(use.columns, set()).add(use.entity)
         return parts
 
@@ -335,7 +335,7 @@ class KeyLineage:
         """Returns the columns that supply the entity's key, possibly within a composite key."""
         if (declared_keys := self._declared_keys(use)) is not None:
             return [declared_keys]
-        return [_map_keys(keys, use) for keys in self._view_verdict(use.view).erased]
+        return [_map_source_columns(keys, use) for keys in self._view_verdict(use.view).erased]
 
     def _holds_entity_keys(
         self,
@@ -377,7 +377,9 @@ class KeyLineage:
         """Checks whether ``use`` looks up a different entity by these columns."""
         if use.entity in self._equivalent_entities:
             return False
-        other_entity_keys = (_map_keys(keys, use) for keys in self._view_verdict(use.view).foreign)
+        other_entity_keys = (
+            _map_source_columns(keys, use) for keys in self._view_verdict(use.view).foreign
+        )
         return (
             self._claims_columns(use.entity, use.columns, columns) or columns in other_entity_keys
         )
@@ -387,7 +389,7 @@ class KeyLineage:
 
         An entity that is only a component of this entity's composite key does not count.
         """
-        if not set(keys) < set(columns):
+        if not keys or not set(keys) < set(columns):
             return set(keys) == set(columns)
         return entity.project != self.project or entity not in self._key_components.get(
             keys, {entity}
@@ -423,7 +425,7 @@ class KeyLineage:
         """Returns the classification of a view's key columns in its source table."""
         verdict, keys = (
             self._table_verdicts.get(view.source.table, KeyVerdict()),
-            set(view.entity.keys),
+            set(view.event_key_columns),
         )
         return KeyVerdict(
             erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),
@@ -435,6 +437,12 @@ def _map_keys(keys: KeyColumns, use: ViewUse) -> KeyColumns:
     """Maps an entity's key names to the columns that ``use`` reads them from."""
     columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
     return tuple(columns[key] for key in keys)
+
+
+def _map_source_columns(source_columns: KeyColumns, use: ViewUse) -> KeyColumns:
+    """Maps a view's key columns in its source to the columns that ``use`` reads them from."""
+    columns = dict(zip(use.view.event_key_columns, use.columns, strict=True))
+    return tuple(columns[name] for name in source_columns)
 
 
 def _copied_column_names(columns: KeyColumns, origin: RowLineage) -> Iterator[KeyColumns]:

@@ -332,7 +332,9 @@ def erase_from_training_sets(survey: Survey) -> Iterator[LocationResult]:
     for path, plan, verdict in scope.training_sets():
         _record_undecided(survey, path, verdict)
         other_views = (
-            part.view for part in plan.views if not scope.lineage.view_key_columns(part.view)
+            part.view
+            for part in plan.views
+            if plan.keys_of(part.role) or not scope.lineage.view_key_columns(part.view)
         )
         is_stale = any(_has_changed(view.source, survey) for view in other_views)
         origins = scope.copy_tracer.trace_training_set(path).origins

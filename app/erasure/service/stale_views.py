@@ -17,6 +17,7 @@ from tondo.app.erasure.service.survey import Survey
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import edit_pending, read_pending
+from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.erasure_mask import StaleView, key_digest
@@ -117,6 +118,11 @@ def _find_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> Iter
 
 def _affects_others(view: FeatureView, survey: Survey) -> bool:
     """Whether an erased row may have contributed to a cell that is not erased with it."""
+    has_stored_key = {*view.event_key_columns}.isdisjoint(
+        view.source.joined
+    ) and not key_expressions(view.key)
+    if not has_stored_key and survey.rows.get(view.source.table):
+        return True  # the surveyed rows may lack the columns that the key is computed from
     subject = survey.scope.subject.with_key_columns(survey.scope.lineage.view_key_columns(view))
     _, *joined_sources = _input_sources(view.source)
     return any(survey.rows.get(source.table) for source in joined_sources) or not all(

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Any
@@ -23,9 +23,13 @@ from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
-from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
+from tondo.features.definitions.key_mappings import key_expressions
+from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Source
 from tondo.features.definitions.subject import Subject, is_compound
 from tondo.features.definitions.views import FeatureView
+from tondo.features.errors import ValueStateError
+from tondo.features.language.compile_row import compile_row
+from tondo.features.language.expressions import Expr
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
@@ -106,7 +110,7 @@ class Survey:
         inventory = self.scope.inventory
         versions = inventory.view_versions(view_id)
         roles = {
-            (view.item.entity, columns)
+            (view.item, columns)
             for view in versions or chain(*inventory.views.values())
             for columns in self.scope.lineage.view_key_columns(view.item)
         }
@@ -124,18 +128,18 @@ class Survey:
         subject = self.scope.subject.with_key_columns(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
             if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
-                yield _encode_row_key(view.entity, row)
+                yield _encode_row_key(view, row)
 
-    def _matching_keys(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
-        """Yields the encoded keys of ``entity`` whose ``columns`` match the subject's key."""
-        types = dict(zip(entity.keys, entity.types, strict=True))
+    def _matching_keys(self, view: FeatureView, columns: Sequence[str]) -> Iterator[bytes]:
+        """Yields the encoded keys in a view whose ``columns`` match the subject's key."""
+        types = dict(zip(view.event_key_columns, view.entity.types, strict=True))
         subject, arrow_types = self.scope.subject, [to_arrow(types[name]) for name in columns]
         rows: Iterable[Mapping[str, Any]]
-        if len(columns) == len(entity.keys):
+        if len(columns) == len(types):
             rows = (dict(zip(columns, key, strict=True)) for key in subject.cast_keys(arrow_types))
         else:
             rows = self._complete_keys(columns)
-        yield from filter(None, (_encode_row_key(entity, row) for row in rows))
+        yield from filter(None, (_encode_row_key(view, row) for row in rows))
 
     def _complete_keys(self, columns: Sequence[str]) -> Iterator[Mapping[str, Any]]:
         """Yields the subject's rows that may hold the other parts of a larger key."""
@@ -173,7 +177,7 @@ def _lake_rows(scope: ErasureScope, undecided_tables: set[str]) -> Iterator[tupl
         return
     lake = scope.platform.lake()
     views = chain(*scope.inventory.views.values())
-    entity_columns = {name for view in views for name in view.item.entity.keys}
+    entity_columns = {name for view in views for name in view.item.key_inputs}
 
     def scan_table(table: str, columns: Sequence[KeyColumns]) -> Iterator[pa.Table]:
         subject = scope.subject.with_key_columns(columns)
@@ -283,12 +287,32 @@ def to_log_rows(rows: pa.Table) -> list[dict[str, Any]]:
     return list(pa.table(arrays, names=names).group_by(names).aggregate([]).to_pylist())
 
 
-def _encode_row_key(entity: Entity, row: Mapping[str, Any]) -> bytes | None:
-    values = [row.get(name) for name in entity.keys]
+def _encode_row_key(view: FeatureView, row: Mapping[str, Any]) -> bytes | None:
+    entity, expressions = view.entity, key_expressions(view.key)
+    values = [
+        _compute_key(view, expressions[name], row)
+        if name in expressions and column not in row
+        else row.get(column)
+        for name, column in zip(entity.keys, view.event_key_columns, strict=True)
+    ]
     type_matches = (
         _matches_type(value, dtype) for value, dtype in zip(values, entity.types, strict=True)
     )
     return key_bytes(values) if all(type_matches) else None
+
+
+def _compute_key(view: FeatureView, expr: Expr, row: Mapping[str, Any]) -> Any:
+    """Computes a part of an event's key, or returns None if the row does not determine it."""
+    if view.source.is_open:
+        return None
+    types = view.source.view_columns
+    if not all(
+        n in row and (row[n] is None or _matches_type(row[n], types[n])) for n in expr.names()
+    ):
+        return None
+    with suppress(ValueStateError):
+        return compile_row(expr, types)(row, 0)
+    return None
 
 
 def _matches_type(value: Any, dtype: DType) -> bool:
