@@ -27,6 +27,12 @@ def __getattr__(name: str) -> Any:
         from tondo.app.client import opening
 
         return getattr(opening, name)
+    from tondo.features.system.lazy import is_mistaken_name
+
+    if is_mistaken_name(__name__, name):
+        from tondo.features.definitions.hints import unknown_name_error
+
+        raise unknown_name_error(__name__, name, __all__)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 

@@ -129,6 +129,12 @@ __all__ = [
 ]
 
 if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
+
+    def _reject_unknown_name(package, name):
+        from tondo.features.definitions.hints import unknown_name_error
+
+        raise unknown_name_error(package, name, __all__)
+
     __getattr__, __dir__ = lazy_exports(
         "tondo.features",
         {
@@ -146,4 +152,5 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "outside.places": "Delta Iceberg Parquet Query",
             "definitions.plan": "ServicePlan",
         },
+        _reject_unknown_name,
     )

@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
+from tondo.features.definitions.hints import SuggestsAttributes
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.expressions import Expr
@@ -47,7 +48,7 @@ _EVENT_ONLY_OPTIONS = ("at", "stream", "event_id", "before_image", "lateness", "
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Entity(ByValue):
+class Entity(ByValue, SuggestsAttributes):
     """The object that features describe, such as a customer.
 
     For example, ``Entity("customer", key="customer_id", type=int)``. The ``keys`` and ``types``
@@ -108,7 +109,7 @@ class Entity(ByValue):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Source(ByValue):
+class Source(ByValue, SuggestsAttributes):
     """A source of events: a table and, optionally, a stream of the same rows.
 
     Args:

@@ -13,6 +13,7 @@ from typing import Any
 from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.creations import record_creation
 from tondo.features.definitions.facts import check_fact_view
+from tondo.features.definitions.hints import SuggestsAttributes
 from tondo.features.definitions.key_mappings import (
     KeyMapping,
     check_key_type,
@@ -59,7 +60,7 @@ Feature = Aggregation | Expr
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class FeatureView(Computed):
+class FeatureView(Computed, SuggestsAttributes):
     """A group of features for one entity, computed from one source.
 
     Args:
@@ -258,11 +259,11 @@ class FeatureView(Computed):
         """
         return ViewRole(self, role, key)
 
-    def test(self, rows: Sequence[Mapping[str, Any]], at: Any, key: Any = None) -> dict[str, Any]:
+    def test(self, rows: Any, at: Any, key: Any = None) -> dict[str, Any]:
         """Computes the features from in-memory rows, using the same code as batch joins.
 
         Args:
-            rows: Source rows, as mappings from column name to value.
+            rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.
             at: The query time: a datetime with a time zone, or µs since 1970.
             key: The entity key. Optional if all rows have the same key.
         """
@@ -310,7 +311,7 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ViewRole(ByValue):
+class ViewRole(ByValue, SuggestsAttributes):
     """An alias of a feature view, created by ``FeatureView.as_``.
 
     ``key`` maps entity keys to request or spine columns, or to expressions.
@@ -336,7 +337,7 @@ class ViewRole(ByValue):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class RequestView(Computed):
+class RequestView(Computed, SuggestsAttributes):
     """On-demand features computed from request fields, the query time and other features.
 
     Args:
@@ -413,7 +414,7 @@ ServiceMember = FeatureView | ViewRole | RequestView | str
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class FeatureService(ByValue):
+class FeatureService(ByValue, SuggestsAttributes):
     """The features that an application reads together, with defaults for missing values.
 
     Args:
