@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
@@ -12,13 +14,16 @@ from uuid import UUID
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.collections import format_map_key
+from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND, from_timedelta, to_plain_number
 from tondo.features.errors import BadInput, ValueStateError
-from tondo.features.frames.frame import is_table, read_row, read_rows
+from tondo.features.frames.columns import FrameColumn
+from tondo.features.frames.frame import Frame, is_table, read_frame, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
@@ -26,17 +31,24 @@ from tondo.features.language.types import NULL, infer_dtype
 from tondo.features.language.units import Units, quantity_of_test_value
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
 from tondo.features.language.values import validate_value
-from tondo.features.reading.casts import cast_column
+from tondo.features.reading.casts import arrow_type_kind, cast_column
 from tondo.features.reading.column import BadColumn, ColumnContext
 from tondo.features.reading.format import Format
+from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.system.boundary import boundary
-from tondo.features.values.dtypes import DType, dtype_of, element_dtype, to_arrow
+from tondo.features.values.dtypes import DType, as_list, dtype_of, element_dtype, to_arrow
 from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, RequestView
 
 _log = logging.getLogger("tondo")
+_LOSSLESS_CASTS = frozenset(
+    {("bool", "bool"), ("text", "str"), ("uuid", "str")}
+    | {(kind, dtype) for kind in ("int", "float", "decimal") for dtype in ("int", "float")}
+    | {(kind, "time") for kind in ("time", "local time", "day", "text")}
+)
+"""The (column kind, type) pairs for which a cast gives the same values as ``_coerce_value``."""
 
 
 @boundary
@@ -45,12 +57,18 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
 
     Raises BadInput for rows that do not fit the source, or a missing key.
     """
-    rows = _source_rows(view, rows)
-    events = events_table(view.source, rows, view.source.view_columns)
+    if view.source.schema is None:
+        rows = read_frame(rows)
+        view = _with_inferred_schema(view, rows)
+    if isinstance(rows, Frame) or is_table(rows):
+        events = _frame_events(view, read_frame(rows))
+    else:
+        column_types = view.source.view_columns
+        events = events_table(view.source, read_rows(rows, column_types), column_types)
     for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
         if null_count := events.column(name).null_count:
             _log.warning("ignoring %d row(s) where column %s is null", null_count, name)
-    columns = dict(zip(view.entity.keys, _resolve_key(view, rows, key), strict=True))
+    columns = dict(zip(view.entity.keys, _resolve_key(view, events, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
     spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at)], to_arrow("time"))
@@ -104,20 +122,73 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     return {name: _first_value(column) for name, column in columns.items()}
 
 
-def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
-    """Converts rows to dictionaries. Tables may have extra columns, which are dropped."""
-    types = view.source.view_columns
-    records = read_rows(rows, types)
-    required_columns = {*view.columns_read(), *view.entity.keys, view.source.event_time}
-    required_columns = {
-        name for name in required_columns if not name.startswith("__")
-    }  # skip internal columns
-    if not (is_table(rows) and records):
-        return records
-    for name in sorted(required_columns - records[0].keys()):
-        hint = did_you_mean(name, records[0], "columns")
-        raise BadInput(f"column {name!r} not found in the input rows", hint)
-    return [{name: value for name, value in row.items() if name in types} for row in records]
+def _check_columns(view: FeatureView, frame: Frame) -> None:
+    names = [column.name for column in frame.columns]
+    for name in sorted({*view.columns_read()}.difference(names)):
+        if not name.startswith("__"):  # Tondo adds these columns
+            hint = did_you_mean(name, names, "columns")
+            raise BadInput(f"column {name!r} not found in the input rows", hint)
+
+
+def _with_inferred_schema(view: FeatureView, frame: Frame) -> FeatureView:
+    """Returns the view with a source whose column types are those of the frame."""
+    _check_columns(view, frame)
+    source, entity = view.source, view.entity
+    required_columns = {*view.columns_read(), *source.named_columns}
+    known_types = {
+        **{
+            n: dtype
+            for n, dtype in zip(entity.keys, entity.types, strict=True)
+            if n not in view.key
+        },
+        **dict.fromkeys((source.event_time, source.available_at), "time"),
+    }
+    schema = {}
+    for column in (each for each in frame.columns if each.name not in source.joined):
+        name, arrow_type = column.name, column.stored.type
+        dtype, reason = to_logical_type(arrow_type)
+        dtype = known_types.get(name, dtype)
+        if dtype is None and name in required_columns:
+            raise BadInput(
+                f"cannot infer the type of column {name!r}: {reason}",
+                f"Declare schema={{…}} in source {source.name!r}.",
+            )
+        # Other columns only break ties between duplicates, and must not cause an error.
+        is_usable = (arrow_type_kind(arrow_type), dtype) in _LOSSLESS_CASTS and not (
+            column.problem or is_naive_time_type(arrow_type) or name.startswith("__")
+        )
+        if dtype is not None and (name in required_columns or is_usable):
+            schema[name] = dtype
+    return replace(view, source=source.with_schema(schema))
+
+
+def _frame_events(view: FeatureView, frame: Frame) -> pa.Table:
+    """Converts a frame to events, column by column. Columns that the source lacks are dropped."""
+    if frame.rows:
+        _check_columns(view, frame)
+    columns = {column.name: column for column in frame.columns}
+
+    def convert(name: str, dtype: DType) -> pa.Array:
+        if name not in columns:
+            return pa.nulls(frame.rows, to_arrow(dtype))
+        return _convert_column(columns[name], dtype, view.source.format)
+
+    return _build_events(view.source, view.source.view_columns, frame.rows, convert)
+
+
+def _convert_column(column: FrameColumn, dtype: DType, format: Format) -> pa.Array:
+    name, values = column.name, column.stored
+    arrow_type = values.type.value_type if pa.types.is_dictionary(values.type) else values.type
+    is_castable = (arrow_type_kind(arrow_type), dtype) in _LOSSLESS_CASTS
+    if column.problem is None and (is_castable or arrow_type == to_arrow(dtype)):
+        # As for a list of rows, the options for reading files apply only to times.
+        context = ColumnContext("rows", name, format=format if dtype == "time" else Format())
+        with suppress(BadInput):  # converting each value below names the one that is wrong
+            return cast_column(context, values, dtype)
+    rows = read_rows(Frame([column], len(values)))
+    return pa.array(
+        [_coerce_value(name, row[name], dtype, format) for row in rows], to_arrow(dtype)
+    )
 
 
 def _parse_as_of(at: Any) -> int:
@@ -137,6 +208,11 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
     """Validates and converts a value, accepting the same forms as ingestion."""
     if dtype.startswith("list<") and isinstance(value, list):
         return [_coerce_value(field, item, element_dtype(dtype), format) for item in value]
+    if dtype.startswith("map<") and (entries := _as_map(value)) is not None:
+        return {
+            _map_key(field, key): _coerce_value(field, item, element_dtype(dtype), format)
+            for key, item in entries.items()
+        }
     if dtype != "float" and is_nan(value):
         return None
     is_timezone_aware = isinstance(value, datetime) and value.utcoffset() is not None
@@ -149,6 +225,21 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
     if dtype == "int" and isinstance(value, float | Decimal) and _is_exact_integer(value):
         return int(value)
     return validate_value(field, value, dtype)
+
+
+def _as_map(value: Any) -> Mapping[Any, Any] | None:
+    """Returns a dict, or the pairs that Arrow and pandas make of a map, as a mapping."""
+    if isinstance(value, list) and all(
+        isinstance(item, list | tuple) and len(item) == 2 and isinstance(item[0], str)
+        for item in value
+    ):
+        return dict(value)
+    return value if isinstance(value, Mapping) else None
+
+
+def _map_key(field: str, key: Any) -> str:
+    key = python_value(key)
+    return format_map_key(_coerce_value(field, key, _infer_dtype(key)))
 
 
 def _is_exact_integer(number: float | Decimal) -> bool:
@@ -177,12 +268,18 @@ def _infer_dtype(value: Any) -> DType:
         value = value.tolist()
     if value is None:
         return NULL
+    if value != [] and (entries := _as_map(value)) is not None:
+        return f"map<str,{_item_dtype(entries.values())}>"
     if isinstance(value, list):
-        item_dtypes = {_infer_dtype(item) for item in value} - {NULL}
-        return f"list<{item_dtypes.pop() if len(item_dtypes) == 1 else 'float'}>"
+        return f"list<{_item_dtype(value)}>"
     if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
         return "time" if isinstance(value, datetime) else "float"
     return dtype_of(type(to_plain_number(value)))
+
+
+def _item_dtype(items: Iterable[Any]) -> DType:
+    dtypes = {_infer_dtype(item) for item in items} - {NULL}
+    return dtypes.pop() if len(dtypes) == 1 else "float"
 
 
 def events_table(
@@ -193,7 +290,7 @@ def events_table(
     ``types`` defaults to the source's schema. Raises BadInput for unknown columns and type
     mismatches.
     """
-    types, time_column = types or source.columns, source.event_time
+    types = types or source.columns
     for row in rows:
         if not isinstance(row, Mapping):
             raise BadInput(
@@ -206,20 +303,31 @@ def events_table(
                     f"source {source.name!r} has no column {name!r}",
                     did_you_mean(name, types, "columns"),
                 )
+
+    def convert(name: str, dtype: DType) -> pa.Array:
+        values = [_coerce_value(name, row.get(name), dtype, source.format) for row in rows]
+        return pa.array(values, to_arrow(dtype))
+
+    return _build_events(source, types, len(rows), convert)
+
+
+def _build_events(
+    source: Source,
+    types: Mapping[str, DType],
+    row_count: int,
+    convert: Callable[[str, DType], pa.Array],
+) -> pa.Table:
+    """Builds a table from converted input columns and the time columns that Tondo adds."""
     arrays = {}
     for name, dtype in types.items():
         if name in (VALID_FROM_COLUMN, ARRIVAL_COLUMN):  # each row replaces those before it
-            arrays[name] = pa.array(
-                range(EARLIEST_VALID_FROM, EARLIEST_VALID_FROM + len(rows)), to_arrow(dtype)
-            )
-            continue
-        field = time_column if name == APPENDED_AT_COLUMN else name
-        values = [_coerce_value(field, row.get(field), dtype, source.format) for row in rows]
-        arrays[name] = pa.array(values, to_arrow(dtype))
+            arrays[name] = pa.array(EARLIEST_VALID_FROM + np.arange(row_count), to_arrow(dtype))
+        else:
+            arrays[name] = convert(source.event_time if name == APPENDED_AT_COLUMN else name, dtype)
     return pa.table(arrays)
 
 
-def _resolve_key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tuple[Any, ...]:
+def _resolve_key(view: FeatureView, events: pa.Table, key: Any) -> tuple[Any, ...]:
     if key is not None:
         key = python_value(key)
         parts = key if isinstance(key, (tuple, list)) else (key,)
@@ -230,10 +338,9 @@ def _resolve_key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any)
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
         return tuple(_coerce_value(name, part, dtype) for name, part, dtype in pairs)
-    types = dict(zip(view.entity.keys, view.entity.types, strict=True))
-    keys = {
-        tuple(_coerce_value(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows
-    }
+    if not view.entity.keys:
+        return ()
+    keys = set(zip(*map(as_list, event_keys(view, events)), strict=True))
     if len(keys) != 1:
         raise BadInput(
             f"expected rows for one entity, got {len(keys)} entities",
