@@ -29,6 +29,7 @@ from tondo.features.system.lazy import lazy_module
 if TYPE_CHECKING:
     import pyarrow as pa
 
+    from tondo.app.client.feature_arguments import FeatureSelection
     from tondo.app.data.operations import features as feature_operations
     from tondo.app.data.operations import joins as join_operations
     from tondo.app.data.operations import lake as lake_operations
@@ -134,7 +135,7 @@ class DataMethods(OperationClient):
     def join(
         self,
         rows: Any,
-        features: str | Iterable[str],
+        features: FeatureSelection,
         *,
         time: str = "event_time",
         inclusive: bool = False,
@@ -150,8 +151,9 @@ class DataMethods(OperationClient):
 
         Args:
             rows: A file or table with entity keys and a time column.
-            features: A service, or ``view:feature`` and ``view:*`` references. Each feature
-                becomes a ``view__feature`` column.
+            features: A service's name, ``view:feature`` and ``view:*`` references, or views,
+                roles and services, which need not be applied. A list can mix them. Each
+                feature becomes a ``view__feature`` column.
             time: The name of the time column.
             inclusive: Also use events at exactly the row's time.
             label: A ``source:column`` reference. Adds the first value after the row's time,
@@ -179,14 +181,14 @@ class DataMethods(OperationClient):
             )
 
     def write_join(
-        self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
+        self, rows: Any, features: FeatureSelection, out: str | Path, **options: Any
     ) -> JoinSummary:
         """Runs a point-in-time join like ``join``, and writes the result to a file.
 
         Args:
             rows: A file or table with entity keys and a time column. If None, rows are
                 generated for each entity from the ``since``, ``until`` and ``every`` options.
-            features: A feature service, or feature references.
+            features: Names, references or definitions, as in ``join``.
             out: The output path, ending in ``.parquet``, ``.csv`` or ``.arrow``.
             **options: Any other option that ``join`` accepts.
         """
@@ -272,7 +274,7 @@ class DataMethods(OperationClient):
 
     def _build_join_request(
         self,
-        features: str | Iterable[str],
+        features: FeatureSelection,
         *,
         within: DurationLike | None = None,
         label_on: str | Iterable[str] = (),
@@ -285,7 +287,9 @@ class DataMethods(OperationClient):
         **options: Any,
     ) -> dict[str, Any]:
         """Builds a join request. ``options`` holds other request fields and parsing options."""
-        request = {"features": join_names(features), **nest_format_options(options)}
+        from tondo.app.client.feature_arguments import feature_fields
+
+        request = {**feature_fields(features), **nest_format_options(options)}
         request |= {"within": format_duration_arg(within), "labelOn": join_names(label_on) or None}
         request |= {"labelId": label_id or None, "asOf": format_time_arg(as_of)}
         request |= {"from": format_time_arg(since), "until": format_time_arg(until)}
@@ -338,6 +342,11 @@ class DataMethods(OperationClient):
             "splits": periods,
             "shares": shares or {},
         }
+        if "drafts" in request:  # permissions and erasure find stored sets through the catalog
+            raise BadInput(
+                "a training set requires the names of applied features, not definitions",
+                "Apply the views and pass references such as 'view:*', or use join().",
+            )
         return as_result(
             self._run_long_operation(
                 join_operations.create_set, "join", files={"rows": rows}, request=request

@@ -54,7 +54,7 @@ class ChangePermissions:
         )
         yield from self.reading(direct_dependencies(resource))
         for table in input_tables(resource):
-            yield from ((Role.VIEWER, project) for project in self._table_projects(table))
+            yield from self.reading_table(table)
             if resource.kind == "Source":  # a source can also write to the table
                 yield from ((Role.DEVELOPER, project) for project in self._table_projects(table))
         if resource.kind in _AUTOMATION_KINDS:
@@ -85,6 +85,10 @@ class ChangePermissions:
                 project, address.partition("/")[2]
             ):
                 yield Role.VIEWER, project
+
+    def reading_table(self, table: str) -> Iterator[RequiredRole]:
+        """Yields the roles required to read the rows of a lake table."""
+        yield from ((Role.VIEWER, project) for project in self._table_projects(table))
 
     def _table_projects(self, table: str) -> set[str]:
         """Returns the projects that own the data in a table.

@@ -124,6 +124,17 @@ class Library:
         library.remember(*self._previous_views)
         return library
 
+    def with_views(self, views: Mapping[str, FeatureView | RequestView]) -> Library:
+        """Returns a copy in which these names refer to other views. Nothing is validated."""
+        library = Library()
+        library._definitions = {
+            (kind, name): definition
+            for (kind, name), definition in self._definitions.items()
+            if name not in views or kind not in (FeatureView, RequestView)
+        } | {(type(view), name): view for name, view in views.items()}
+        library.remember(*self._previous_views)
+        return library
+
     def remember(self, *views: FeatureView) -> None:
         """Adds previous view versions, which can then be referenced as ``view@fingerprint``.
 

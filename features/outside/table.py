@@ -30,7 +30,7 @@ from tondo.features.reading.names import (
 from tondo.features.reading.piece import FileBatch
 from tondo.features.reading.preview import PreviewColumn, suggested_schema
 from tondo.features.reading.table import cast_batch
-from tondo.features.reading.type_inference import to_logical_type
+from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -229,6 +229,20 @@ class ExternalTable(ABC):
                 f"Declare the columns that you need:\n{suggested_schema(columns)}",
             )
         ExternalSchema.from_source(self.source, schema).check()
+
+    def infer_columns(self) -> dict[str, DType]:
+        """Returns the types of the columns that the source can read without a declared schema."""
+        source, (_, names, schema) = self.source, flatten_schema(self.schema())
+        columns = {}
+        for name in names:
+            arrow_type = schema.field(name).type
+            dtype = to_logical_type(arrow_type)[0]
+            lacks_zone = is_naive_time_type(arrow_type) and source.format.zone is None
+            if name in (source.event_time, source.available_at):
+                columns[name] = "time"
+            elif dtype is not None and not lacks_zone and not name.startswith("__"):
+                columns[name] = dtype
+        return columns
 
     @abstractmethod
     def schema(self) -> pa.Schema:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -35,6 +35,7 @@ from tondo.app.operations.requests import DefinitionsField, OutputType, Written,
 from tondo.app.times import parse_as_of, parse_duration, parse_time
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.dated_spine import DateRange
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
@@ -72,6 +73,14 @@ class Join(Rows):
     """A join request, with the format of the output file."""
 
     type: OutputType = "parquet"
+    drafts: Annotated[
+        list[Any],
+        Field(
+            max_length=1_000,
+            description="Serialized views and services that need not be applied, and references "
+            "to applied ones. Requires an empty `features`.",
+        ),
+    ] = []
 
 
 class NewSet(Rows):
@@ -90,6 +99,8 @@ def join(
     platform: Platform, who: Identity, request: Join, advance: ProgressCallback, out: NewFile
 ) -> JoinSummary:
     """Runs a point-in-time join and writes the result to a file."""
+    if request.drafts:
+        return _join_drafts(platform, who, request, advance, Path(out))
     with usage():
         plan, options = _plan_join(platform, who, request)
     return retrieval.join(platform, plan, options, Path(out), advance)
@@ -126,20 +137,47 @@ def _plan_join(
     plan = resolve_caller_plan(
         platform, identity, library, request.features, is_applied=not request.definitions
     )
-    options = retrieval.JoinOptions(
+    return plan, _join_options(request, _resolve_label(platform, identity, library, plan, request))
+
+
+def _join_drafts(
+    platform: Platform, identity: Identity, request: Join, advance: ProgressCallback, out: Path
+) -> JoinSummary:
+    from tondo.app.data.service.drafts import plan_drafts
+
+    with usage():
+        if request.features:
+            raise BadInput("drafts cannot be combined with features", "List both in drafts.")
+        library = build_caller_library(platform, identity, request.definitions)
+        drafts = plan_drafts(
+            platform, identity, library, request.drafts, is_applied=not request.definitions
+        )
+        label_source = drafts.sources.get((request.label or "").partition(":")[0])
+        label = _resolve_label(platform, identity, library, drafts.plan, request, label_source)
+        options = _join_options(request, label)
+    summary = retrieval.join(platform, drafts.plan, options, out, advance)
+    return {**summary, "remarks": [*drafts.remarks, *summary["remarks"]]}
+
+
+def _join_options(request: Rows, label: Label | None) -> retrieval.JoinOptions:
+    return retrieval.JoinOptions(
         spine=_resolve_spine(request),
         time_column=request.time,
         inclusive=request.inclusive,
-        label=_resolve_label(platform, identity, library, plan, request),
+        label=label,
         drop=request.unlabelled == "drop",
         as_of=None if request.as_of is None else parse_as_of(request.as_of),
         format=request.written.format,
     )
-    return plan, options
 
 
 def _resolve_label(
-    platform: Platform, identity: Identity, library: Library, plan: ServicePlan, request: Rows
+    platform: Platform,
+    identity: Identity,
+    library: Library,
+    plan: ServicePlan,
+    request: Rows,
+    draft_source: Source | None = None,
 ) -> Label | None:
     if not request.label:
         label_options = {
@@ -156,13 +194,16 @@ def _resolve_label(
             "--label-on and --label-id specify different columns",
             "Use --label-on for the first label after each row, or --label-id for the latest.",
         )
-    ref = scope_to_caller(platform, identity).resolve_label(request.label)
-    source = ref.partition(":")[0]
-    with mask_not_found(identity, "Label", request.label):
-        library.source(source)
-        if not request.definitions:
-            with platform.catalog() as catalog:
-                check_readable(catalog, identity, {f"Source/{source}"})
+    if draft_source is not None:
+        ref, library = request.label, Library.from_definitions([draft_source])
+    else:
+        ref = scope_to_caller(platform, identity).resolve_label(request.label)
+        source = ref.partition(":")[0]
+        with mask_not_found(identity, "Label", request.label):
+            library.source(source)
+            if not request.definitions:
+                with platform.catalog() as catalog:
+                    check_readable(catalog, identity, {f"Source/{source}"})
     horizon = parse_duration(request.within or _DEFAULT_LABEL_HORIZON)
     columns = request.label_id or request.label_on or ""
     names = tuple(name.strip() for name in columns.split(",") if name.strip())

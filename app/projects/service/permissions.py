@@ -11,7 +11,7 @@ from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.names import assign_stored_names
 from tondo.app.catalog.namespaces import GLOBAL_KINDS
 from tondo.app.catalog.reads import input_addresses, is_under_any_root
-from tondo.app.catalog.resources import Resource, read_document
+from tondo.app.catalog.resources import Resource, read_document, resource_from_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import Settings
@@ -19,6 +19,7 @@ from tondo.app.operations.change_permissions import ChangePermissions, required_
 from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
 from tondo.app.projects.service.applying import PlannedChange
+from tondo.features.definitions.sources import Source
 from tondo.serving.errors import Forbidden
 
 
@@ -69,6 +70,25 @@ def resolve_resources(
                     "Check its tables and references, or ask an operator to apply it.",
                 )
     return resolved_resources
+
+
+def check_source_readable(platform: Platform, caller: Identity, source: Source) -> None:
+    """Raises Forbidden unless the caller may read the table of a source that is not applied."""
+    if caller.may(Role.OPERATOR, ALL_PROJECTS):
+        return
+    if source.at is not None:
+        _check_external_locations(platform.settings, caller, [resource_from_definition(source)])
+        return
+    with platform.catalog() as catalog:
+        resources = [*_resources_by_address(catalog).values()]
+    applied_resources = [*_former_resources(platform, caller), *resources]
+    permissions = ChangePermissions(resources, tables=platform.tables(), applied=applied_resources)
+    if not all(caller.may(*role) for role in permissions.reading_table(source.table)):
+        raise Forbidden(
+            f"source {source.name!r}: {source.table} is not a table in one of your projects",
+            "Check the name, or apply the source and ingest its rows. To read a view that another "
+            "project shares, pass a reference such as 'project/view:*'.",
+        )
 
 
 def _parse_document(document: Any, index: int) -> Resource:

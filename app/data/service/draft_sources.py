@@ -1,0 +1,142 @@
+"""Connects the sources of unapplied views to the tables that the caller may read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from tondo.app.access.roles import Identity
+from tondo.app.catalog.names import TABLE
+from tondo.app.errors import BadInput, Conflict, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_project import PROJECT_VARIABLE
+from tondo.app.projects.service.permissions import check_source_readable
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView, ViewRole
+from tondo.features.offline.lake import with_table_schema
+from tondo.features.outside.table import open_external
+from tondo.features.values.dtypes import from_arrow
+from tondo.features.values.naming import did_you_mean, short_name
+
+_EVENT_OPTIONS = (
+    "event_time",
+    "available_at",
+    "event_id",
+    "duplicates_within",
+    "sequence",
+    "lateness",
+    "before_image",
+)
+"""The options of a source that decide which rows count, and from when."""
+
+
+class DraftSources:
+    """Resolves table names in the caller's project, checks access and fills in missing schemas.
+
+    Attributes:
+        by_name: The sources that have been bound.
+        remarks: Warnings about sources that differ from the applied ones.
+    """
+
+    def __init__(self, platform: Platform, caller: Identity, library: Library) -> None:
+        self._platform, self._caller, self._library = platform, caller, library
+        self._bound_sources: dict[Source, Source] = {}
+        self.by_name: dict[str, Source] = {}
+        self.remarks: list[str] = []
+
+    def bind(self, member: FeatureView | ViewRole) -> FeatureView | ViewRole:
+        """Returns a copy of a view or role that can be joined.
+
+        Raises Forbidden if the caller may not read a table, NotFound if it does not exist, and
+        Conflict if it does not match its source.
+        """
+        if isinstance(member, ViewRole):
+            return replace(member, view=self._bind_view(member.view))
+        return self._bind_view(member)
+
+    def _bind_view(self, view: FeatureView) -> FeatureView:
+        source = view.source
+        if source not in self._bound_sources:
+            self._bound_sources[source] = self.by_name[source.name] = self._bind_source(source)
+        return replace(view, source=self._bound_sources[source])
+
+    def _bind_source(self, source: Source) -> Source:
+        table = source.table if source.at else self._stored_table(source.table)
+        source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])
+        check_source_readable(self._platform, self._caller, source)
+        self.remarks += self._difference_remarks(source)
+        if source.at is not None:
+            if source.schema is None:
+                source = source.with_schema(open_external(source).infer_columns())
+            open_external(source).check()
+            return source
+        if table not in self._platform.tables():
+            raise NotFound(
+                f"source {source.name!r} has no data: table {table} not found",
+                f"Apply the source and call store.ingest({source.name!r}, rows), or read files in "
+                "place with Source(at=Parquet(path)). To try a view on a data frame, use "
+                "view.test(rows, at=…).",
+            )
+        self._check_columns(source)
+        return with_table_schema(source, self._platform.lake())
+
+    def _stored_table(self, table: str) -> str:
+        try:
+            return self._platform.resolve_name(TABLE, table)
+        except BadInput:
+            raise BadInput(
+                f"several projects have a table {table}",
+                f"Open the store in the project's folder, or set {PROJECT_VARIABLE}.",
+            ) from None
+
+    def _check_columns(self, source: Source) -> None:
+        schema = self._platform.lake().describe(source.table).schema
+        column_names = [name for name in schema.names if not name.startswith("__")]
+        for name in (source.event_time, source.available_at):
+            if name in schema.names:
+                continue
+            if name.startswith("__"):  # a time column that Tondo adds to facts and streams
+                raise Conflict(
+                    f"source {source.name!r} does not match how {source.table} was loaded",
+                    "Use the event_time= and stream= of the source that loaded the table.",
+                )
+            raise Conflict(
+                f"source {source.name!r}: table {source.table} has no column {name!r}",
+                did_you_mean(name, column_names, "columns"),
+            )
+        for name, dtype in (source.schema or {}).items():
+            if name in column_names and (stored := from_arrow(schema.field(name).type)) != dtype:
+                raise Conflict(
+                    f"source {source.name!r} declares {name} as {dtype}, but it is {stored} in "
+                    f"table {source.table}",
+                    "Correct the type, or remove schema= to use the table's.",
+                )
+
+    def _difference_remarks(self, source: Source) -> Iterator[str]:
+        """Warns if a source was declared again without an option such as ``available_at``."""
+        differences = [
+            [f"{name}=" for name in _EVENT_OPTIONS if getattr(other, name) != getattr(source, name)]
+            for other in self._library.sources()
+            if other.table == source.table and source.at is None
+        ]
+        if differences and all(differences):
+            yield (
+                f"Source {source.name} differs from the applied source of {source.table} in "
+                f"{', '.join(min(differences, key=len))}, so different events may count. To get "
+                "the same values, import the source from its project."
+            )
+
+
+def with_distinct_source_names(plan: ServicePlan) -> ServicePlan:
+    """Renames sources that share a name but differ, because a join reads each name only once."""
+    sources_by_name: dict[str, Source] = {}
+    view_plans = []
+    for view_plan in plan.views:
+        view, source = view_plan.view, view_plan.view.source
+        if source != sources_by_name.setdefault(source.name, source):
+            name = f"{short_name(view_plan.role)}__source.{short_name(source.name)}"
+            view = replace(view, source=replace(source, name=name))
+        view_plans.append(replace(view_plan, view=view))
+    return replace(plan, views=tuple(view_plans))
