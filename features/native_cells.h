@@ -69,6 +69,20 @@ static void merge_unwindowed_blocks(const Group *group, Span a, Span b) {
     merge_members(group, a, b, &new_cell);
 }
 
+/* Like pack_hops. Only the first `shared_count` parts can share their bytes. */
+static void put_table(const int64_t *hops, Span *parts, int count, int shared_count) {
+    put_fixed(&new_cell, count, 4);
+    for (int i = 0; i < count; i++) put_fixed(&new_cell, hops[i], 8);
+    int64_t offset = 0;
+    for (int i = 0; i < count; i++) {
+        /* Consecutive identical parts are stored once. */
+        if (i + 1 < shared_count && !compare_bytes(parts[i], parts[i + 1])) parts[i].end = parts[i].at;
+        put_fixed(&new_cell, offset, 4);
+        offset += parts[i].end - parts[i].at;
+    }
+    for (int i = 0; i < count; i++) put_bytes(&new_cell, parts[i]);
+}
+
 static void merge_windowed_blocks(const Group *group, int64_t start, Span old_block, Span new_block) {
     static int64_t hops[MAX_TAIL_HOPS];
     static Span parts[MAX_TAIL_HOPS];
@@ -83,17 +97,66 @@ static void merge_windowed_blocks(const Group *group, int64_t start, Span old_bl
         if (current_hop(a) == hops[count]) skip_hop(&a);
         if (current_hop(b) == hops[count]) skip_hop(&b);
     }
-    put_fixed(&new_cell, count, 4);
-    for (int i = 0; i < count; i++) put_fixed(&new_cell, hops[i], 8);
-    int64_t offset = 0;
-    for (int i = 0; i < count; i++) {
-        /* Consecutive identical parts are stored once. */
-        if (i + 1 < count && !compare_bytes(parts[i], parts[i + 1])) parts[i].end = parts[i].at;
-        put_fixed(&new_cell, offset, 4);
-        offset += parts[i].end - parts[i].at;
-    }
-    for (int i = 0; i < count; i++) put_bytes(&new_cell, parts[i]);
+    put_table(hops, parts, count, count);
 }
+
+/* ---- shifted windows, which have a prefix and a suffix entry for each hop ---- */
+
+#define MAX_ENTRIES 49152
+static int64_t entry_hops[MAX_ENTRIES];
+static Span entry_parts[MAX_ENTRIES];
+
+static int is_same_segment(const Group *group, int64_t a, int64_t b) {
+    const Slot *slot = &group->layout[group->members[0]];
+    return a != NO_HOP && b != NO_HOP && segment_start(slot, a) == segment_start(slot, b);
+}
+
+/* Packs a head's tiles. They are consumed from the end, so the arrays are filled backward. */
+static void pack_shifted(const Group *group) {
+    int first = MAX_ENTRIES, latest = MAX_ENTRIES - 1;
+    for (int64_t hop; (hop = last_group_hop(group)) != INT64_MIN;) {
+        if (first < 2) declined = 1;
+        if (declined) return;
+        Span tile = pack_hop(group, hop, NULL, &suffixes);
+        for (int copies = first == MAX_ENTRIES ? 1 : 2; copies--;)
+            first--, entry_hops[first] = hop, entry_parts[first] = tile;
+    }
+    for (int i = first + 2; i < latest; i += 2)
+        if (is_same_segment(group, entry_hops[i - 2], entry_hops[i]))
+            entry_parts[i] = merge_members(group, entry_parts[i - 2], entry_parts[i], &suffixes);
+    for (int i = latest - 3; i > first; i -= 2)
+        if (is_same_segment(group, entry_hops[i + 2], entry_hops[i]))
+            entry_parts[i] = merge_members(group, entry_parts[i + 2], entry_parts[i], &suffixes);
+    put_table(entry_hops + first, entry_parts + first, MAX_ENTRIES - first, latest - first);
+}
+
+static void merge_shifted_blocks(const Group *group, int64_t start, Span old_block, Span new_block) {
+    HopReader readers[] = {open_hops(old_block), open_hops(new_block)};
+    while (current_hop(readers[0]) < start && !declined) skip_hop(&readers[0]);
+    Span none = {old_block.at, old_block.at}, prefix[2] = {none, none}, suffix[2];
+    int count = 0;
+    for (;; count += 2) {
+        int64_t a = current_hop(readers[0]), b = current_hop(readers[1]), hop = a < b ? a : b;
+        if (count == MAX_ENTRIES) declined = 1;
+        if (declined || hop == NO_HOP) break;
+        if (count && !is_same_segment(group, entry_hops[count - 1], hop)) prefix[0] = prefix[1] = none;
+        for (int i = 0; i < 2; i++) {
+            HopReader next = readers[i];
+            suffix[i] = none;
+            if (!is_same_segment(group, current_hop(next), hop)) continue;
+            skip_hop(&next);
+            suffix[i] = current_partials(next);
+            skip_hop(&next);
+            if (current_hop(readers[i]) == hop) prefix[i] = current_partials(readers[i]), readers[i] = next;
+        }
+        entry_hops[count] = entry_hops[count + 1] = hop;
+        entry_parts[count] = merge_members(group, prefix[0], prefix[1], &suffixes);
+        entry_parts[count + 1] = merge_members(group, suffix[0], suffix[1], &suffixes);
+    }
+    put_table(entry_hops, entry_parts, count, count);
+}
+
+/* ---- whole cells ---- */
 
 static void merge_blocks(const Slot *layout, int slot_count, Span window_starts, Span a, Span b) {
     static Group group;
@@ -116,7 +179,8 @@ static void merge_blocks(const Slot *layout, int slot_count, Span window_starts,
             continue;
         }
         int64_t start = read_fixed(&window_starts, 8);
-        if (layout[group.members[0]].hop) merge_windowed_blocks(&group, start, old_block, new_block);
+        if (layout[group.members[0]].segment) merge_shifted_blocks(&group, start, old_block, new_block);
+        else if (layout[group.members[0]].hop) merge_windowed_blocks(&group, start, old_block, new_block);
         else merge_unwindowed_blocks(&group, old_block, new_block);
     }
 }

@@ -21,8 +21,9 @@
 
 enum { COUNT, INT_SUM, FLOAT_SUM, VARIANCE, MINIMUM, MAXIMUM, FIRST, LAST };
 
-/* `limits` has the maximum size of each nested map around the basic partial, or zero. */
-typedef struct { int64_t group, window, hop, can_fail, kind, k, limits[MAX_DEPTH]; } Slot;
+/* `limits` has the maximum size of each nested map around the basic partial, or zero.
+ * `segment` is zero unless the window is shifted (see algebra/segments.py). */
+typedef struct { int64_t group, window, hop, segment, can_fail, kind, k, limits[MAX_DEPTH]; } Slot;
 typedef struct { const uint8_t *at, *end; } Span;
 typedef struct { uint8_t *at, data[MAX_BYTES]; } Output;
 typedef struct { int64_t hop, newest; Span partial; } Tile;
@@ -197,7 +198,11 @@ static int compare_values(Span a, Span b) {
 
 static Span read_event(Span *in) {
     const uint8_t *start = in->at;
-    take(in, 16), read_value(in), read_value(in);
+    take(in, 16), read_value(in);
+    /* A window of events stores a failure, or a value with its group, as a list. */
+    int64_t count = 1;
+    if (in->at < in->end && *in->at == 'l') take(in, 1), count = read_size(in);
+    while (count-- && !declined) read_value(in);
     return (Span){start, in->at};
 }
 
@@ -320,6 +325,15 @@ static void next_tile(const Slot *slot, TileReader *reader) {
     tile->partial = read_partial(slot, 0, reader->in);
 }
 
+static int64_t segment_start(const Slot *slot, int64_t hop) {
+    return hop - (hop % slot->segment + slot->segment) % slot->segment;
+}
+
+/* The end of the hop or segment with which a tile expires. */
+static int64_t expiry_end(const Slot *slot, int64_t hop) {
+    return slot->segment ? segment_start(slot, hop) + slot->segment : hop + slot->hop;
+}
+
 /* Stores a slot's unexpired tiles at `out`, in order of their hops, and returns their end. */
 static Tile *merge_tiles(const Slot *slot, int64_t newest, Span *a_dump, Span *b_dump, Tile *out) {
     TileReader a = {a_dump, read_size(a_dump), {.hop = INT64_MIN}};
@@ -336,8 +350,8 @@ static Tile *merge_tiles(const Slot *slot, int64_t newest, Span *a_dump, Span *b
         if (a.tile.hop == tile.hop) next_tile(slot, &a);
         if (b.tile.hop == tile.hop) next_tile(slot, &b);
         if (out == tiles + MAX_TILES) declined = 1;
-        /* The same as hop >= window_start(newest + 1), since hops are multiples of slot->hop. */
-        else if (!slot->hop || tile.hop + slot->hop + slot->window - 1 > newest) *out++ = tile;
+        /* The same as hop >= oldest_hop(newest + 1). */
+        else if (!slot->hop || expiry_end(slot, tile.hop) + slot->window - 1 > newest) *out++ = tile;
     }
     return out;
 }
@@ -419,6 +433,8 @@ static void pack_windowed(const Group *group) {
     for (int i = count; i--;) put_bytes(&new_cell, parts[i]);
 }
 
+static void pack_shifted(const Group *group); /* in native_cells.h */
+
 static void pack_cell(const Slot *layout, int slot_count, int group_count) {
     static Group group;
     put_fixed(&new_cell, HEAD_FORMAT, 1), put_fixed(&new_cell, group_count + 1, 2);
@@ -430,6 +446,7 @@ static void pack_cell(const Slot *layout, int slot_count, int group_count) {
         for (int i = 0; i < slot_count; i++)
             if (layout[i].group == number) group.members[group.size++] = i;
         if (!group.size) put_int(&new_cell, 0); /* the last block has the future events */
+        else if (layout[group.members[0]].segment) pack_shifted(&group);
         else if (layout[group.members[0]].hop) pack_windowed(&group);
         else pack_unwindowed(&group);
     }

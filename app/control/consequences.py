@@ -199,10 +199,15 @@ def _reload_hint(source: Source) -> str:
 
 def _window_notes(view: FeatureView) -> Iterator[str]:
     """Yields a note on how far hopping windows can extend beyond their nominal length."""
-    windows = sorted({a.window for a in view.aggregations.values() if a.window is not None})
+    aggregations = view.aggregations.values()
+    windows = sorted({a.window for a in aggregations if a.window and a.ending is None})
     overshoots = [f"{duration(w)} by up to {duration(resolve_hop(w, view.hop))}" for w in windows]
     if overshoots:
         yield f"windows can exceed their nominal length: {', '.join(overshoots)} (see hop=)"
+    shifted = sorted({a.window for a in aggregations if a.window and a.ending is not None})
+    shifts = [f"{duration(w)} by up to {duration(resolve_hop(w, view.hop))}" for w in shifted]
+    if shifts:
+        yield f"windows with ending= can start and end earlier: {', '.join(shifts)} (see hop=)"
 
 
 def _names_of_kind(addresses: Iterable[str], kind: str) -> list[str]:

@@ -236,6 +236,10 @@ class BinaryReader:
             return [self.value() for _ in range(self.integer())]
         raise damaged_partial_error()
 
+    def peek(self, size: int) -> bytes:
+        """Returns up to ``size`` bytes without consuming them."""
+        return self._data[self._offset : self._offset + size]
+
     def skip_if_next(self, data: bytes) -> bool:
         """Skips ``data`` if the input continues with it, and returns whether it did."""
         if not self._data.startswith(data, self._offset):

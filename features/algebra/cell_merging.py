@@ -15,9 +15,17 @@ from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.compiled import Slots
 from tondo.features.algebra.kinds import Partial
 from tondo.features.algebra.native_layout import native_layout
-from tondo.features.algebra.state import FORMAT, NEVER, EntityState, OpenCell, pack_hops
+from tondo.features.algebra.segments import list_twice, prefix_entry, suffix_entry
+from tondo.features.algebra.state import (
+    FORMAT,
+    NEVER,
+    EntityState,
+    OpenCell,
+    pack_hops,
+    read_partials,
+)
 from tondo.features.compiled import native
-from tondo.features.values.windows import window_start
+from tondo.features.values.windows import floor_to_hop
 
 
 class CellMerger:
@@ -27,10 +35,7 @@ class CellMerger:
         self._slots = slots
         self._cut = cut
         self._window_starts = [
-            None
-            if group.window is None or group.hop is None
-            else window_start(cut, group.window, group.hop)
-            for group in slots.groups
+            None if group.hop is None else group.oldest_hop(cut) for group in slots.groups
         ]
         self._layout = native_layout(slots)
         starts = (max(NEVER, start or 0) for start in self._window_starts)
@@ -83,10 +88,27 @@ class CellMerger:
         if not hops:
             return new.block(index)
         all_hops, suffixes = sorted(hops.union(new.hops(index))), []
+        if self._slots.groups[index].segment:
+            return self._merge_segments(cells, index, all_hops)
         for hop in all_hops:
             partials = [part for cell in cells if (part := cell.partials_since(index, hop))]
             suffixes.append(self._encode_merged(index, partials))
         return pack_hops(all_hops, suffixes)
+
+    def _merge_segments(self, cells: Sequence[OpenCell], index: int, hops: Sequence[int]) -> bytes:
+        group, merged_entries = self._slots.groups[index], []
+        tables = [(cell.hops(index), cell.entries(index)) for cell in cells]
+        for hop in hops:
+            segment_start = floor_to_hop(hop, group.segment)
+            for find, start, end in (
+                (prefix_entry, segment_start, hop + 1),
+                (suffix_entry, hop, segment_start + group.segment),
+            ):
+                parts = [entries[i] for table, entries in tables for i in find(table, start, end)]
+                if len(parts) > 1:
+                    parts = [self._encode_merged(index, [read_partials(group, p) for p in parts])]
+                merged_entries += parts
+        return pack_hops(list_twice(hops), merged_entries)
 
     def _encode_merged(self, index: int, partials_by_cell: Sequence[Sequence[Partial]]) -> bytes:
         group, encoders = self._slots.groups[index], self._slots.encoders

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -18,6 +18,8 @@ from tondo.features.algebra.exact import ScaledInt
 from tondo.features.algebra.factories import create_algebra
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
 from tondo.features.algebra.lists import pack_lists
+from tondo.features.algebra.newest_events import FAILED as FAILED
+from tondo.features.algebra.newest_events import NULL_EVENT, NewestEvents
 from tondo.features.algebra.pairs import pack_columns
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregation_kinds import KINDS
@@ -27,10 +29,8 @@ from tondo.features.language.compile_columns import ColumnFunction, compile_colu
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
-from tondo.features.values.windows import resolve_hop
+from tondo.features.values.windows import Time, resolve_hop, window_start
 
-FAILED = object()
-"""Marks a value that could not be computed."""
 _MAX_SMALL_K = 8
 
 
@@ -44,6 +44,7 @@ class AggregationInput:
         failed: A mask of the events whose value could not be computed, or None.
         groups: The group-by column, or None.
         signs: 1 for a regular event and −1 for a retraction. None if the source has no retractions.
+        placed: For a window of events, whether the event takes a place, even without a group.
     """
 
     chosen: np.ndarray[Any, np.dtype[np.bool_]]
@@ -51,6 +52,7 @@ class AggregationInput:
     failed: np.ndarray[Any, np.dtype[np.bool_]] | None
     groups: pa.Array | None
     signs: np.ndarray[Any, np.dtype[np.int64]] | None = None
+    placed: np.ndarray[Any, np.dtype[np.bool_]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,13 @@ class CompiledAggregation:
     _condition: ColumnFunction | None
     _before_image: str | None = None
 
+    @property
+    def segment(self) -> int:
+        """The length (µs) of a shifted window's segments (see ``segments``), otherwise 0."""
+        if self.spec.ending is None or self.window is None or self.hop is None:
+            return 0
+        return self.window // self.hop * self.hop
+
     def take(self, columns: Mapping[str, pa.Array], size: int) -> AggregationInput:
         """Computes the aggregation's input from the columns of ``size`` events."""
         query_times = pa.nulls(
@@ -85,6 +94,9 @@ class CompiledAggregation:
             condition = self._condition(columns, query_times)
             error_mask = condition.errors
             is_selected = condition.values.fill_null(False).to_numpy(zero_copy_only=False)
+        placed = None
+        if self.spec.event_count is not None:
+            placed = is_selected if error_mask is None else is_selected | error_mask
         if isinstance(self.spec.group, str):
             groups = columns[self.spec.group]
         else:
@@ -99,7 +111,7 @@ class CompiledAggregation:
         if error_mask is not None:
             is_selected = is_selected | error_mask
         return AggregationInput(
-            is_selected, values, error_mask, groups, self._retraction_signs(columns)
+            is_selected, values, error_mask, groups, self._retraction_signs(columns), placed
         )
 
     @property
@@ -153,11 +165,15 @@ def compile_aggregation(
         else Grouped(base_algebra, spec.kind in COUNT_AGGREGATIONS)
     )
     algebra = algebra if before_image is None else _ReversibleAlgebra(algebra)
+    if spec.event_count is not None:
+        algebra = NewestEvents(algebra, spec.event_count)
+    elif is_fallible:
+        algebra = _FallibleAlgebra(algebra)
     return CompiledAggregation(
         name=name,
         spec=spec,
         dtype=dtype,
-        algebra=_FallibleAlgebra(algebra) if is_fallible else algebra,
+        algebra=algebra,
         inner=base_algebra,
         window=spec.window,
         hop=None if spec.window is None else resolve_hop(spec.window, view_hop),
@@ -187,6 +203,9 @@ def to_input_values(inputs: AggregationInput, dtype: DType) -> list[Any]:
     values = [
         value if include else None for value, include in zip(values, is_selected, strict=True)
     ]
+    if inputs.placed is not None:
+        placed_values = zip(values, inputs.placed.tolist(), strict=True)
+        values = [NULL_EVENT if v is None and is_placed else v for v, is_placed in placed_values]
     if inputs.failed is not None:
         for i in np.flatnonzero(inputs.failed):
             values[i] = FAILED
@@ -286,13 +305,19 @@ def negate(partial: Partial) -> Partial:
 class AggregationGroup:
     """Aggregations that are stored and read together; ``members`` are their indexes.
 
-    They share one window length and hop (µs), or have no window.
+    They have no time window, or share a hop and start ``window`` µs before the query time.
+    ``segment`` is 0 unless the window is shifted.
     """
 
     window: int | None
     hop: int | None
     members: tuple[int, ...]
     algebras: tuple[Algebra, ...]
+    segment: int = 0
+
+    def oldest_hop(self, query_time: Time) -> Time:
+        """Returns the start of the oldest hop that a windowed group keeps at a time (µs)."""
+        return window_start(query_time, self.window or 0, self.segment or self.hop or 1)
 
 
 class Slots(tuple[CompiledAggregation, ...]):
@@ -305,6 +330,8 @@ class Slots(tuple[CompiledAggregation, ...]):
     groups: tuple[AggregationGroup, ...]
     places: tuple[tuple[int, int], ...]
     """The (group index, index within the group) of each aggregation."""
+    owners: tuple[int, ...]
+    """The aggregation that stores each one's partials, usually itself. Only owners have tiles."""
     encoders: tuple[Encoder, ...]
     header: struct.Struct
     """The header of a packed cell: its format, the number of blocks, and their offsets."""
@@ -312,6 +339,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
         """Creates the ordered collection and assigns each aggregation to a storage group."""
         instance = super().__new__(cls, slots)
+        instance.owners = _find_owners(instance)
         instance.groups = _group_aggregations(instance)
         locations = {
             index: (group_index, member_index)
@@ -319,21 +347,39 @@ class Slots(tuple[CompiledAggregation, ...]):
             for member_index, index in enumerate(group.members)
         }
         instance.header = struct.Struct(f"<BH{len(instance.groups) + 1}I")
-        instance.places = tuple(locations[index] for index in range(len(instance)))
+        instance.places = tuple(locations[owner] for owner in instance.owners)
         instance.encoders = tuple(get_encoder(slot.algebra) for slot in instance)
         return instance
+
+
+def _find_owners(slots: Slots) -> tuple[int, ...]:
+    """Of the aggregations that can share their partials, the one that reaches furthest has them."""
+    keys = [_sharing_key(slot.spec, index) for index, slot in enumerate(slots)]
+    reaches = [slot.spec.event_count or slot.spec.ending or 0 for slot in slots]
+    owners = {keys[index]: index for index in sorted(range(len(slots)), key=reaches.__getitem__)}
+    return tuple(owners[key] for key in keys)
+
+
+def _sharing_key(spec: Aggregation, index: int) -> Aggregation | int:
+    if spec.event_count is not None:
+        return Aggregation(
+            "", of=spec.of, against=spec.against, condition=spec.condition, group=spec.group
+        )
+    return index if spec.ending is None else replace(spec, ending=0)
 
 
 def _group_aggregations(slots: Slots) -> tuple[AggregationGroup, ...]:
     groups: dict[Any, list[int]] = {}
     for index, slot in enumerate(slots):
-        separate_key = index if _may_be_large(slot) else -1
-        groups.setdefault((slot.window, slot.hop, separate_key), []).append(index)
+        if slots.owners[index] == index:
+            separate_key = index if slot.spec.event_count or _may_be_large(slot) else -1
+            key = slot.spec.lookback, slot.hop, slot.segment, separate_key
+            groups.setdefault(key, []).append(index)
     return tuple(
         AggregationGroup(
-            window, hop, tuple(members), tuple(slots[index].algebra for index in members)
+            window, hop, tuple(members), tuple(slots[index].algebra for index in members), segment
         )
-        for (window, hop, _), members in groups.items()
+        for (window, hop, segment, _), members in groups.items()
     )
 
 

@@ -239,7 +239,7 @@ class GroupReader:
         self.members = [group.members[index] for index in indexes]
         self._indexes = indexes
         self._finishers = [create_finisher(slots[i]) for i in group.members[: max(indexes) + 1]]
-        self._reads_all = len(indexes) == len(group.members)
+        self._reads_all = list(indexes) == list(range(len(group.members)))
         algebras = [group.algebras[index] for index in indexes]
         self._empty_values: list[ValueAndState] = [finish_partial(a, a.empty()) for a in algebras]
         self._times_struct = struct.Struct(f"<{len(group.members)}q")
@@ -305,3 +305,42 @@ class GroupReader:
         ]
         latest_times = times[0] if len(times) == 1 else tuple(map(max, *times))
         return latest_times if self._reads_all else [latest_times[index] for index in self._indexes]
+
+
+class ShiftedWindowReader(GroupReader):
+    """Reads the aggregations ``members``, which have one storage group and one shifted window."""
+
+    def __init__(self, slots: Slots, members: Sequence[int]) -> None:
+        places, slot = [slots.places[index] for index in members], slots[members[0]]
+        super().__init__(slots, places[0][0], [member for _, member in places])
+        self.members = list(members)
+        self.window, self.ending = slot.spec.lookback or 0, slot.spec.ending or 0
+
+    def read_between(self, cells: Sequence[OpenCell], start: int, end: int) -> list[ValueAndState]:
+        """Aggregates the window ``[start, end)``, in µs. Raises DamagedData if corrupt."""
+        buffers, offsets = [], []
+        try:
+            for cell in cells:
+                for data, offset in cell.locate_between(self.number, start, end):
+                    buffers.append(data)
+                    offsets.append(offset)
+            return self._finish_all(buffers, offsets)
+        except _DECODE_ERRORS:
+            raise damaged_partial_error() from None
+
+
+class EventWindowReader(GroupReader):
+    """Reads the aggregations ``members``, which share one list of the newest events."""
+
+    def __init__(self, slots: Slots, members: Sequence[int]) -> None:
+        super().__init__(slots, slots.places[members[0]][0], [0] * len(members))
+        self.members = list(members)
+        self._owner = slots[slots.owners[members[0]]].algebra
+        self._algebras = [slots[index].algebra for index in members]
+        self._empty_values = self._finish_all([], [])
+
+    def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
+        entries = self._owner.empty()
+        for data, offset in zip(buffers, offsets, strict=True):
+            entries = self._owner.merge(entries, self._owner.read(BinaryReader(data, offset)))
+        return [finish_partial(algebra, entries) for algebra in self._algebras]

@@ -16,7 +16,7 @@ from tondo.features.language.aggregations import (
 
 # The kinds and the slot's fields match native_states.h.
 _COUNT, _INT_SUM, _FLOAT_SUM, _VARIANCE, _MINIMUM, _MAXIMUM, _FIRST, _LAST = range(8)
-_SLOT_STRUCT = struct.Struct("=8q")
+_SLOT_STRUCT = struct.Struct("=9q")
 _KINDS = {
     **dict.fromkeys(("count", "distinct", "histogram", "mode", "median", "quantile"), _COUNT),
     **dict.fromkeys(("sum", "mean"), _FLOAT_SUM),
@@ -36,19 +36,25 @@ _MAP_LIMITS = {
 
 def native_layout(slots: Slots) -> bytes | None:
     """Returns the packed slots, or None if the extension is missing or cannot merge them all."""
-    if not hasattr(native, "merge_cells") or any(slot.spec.kind not in _KINDS for slot in slots):
+    if not hasattr(native, "merge_cells") or not all(map(_is_supported, slots)):
         return None
-    if any(slot.spec.is_distinct for slot in slots):
-        return None
-    return b"".join(map(pack_slot, slots, (group for group, _ in slots.places)))
+    # An aggregation that shares another's partials belongs to no group.
+    groups = (slots.places[i][0] if owner == i else -1 for i, owner in enumerate(slots.owners))
+    return b"".join(map(pack_slot, slots, groups))
+
+
+def _is_supported(slot: CompiledAggregation) -> bool:
+    spec = slot.spec
+    return spec.event_count is not None or (spec.kind in _KINDS and not spec.is_distinct)
 
 
 def pack_slot(slot: CompiledAggregation, group_index: int) -> bytes:
     """Packs an aggregation as the C struct ``Slot``."""
     spec = slot.spec
+    storage = group_index, spec.lookback or 0, slot.hop or 0, slot.segment
+    if spec.event_count is not None:
+        return _SLOT_STRUCT.pack(*storage, False, _LAST, spec.event_count, 0, 0)
     kind = _INT_SUM if isinstance(slot.inner, IntSum) else _KINDS[spec.kind]
     limit = _MAP_LIMITS.get(spec.kind, 0)
     limits = (limit, 0) if spec.group is None else (MAX_GROUPS, limit)
-    return _SLOT_STRUCT.pack(
-        group_index, slot.window or 0, slot.hop or 0, slot.can_fail, kind, spec.k or 1, *limits
-    )
+    return _SLOT_STRUCT.pack(*storage, slot.can_fail, kind, spec.k or 1, *limits)

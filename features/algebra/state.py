@@ -9,6 +9,8 @@ subtracted when a hop expires. A group's partials are contiguous, so one search 
 
 Head cells are rewritten frequently as events arrive in the latest hop. That hop is therefore stored
 separately and merged at read time, so the earlier hops only need to be packed once.
+
+Shifted windows also need *prefix* aggregates; see ``segments``.
 """
 
 from __future__ import annotations
@@ -19,16 +21,22 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import accumulate, zip_longest
+from itertools import accumulate, pairwise, zip_longest
 from typing import Any
 
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter, encode_time
 from tondo.features.algebra.compiled import FAILED, AggregationGroup, CompiledAggregation, Slots
 from tondo.features.algebra.encoders import Encoder, encode_integer, get_encoder
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial
+from tondo.features.algebra.segments import (
+    EncodedSegment,
+    encode_segments,
+    list_twice,
+    window_entries,
+)
 from tondo.features.algebra.view import EventRow
 from tondo.features.errors import DamagedData
-from tondo.features.values.windows import floor_to_hop, window_start
+from tondo.features.values.windows import floor_to_hop
 
 FORMAT, HEAD_FORMAT = 1, 2
 """Format tags for tail cells and head cells. A head cell stores its latest hop separately."""
@@ -50,7 +58,15 @@ class EntityState:
     ``newest`` is the latest available_at of any added event, in µs.
     """
 
-    __slots__ = ("_closed_hops_cache", "_latest_cache", "_slots", "newest", "tiles", "waiting")
+    __slots__ = (
+        "_closed_hops_cache",
+        "_latest_cache",
+        "_segments",
+        "_slots",
+        "newest",
+        "tiles",
+        "waiting",
+    )
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
@@ -59,6 +75,7 @@ class EntityState:
         self.waiting: FutureEvents = []
         self._closed_hops_cache: dict[int, ClosedHops] = {}
         self._latest_cache: list[bytes] | None = None
+        self._segments: dict[int, list[EncodedSegment]] | None = None
 
     def add(self, row: EventRow) -> None:
         """Adds an event, or buffers it if its event time is later than its available_at."""
@@ -100,7 +117,7 @@ class EntityState:
         for group_index, group in enumerate(self._slots.groups):
             if group.window is None or group.hop is None:
                 continue
-            start = window_start(min_query_time, group.window, group.hop)
+            start = group.oldest_hop(min_query_time)
             for index in group.members:
                 tiles = self.tiles[index]
                 if tiles and min(tiles) < start:
@@ -112,7 +129,7 @@ class EntityState:
     def _aggregate_event(self, order: EventOrder, values: tuple[Any, ...]) -> None:
         self._latest_cache = None
         for slot_index, value in enumerate(values):
-            if value is not None:
+            if value is not None and self._slots.owners[slot_index] == slot_index:
                 slot = self._slots[slot_index]
                 self._invalidate(
                     slot_index, 0 if slot.hop is None else floor_to_hop(order[0], slot.hop)
@@ -177,10 +194,26 @@ class EntityState:
     def _closed_hops(self, group_index: int) -> ClosedHops:
         closed_hops = self._closed_hops_cache.get(group_index)
         if closed_hops is None:
-            closed_hops = self._closed_hops_cache[group_index] = pack_closed_hops(
-                self._slots.groups[group_index], self.tiles
+            group = self._slots.groups[group_index]
+            closed_hops = self._closed_hops_cache[group_index] = (
+                self._pack_closed_segments(group_index)
+                if group.segment
+                else pack_closed_hops(group, self.tiles)
             )
         return closed_hops
+
+    def _pack_closed_segments(self, group_index: int) -> ClosedHops:
+        """Like ``pack_closed_hops``, but merges tiles only in the segments that have changed."""
+        group = self._slots.groups[group_index]
+        hops = non_empty_hops(group, self.tiles)
+        if len(hops) <= 1:
+            return _no_closed_hops(len(group.members), *hops)
+        cache = self._segments = self._segments or {}
+        segments = encode_segments(group, self.tiles, hops[:-1], cache.get(group_index, ()))
+        cache[group_index] = segments
+        packed = _pack_segments(list_twice(hops)[:-1], segments)
+        dumped = zip(*(segment.dumped for segment in segments), strict=True)
+        return ClosedHops(hops[-1], packed, tuple(map(b"".join, dumped)))
 
     def dump(self) -> bytes:
         """Serializes the full state for a checkpoint."""
@@ -190,7 +223,7 @@ class EntityState:
         ):
             parts.append(encode_integer(len(tiles)))
             closed_hops = self._closed_hops_cache.get(group_index)
-            if closed_hops is not None:
+            if tiles and closed_hops is not None:
                 parts.append(closed_hops.dumped[member_index])
                 if closed_hops.latest in tiles:
                     parts += encode_integer(closed_hops.latest), partial
@@ -231,7 +264,7 @@ def add_to_tiles(
         partial, newest_time = tiles.get(0) or (slot.algebra.empty(), NEVER)
         tiles[0] = (
             slot.algebra.add(partial, value, order),
-            newest_event_time(newest_time, value, order),
+            newest_event_time(slot, newest_time, value, order),
         )
         return
     hop = floor_to_hop(order[0], slot.hop)
@@ -241,9 +274,11 @@ def add_to_tiles(
     )
 
 
-def newest_event_time(newest_time: int, value: Any, order: EventOrder) -> int:
-    """Returns the latest event time (µs) after adding a value, ignoring grouped nulls."""
-    if isinstance(value, tuple) and value[1] is None:
+def newest_event_time(
+    slot: CompiledAggregation, newest_time: int, value: Any, order: EventOrder
+) -> int:
+    """Returns the latest event time (µs) after adding a value. Only ``events(n)`` counts nulls."""
+    if isinstance(value, tuple) and slot.spec.event_count is None and value[1] is None:
         return newest_time
     return max(newest_time, order[0])
 
@@ -302,6 +337,24 @@ class OpenCell:
                 ]
             self._decode_cache[key] = partials
         return partials
+
+    def locate_between(self, group_index: int, start: int, end: int) -> list[tuple[bytes, int]]:
+        """Returns the (buffer, offset) of each entry of the shifted window ``[start, end)``."""
+        hops, offset_table = self._decode_cache.get(group_index) or self._read_hops(group_index)
+        data, base = self._data, offset_table + _OFFSET_BYTES * len(hops)
+        return [
+            (data, base + _OFFSET_STRUCT.unpack_from(data, offset_table + _OFFSET_BYTES * index)[0])
+            for index in window_entries(hops, self.slots.groups[group_index].segment, start, end)
+        ]
+
+    def entries(self, group_index: int) -> list[bytes]:
+        """Returns a windowed group's encoded partials for each of its ``hops``."""
+        hops, offset_table = self._read_hops(group_index)
+        offsets = struct.unpack_from(f"<{len(hops)}I", self._data, offset_table)
+        base = offset_table + _OFFSET_BYTES * len(hops)
+        data = self._data[base : self._block_offsets[group_index + 1]]
+        ends = dict(pairwise([*offsets, len(data)]))  # identical entries share an offset
+        return [data[offset : ends[offset]] for offset in offsets]
 
     def hops(self, group_index: int) -> Sequence[int]:
         """Returns the start times (µs) of a windowed group's hops, in ascending order."""
@@ -382,7 +435,19 @@ def _pack_group(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) ->
     if group.hop is None:
         return _pack_unwindowed(group, tiles)
     hops = non_empty_hops(group, tiles)
+    if group.segment:
+        return _pack_segments(list_twice(hops), encode_segments(group, tiles, hops))
     return pack_hops(hops, pack_suffix_aggregates(group, tiles, hops))
+
+
+def _pack_segments(table: Sequence[int], segments: Sequence[EncodedSegment]) -> bytes:
+    return pack_hops(table, [entry for segment in segments for entry in segment.entries])
+
+
+def read_partials(group: AggregationGroup, data: bytes, offset: int = 0) -> list[Partial]:
+    """Decodes one partial for each member of a group."""
+    reader = BinaryReader(data, offset)
+    return [algebra.read(reader) for algebra in group.algebras]
 
 
 def _pack_unwindowed(group: AggregationGroup, tiles: Sequence[dict[int, Partial]]) -> bytes:

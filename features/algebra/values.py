@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.kinds import Algebra, Partial
-from tondo.features.algebra.state import NEVER, OpenCell, newest_event_time
+from tondo.features.algebra.newest_events import NewestEvents
+from tondo.features.algebra.state import NEVER, OpenCell, newest_event_time, read_partials
 from tondo.features.errors import ValueStateError
 from tondo.features.values.windows import window_start
 
@@ -49,27 +50,7 @@ def _compute_value(
     query_time: int,
     ttl: int | None,
 ) -> Value:
-    group_index, member_index = cells[0].slots.places[index]
-    algebra, merged_partial, newest_time = slot.algebra, slot.algebra.empty(), NEVER
-    start = NEVER if slot.window is None else window_start(query_time, slot.window, slot.hop or 1)
-    for cell in cells:
-        if slot.window is None:
-            unwindowed_group = cell.unwindowed_partials(group_index)
-            partials = None if unwindowed_group is None else unwindowed_group[0]
-            newest_time = (
-                newest_time
-                if unwindowed_group is None
-                else max(newest_time, unwindowed_group[1][member_index])
-            )
-        else:
-            partials = cell.partials_since(group_index, start)
-        if partials is not None:
-            merged_partial = algebra.merge(merged_partial, partials[member_index])
-    for cell in cells:
-        for order, values in cell.waiting:
-            if start <= order[0] < query_time and values[index] is not None:
-                merged_partial = algebra.add(merged_partial, values[index], order)
-                newest_time = newest_event_time(newest_time, values[index], order)
+    merged_partial, newest_time = merge_partials(index, slot, cells, query_time)
     if (
         slot.window is None
         and ttl is not None
@@ -77,12 +58,42 @@ def _compute_value(
         and query_time - newest_time > ttl
     ):
         return EXPIRED
-    return finish_partial(algebra, merged_partial)
+    return finish_partial(slot.algebra, merged_partial)
+
+
+def merge_partials(
+    index: int, slot: CompiledAggregation, cells: Sequence[OpenCell], query_time: int
+) -> tuple[Partial, int]:
+    """Returns an aggregation's partial at ``query_time``, and the event time for its TTL (µs)."""
+    algebra, merged_partial, newest_time = slot.algebra, slot.algebra.empty(), NEVER
+    lookback, ending, hop = slot.spec.lookback, slot.spec.ending, slot.hop or 1
+    start = NEVER if lookback is None else window_start(query_time, lookback, hop)
+    end = query_time if ending is None else window_start(query_time, ending, hop)
+    for cell in cells:
+        group_index, member_index = cell.slots.places[index]
+        if ending is not None:
+            for location in cell.locate_between(group_index, start, end):
+                entry = read_partials(cell.slots.groups[group_index], *location)
+                merged_partial = algebra.merge(merged_partial, entry[member_index])
+        elif lookback is not None:
+            if partials := cell.partials_since(group_index, start):
+                merged_partial = algebra.merge(merged_partial, partials[member_index])
+        elif unwindowed_group := cell.unwindowed_partials(group_index):
+            merged_partial = algebra.merge(merged_partial, unwindowed_group[0][member_index])
+            newest_time = max(newest_time, unwindowed_group[1][member_index])
+    for cell in cells:
+        for order, values in cell.waiting:
+            if start <= order[0] < end and values[index] is not None:
+                merged_partial = algebra.add(merged_partial, values[index], order)
+                newest_time = newest_event_time(slot, newest_time, values[index], order)
+    return merged_partial, newest_time
 
 
 def finish_partial(algebra: Algebra, partial: Partial) -> Value:
     """Finalizes a partial into a value and its state."""
     try:
+        if type(algebra) is NewestEvents:  # a window that has only nulls is empty
+            algebra, partial = algebra.inner, algebra.fold(partial)
         value = algebra.finish(partial)
     except ValueStateError:
         return Value(None, "error")

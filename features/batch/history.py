@@ -78,6 +78,22 @@ class EventHistory:
             self._covering[window, hop] = all_events.chosen(self.first <= end)
         return self._covering[window, hop]
 
+    def shifted_events(self, window: int, ending: int, hop: int | None) -> VisibleEvents:
+        """Like ``visible_events``, for a window that ends ``ending`` µs before each query."""
+        # An event enters when it would leave a window of length ``ending``.
+        first = np.maximum(self.first, self._end(ending, hop))
+        end = self._end(window + ending, hop)
+        all_events = VisibleEvents(
+            Intervals(first, end, self.questions.size), slice(None), self.rows
+        )
+        return all_events.chosen(first <= end)
+
+    def ties(self, events: VisibleEvents) -> Mask:
+        """Marks the adjacent pairs of ``events`` that tie, and must be ordered by value."""
+        if not self.joined.any():
+            return np.zeros(max(len(events.rows) - 1, 0), dtype=bool)
+        return _equals_previous(np.cumsum(np.concatenate([[0], ~self.joined]))[events.events])
+
     def _end(self, window: int | None, hop: int | None) -> Ints:
         if window is None or hop is None:
             return np.repeat(self.questions.bounds[1:], np.diff(self._bounds))

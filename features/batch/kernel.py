@@ -235,9 +235,8 @@ def _compute_aggregations(
     for slots_by_window in _group_by_expression(algebra.slots):
         inputs = slots_by_window[0][0].take(columns, events.num_rows)
         for slots in slots_by_window:
-            window, hop = slots[0].window, slots[0].hop
-            ttl = algebra.view.ttl if window is None else None
-            series = WindowSeries(window, hop, inputs, history, ttl)
+            ttl = algebra.view.ttl if slots[0].window is None else None
+            series = WindowSeries(slots[0], inputs, history, ttl)
             for slot in slots:
                 result = series.answer(slot)
                 errors = (
@@ -252,8 +251,10 @@ def _group_by_expression(
     slots: Sequence[CompiledAggregation],
 ) -> list[list[list[CompiledAggregation]]]:
     """Groups aggregations by their input expression and filter, then by window."""
-    groups: dict[Aggregation, dict[int | None, list[CompiledAggregation]]] = {}
+    groups: dict[Aggregation, dict[object, list[CompiledAggregation]]] = {}
     for slot in slots:
-        input_spec = replace(slot.spec, kind="", k=None, quantiles=(), window=None)
-        groups.setdefault(input_spec, {}).setdefault(slot.window, []).append(slot)
+        input_spec = replace(slot.spec, kind="", k=None, quantiles=(), window=None, ending=None)
+        groups.setdefault(input_spec, {}).setdefault((slot.window, slot.spec.ending), []).append(
+            slot
+        )
     return [list(windows.values()) for windows in groups.values()]

@@ -24,7 +24,11 @@ from tondo.features.definitions.plan import ViewPlan
 def has_only_latest_values(plan: ViewPlan) -> bool:
     """Checks whether every aggregation is a ``last`` without a window, a group or ``k``."""
     return all(
-        spec.kind == "last" and spec.window is None and spec.group is None and spec.k is None
+        spec.kind == "last"
+        and spec.window is None
+        and spec.event_count is None
+        and spec.group is None
+        and spec.k is None
         for spec in plan.aggregations.values()
     )
 

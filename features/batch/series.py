@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
 from tondo.features.batch import covering, groups, picks
 from tondo.features.batch.aggregators import aggregate_values
+from tondo.features.batch.event_windows import input_sort_keys, keep_newest
 from tondo.features.batch.history import EventHistory, VisibleEvents
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
@@ -21,14 +22,13 @@ from tondo.features.batch.sums import AggregateResult, SumAggregator, count_even
 class WindowSeries:
     """Aggregates one expression over one window for every query.
 
-    ``inputs`` is aligned with the rows of the event block. ``ttl`` is in µs, and is None for
-    windowed aggregations.
+    ``slot`` is any aggregation with that window. ``inputs`` is aligned with the rows of the event
+    block. ``ttl`` is in µs, and is None for time windows.
     """
 
     def __init__(
         self,
-        window: int | None,
-        hop: int | None,
+        slot: CompiledAggregation,
         inputs: AggregationInput,
         history: EventHistory,
         ttl: int | None,
@@ -36,9 +36,10 @@ class WindowSeries:
         self._inputs = inputs
         self._history = history
         self._ttl = ttl
-        self._events = history.visible_events(window, hop)
-        if not inputs.chosen.all():
-            self._events = self._events.chosen(inputs.chosen[self._events.rows])
+        self._events = self._window_events = _window_events(slot, inputs, history)
+        is_aggregated = inputs.chosen if inputs.failed is None else inputs.chosen & ~inputs.failed
+        if not is_aggregated.all():
+            self._events = self._events.chosen(is_aggregated[self._events.rows])
 
     def answer(self, slot: CompiledAggregation) -> AggregateResult:
         """Computes an aggregation for every query. Expired and failed values are null."""
@@ -57,10 +58,6 @@ class WindowSeries:
         assert self._inputs.groups is not None
         visible_events = self._events
         names = self._inputs.groups.take(pa.array(visible_events.rows))
-        if names.null_count:
-            # Only failed events can lack a group; they are handled separately.
-            has_group = np.asarray(names.is_valid().to_numpy(zero_copy_only=False))
-            visible_events, names = visible_events.chosen(has_group), names.drop_null()
 
         def aggregate_group(
             group_intervals: Intervals, events: Ints, queries: Ints
@@ -96,10 +93,8 @@ class WindowSeries:
     @cached_property
     def _failed_events(self) -> VisibleEvents | None:
         """The events whose value could not be computed."""
-        failure_mask = self._inputs.failed
-        return (
-            None if failure_mask is None else self._events.chosen(failure_mask[self._events.rows])
-        )
+        failure_mask, events = self._inputs.failed, self._window_events
+        return None if failure_mask is None else events.chosen(failure_mask[events.rows])
 
     @cached_property
     def _error_mask(self) -> Mask | None:
@@ -117,7 +112,9 @@ class WindowSeries:
         """A mask of the queries whose newest event is older than the TTL."""
         if self._ttl is None:
             return None
-        newest_indexes = self._newest_event_indexes(self._drop_nulls(self._events))
+        newest_indexes = self._newest_event_indexes(
+            self._drop_nulls(self._events) if self._inputs.placed is None else self._window_events
+        )
         if self._failed_events is not None:
             newest_indexes = np.maximum(
                 newest_indexes, self._newest_event_indexes(self._failed_events)
@@ -132,6 +129,25 @@ class WindowSeries:
         if isinstance(visible_events.events, slice) or not len(visible_events.events):
             return newest_indexes
         return np.where(newest_indexes < 0, -1, visible_events.events[newest_indexes])
+
+
+def _window_events(
+    slot: CompiledAggregation, inputs: AggregationInput, history: EventHistory
+) -> VisibleEvents:
+    """Returns the events with the queries in whose window they are."""
+    spec = slot.spec
+    if spec.window is not None and spec.ending is not None:
+        return history.shifted_events(spec.window, spec.ending, slot.hop)
+    events = history.visible_events(slot.window, slot.hop)
+    if spec.event_count is None or inputs.placed is None:
+        return events
+    if not inputs.placed.all():
+        events = events.chosen(inputs.placed[events.rows])
+    if (is_tied := history.ties(events)).any():
+        order, rows = np.arange(len(events.rows)), events.rows
+        sort_tied_runs(order, is_tied, lambda tied: input_sort_keys(inputs, rows[tied]))
+        events = events.chosen(order)
+    return events.over(keep_newest(events.intervals, spec.event_count))
 
 
 class EventValues:
@@ -199,20 +215,12 @@ class EventValues:
     @cached_property
     def _sorted_events(self) -> VisibleEvents:
         """The events in chronological order, with ties broken by value."""
-        is_tied = self._find_ties()
+        is_tied = self._history.ties(self._visible_events)
         if not is_tied.any():
             return self._visible_events
         order = np.arange(len(self._visible_events.rows))
         sort_tied_runs(order, is_tied, self._value_sort_keys)
         return self._visible_events.chosen(order)
-
-    def _find_ties(self) -> Mask:
-        """Marks events that tie with the previous event and must be ordered by value."""
-        is_tied = self._history.joined
-        if not is_tied.any():
-            return np.zeros(max(len(self._visible_events.rows) - 1, 0), dtype=bool)
-        run_ids = np.cumsum(np.concatenate([[0], ~is_tied]))[self._visible_events.events]
-        return np.asarray(run_ids[1:] == run_ids[:-1])
 
     def _value_sort_keys(self, events: Ints) -> Sequence[Ints]:
         values = self._values_by_row.take(pa.array(self._visible_events.rows[events]))

@@ -276,7 +276,10 @@ def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = N
     return TileUpdates(
         keys,
         newest_times,
-        [block.tile_updates(slot, settled) for slot in algebra.slots],
+        [
+            block.tile_updates(slot, settled) if algebra.slots.owners[index] == index else []
+            for index, slot in enumerate(algebra.slots)
+        ],
         future_events,
     )
 
@@ -296,9 +299,12 @@ class _EventBlock:
     ) -> list[TileUpdate]:
         """Computes the tile updates for one aggregation."""
         inputs = slot.take(self.columns, len(self.times))
-        mask = inputs.chosen[self.rows]
-        if min_query_time is not None and slot.window is not None and slot.hop is not None:
-            mask &= self.times[self.rows] >= window_start(min_query_time, slot.window, slot.hop)
+        if inputs.placed is not None:
+            return self._aggregate_row_by_row(slot, inputs, inputs.placed[self.rows])
+        mask, lookback = inputs.chosen[self.rows], slot.spec.lookback
+        if min_query_time is not None and lookback is not None and slot.hop is not None:
+            start = window_start(min_query_time, lookback, slot.segment or slot.hop)
+            mask &= self.times[self.rows] >= start
         aggregate_runs = VECTORIZED_AGGREGATORS.get(type(slot.inner))
         is_vectorizable = inputs.failed is None and inputs.groups is None and inputs.signs is None
         if aggregate_runs is None or not is_vectorizable:

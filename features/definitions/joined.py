@@ -18,7 +18,6 @@ from tondo.features.language.expressions import Expr
 from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean, short_name
-from tondo.features.values.windows import resolve_hop
 
 
 def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[ViewRole, ...]:
@@ -59,7 +58,7 @@ def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[View
                 f"{context}: joined source {join.view.source.name!r} does not retain events long "
                 "enough for this source's oldest rows",
                 "Set this source's keep= to at most that source's keep= minus the view's longest "
-                "window.",
+                "window, including its ending=.",
             )
     return tuple(roles)
 
@@ -68,8 +67,7 @@ def _has_enough_retention(view: FeatureView, retention: int | None) -> bool:
     """Whether the view's source retains enough events to join rows up to ``retention`` µs old."""
     if view.source.keep is None:
         return True
-    windows = [each.window for each in view.aggregations.values() if each.window is not None]
-    lookback = max((window + resolve_hop(window, view.hop) for window in windows), default=0)
+    lookback = max((a.max_event_age(view.hop) or 0 for a in view.aggregations.values()), default=0)
     return retention is not None and retention + lookback <= view.source.keep
 
 

@@ -24,6 +24,7 @@ from tondo.features.definitions.key_mappings import (
     validate_lookup_key,
 )
 from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.window_checks import check_window
 from tondo.features.durations import as_duration, duration, to_plain_number
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregation_types import (
@@ -54,7 +55,7 @@ from tondo.features.values.checks import (
 from tondo.features.values.dtypes import DType, dtype_of
 from tondo.features.values.frozen import ByValue, FrozenMap
 from tondo.features.values.naming import did_you_mean, validate_column_name, validate_name
-from tondo.features.values.windows import default_hop, resolve_hop
+from tondo.features.values.windows import default_hop
 
 Feature = Aggregation | Expr
 
@@ -130,6 +131,7 @@ class FeatureView(Computed, SuggestsAttributes):
         if isinstance(feature, Aggregation):
             with error_context(f"{self.name}:{name}"):
                 check_aggregation_inputs(feature)
+                check_window(feature, self.source, self.hop)
             return
         columns = [operand for operand in feature.names() if not operand.startswith("@")]
         if columns:
@@ -162,12 +164,13 @@ class FeatureView(Computed, SuggestsAttributes):
         if retention is None:
             return
         for name, aggregation in self.aggregations.items():
-            window = aggregation.window
-            if window is None or window + resolve_hop(window, self.hop) > retention:
+            max_age = aggregation.max_event_age(self.hop)
+            if max_age is None or max_age > retention:
+                window = "a window that, with its ending=, is" if aggregation.ending else "a window"
                 raise DefinitionError(
                     f"feature {self.name}:{public_name(name)} requires more history than "
                     f"source {self.source.name!r} retains",
-                    "Use a window at least one hop shorter than keep=, or remove keep=.",
+                    f"Use {window} at least one hop shorter than keep=, or remove keep=.",
                 )
 
     @property

@@ -27,6 +27,7 @@ from tondo.features.values.checks import (
     validate_duration,
 )
 from tondo.features.values.frozen import structural_key
+from tondo.features.values.windows import resolve_hop, window_start
 
 COUNT_AGGREGATIONS = frozenset({"count", "distinct", "approx_distinct"})
 MAX_GROUPS = 1_000
@@ -195,6 +196,19 @@ class Aggregation(Operand):
     def lookback(self) -> int | None:
         """How long before the query time the window starts (µs), or None without a time window."""
         return None if self.window is None else self.window + (self.ending or 0)
+
+    def earliest_event_time(self, query_time: int, view_hop: int | None) -> int | None:
+        """The start of the time window at ``query_time`` (UTC µs), or None without one."""
+        if self.window is None:
+            return None
+        end = query_time - (self.ending or 0)
+        return window_start(end, self.window, resolve_hop(self.window, view_hop))
+
+    def max_event_age(self, view_hop: int | None) -> int | None:
+        """The history (µs) that the time window needs, with its hop, or None without one."""
+        if self.window is None:
+            return None
+        return self.window + (self.ending or 0) + resolve_hop(self.window, view_hop)
 
     def expressions(self) -> tuple[Expr, ...]:
         """The expressions to evaluate for every event."""

@@ -147,7 +147,9 @@ class _ColumnGaps:
 
     def _sequence_remarks(self) -> Iterator[str]:
         source = self.view.source
-        depends_on_order = any(a.kind in ("first", "last") for a in self.view.aggregations.values())
+        depends_on_order = any(
+            a.kind in ("first", "last") or a.event_count for a in self.view.aggregations.values()
+        )
         if (
             source.sequence
             and depends_on_order

@@ -30,7 +30,6 @@ from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.outside.table import open_external
 from tondo.features.system.lake_files import is_local, resolve_file_system
-from tondo.features.values.windows import resolve_hop, window_start
 
 TimeSpan: TypeAlias = tuple[int, int]
 """The earliest and latest time, in UTC µs."""
@@ -182,14 +181,12 @@ def build_scan_conditions(
     conditions = [availability_filter]
     if source.event_time != source.available_at:
         conditions.append(Condition(source.event_time, operator, end))
-    windows = [
-        (aggregation.window, view) for view in views for aggregation in view.aggregations.values()
+    starts = [
+        each.earliest_event_time(start, view.view.hop)
+        for view in views
+        for each in view.aggregations.values()
     ]
-    window_starts = [
-        window_start(start, window, resolve_hop(window, view.view.hop))
-        for window, view in windows
-        if window is not None
-    ]
-    if window_starts and len(window_starts) == len(windows):
+    window_starts = [time for time in starts if time is not None]
+    if window_starts and len(window_starts) == len(starts):
         conditions.append(Condition(source.event_time, ">=", min(window_starts)))
     return conditions

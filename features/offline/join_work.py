@@ -32,7 +32,6 @@ from tondo.features.offline.exchange import (
 )
 from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.frozen import structural_key
-from tondo.features.values.windows import resolve_hop, window_start
 
 _MAX_GROUPS = 8
 """The maximum number of tasks for unwindowed features. Each task sorts all events."""
@@ -190,14 +189,9 @@ def read_task_events(task: BucketRange) -> pa.Table:
 
 
 def _window_start(view: ViewPlan, time: int) -> int:
-    """The start of the longest window that ends at ``time``."""
-    windows = [
-        aggregation.window
-        for aggregation in view.aggregations.values()
-        if aggregation.window is not None
-    ]
-    starts = [window_start(time, window, resolve_hop(window, view.view.hop)) for window in windows]
-    return min(starts, default=time)
+    """The earliest start of any window at ``time``."""
+    starts = (each.earliest_event_time(time, view.view.hop) for each in view.aggregations.values())
+    return min((start for start in starts if start is not None), default=time)
 
 
 def filter_time_range(rows: pa.Table, column: str, start: int | None, end: int | None) -> pa.Table:

@@ -50,7 +50,6 @@ from tondo.features.online.served_events import (
     partition_offset,
     regroup_by_id,
 )
-from tondo.features.values.windows import resolve_hop
 
 REQUEST_TIME_COLUMN = "__at"
 _MIN_TIME = -(1 << 62)
@@ -554,6 +553,6 @@ def _retained_mask(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
     )
     if retention is None:
         return np.ones(len(request_times), dtype=bool)
-    windows = [a.window for a in view.aggregations.values() if a.window is not None]
-    lookback = max((window + resolve_hop(window, view.view.hop) for window in windows), default=0)
+    ages = (each.max_event_age(view.view.hop) or 0 for each in view.aggregations.values())
+    lookback = max(ages, default=0)
     return np.asarray(request_times - lookback >= (now - retention) // DAY * DAY)

@@ -19,7 +19,6 @@ from tondo.features.offline.join_work import assign_id_buckets
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
 from tondo.features.offline.spill import SPILL_BUCKETS, SpillBuffer
 from tondo.features.online.served import Position
-from tondo.features.values.windows import resolve_hop, window_start
 
 ChunkReader: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Returns the given columns of all events, in one or more chunks that fit in memory."""
@@ -92,13 +91,11 @@ def _earliest_window_start(views: Sequence[ViewPlan], keys: pa.Table) -> int:
     """Returns the earliest event time (UTC µs) that can affect any of the requests."""
     first_request = int(to_micros_array(keys.column(AS_OF_COLUMN)).min())
     starts = (
-        -NEVER
-        if window is None
-        else window_start(first_request, window, resolve_hop(window, view.view.hop))
+        aggregation.earliest_event_time(first_request, view.view.hop)
         for view in views
-        for window in {aggregation.window for aggregation in view.aggregations.values()}
+        for aggregation in view.aggregations.values()
     )
-    return min(starts, default=-NEVER)
+    return min((-NEVER if start is None else start for start in starts), default=-NEVER)
 
 
 class FreshnessGap:

@@ -11,7 +11,12 @@ from operator import itemgetter
 from typing import Any
 
 from tondo.features.algebra.compiled import Slots
-from tondo.features.algebra.finishing import GroupReader, ValueAndState
+from tondo.features.algebra.finishing import (
+    EventWindowReader,
+    GroupReader,
+    ShiftedWindowReader,
+    ValueAndState,
+)
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import Value, aggregate
 from tondo.features.algebra.view import ViewAlgebra
@@ -50,7 +55,7 @@ class ViewReader:
         names: The feature names, in value order.
         key: Returns a row's encoded entity key, or None if any key column is null.
         entity: A faster alternative to ``key``, only for grouping rows within a request.
-        windows: The shortest window (µs) of each windowed feature.
+        windows: How long before the query time each feature's most recent window starts, in µs.
     """
 
     def __init__(self, plan: ViewPlan) -> None:
@@ -64,14 +69,18 @@ class ViewReader:
         self._ttl = plan.view.ttl
         indexes = [i for i, slot in enumerate(self._slots) if slot.name in plan.aggregations]
         groups = _group_readers(self._slots, indexes)
-        windowed_groups = [group for group in groups if group.window]
+        self._shifted_groups = [g for g in groups if isinstance(g, ShiftedWindowReader)]
+        windowed_groups = [g for g in groups if g.window and g not in self._shifted_groups]
         self._windowed_groups = [(group.window, group.hop, group) for group in windowed_groups]
         self._unwindowed_groups = [group for group in groups if not group.window]
         members = chain.from_iterable(
-            group.members for group in (*windowed_groups, *self._unwindowed_groups)
+            group.members
+            for group in (*windowed_groups, *self._shifted_groups, *self._unwindowed_groups)
         )
         self._ordered_slots = [(index, self._slots[index]) for index in members]
-        self.windows = {slot.name: slot.window for _, slot in self._ordered_slots if slot.window}
+        self.windows = {
+            slot.name: slot.spec.lookback for _, slot in self._ordered_slots if slot.spec.lookback
+        }
         self._compile_derived_features([slot.name for _, slot in self._ordered_slots], plan)
         self.unknown: list[ValueAndState] = [UNKNOWN_VALUE] * len(self.names)
         self.null: list[ValueAndState] = [ABSENT_VALUE] * len(self.names)
@@ -190,6 +199,23 @@ class ViewReader:
             else old_memo.parts[i]
             for i, (_, hop, group) in enumerate(self._windowed_groups)
         ]
+        valid_from, valid_until = NEVER, FOREVER
+        for start, (window, hop, _) in zip(start_hops, self._windowed_groups, strict=True):
+            valid_from = max(valid_from, start * hop + window)
+            valid_until = min(valid_until, (start + 1) * hop + window)
+        for shifted in self._shifted_groups:
+            i, hop = len(start_hops), shifted.hop
+            # The two edges move at different times, unless the length is a multiple of the hop.
+            start, start_age = divmod(query_time - shifted.window, hop)
+            end, end_age = divmod(query_time - shifted.ending, hop)
+            valid_from = max(valid_from, query_time - start_age, query_time - end_age)
+            valid_until = min(valid_until, query_time + hop - max(start_age, end_age))
+            start_hops.append(start + end)  # changes whenever either does
+            group_values.append(
+                shifted.read_between(cells, start * hop, end * hop)
+                if old_memo is None or old_memo.starts[i] != start_hops[i]
+                else old_memo.parts[i]
+            )
         if old_memo is not None and old_memo.since <= query_time < old_memo.until:
             unwindowed_from, unwindowed_until = old_memo.since, old_memo.until
             group_values.append(old_memo.parts[-1])
@@ -201,18 +227,14 @@ class ViewReader:
                 unwindowed_values += values
                 unwindowed_until = min(unwindowed_until, end)
             group_values.append(unwindowed_values)
-        valid_from, valid_until = unwindowed_from, unwindowed_until
-        for start, (window, hop, _) in zip(start_hops, self._windowed_groups, strict=True):
-            valid_from = max(valid_from, start * hop + window)
-            valid_until = min(valid_until, (start + 1) * hop + window)
         values = self._add_time_independent([*chain(*group_values)])
         return MemoizedValues(
             start_hops,
             group_values,
             unwindowed_from,
             unwindowed_until,
-            valid_from,
-            valid_until,
+            max(valid_from, unwindowed_from),
+            min(valid_until, unwindowed_until),
             values,
         )
 
@@ -286,12 +308,21 @@ def _size_factor(dtype: DType) -> int:
 
 
 def _group_readers(slots: Slots, indexes: Sequence[int]) -> list[GroupReader]:
-    """Creates a reader for each group that contains one of the given slots."""
-    groups: dict[int, list[int]] = {}
+    """Creates a reader for each group and window among the given slots."""
+    groups: dict[object, list[int]] = {}
     for index in indexes:
-        group_index, member_index = slots.places[index]
-        groups.setdefault(group_index, []).append(member_index)
-    return [GroupReader(slots, group_index, members) for group_index, members in groups.items()]
+        spec = slots[index].spec
+        groups.setdefault((slots.places[index][0], spec.window, spec.ending), []).append(index)
+    return [_group_reader(slots, members) for members in groups.values()]
+
+
+def _group_reader(slots: Slots, members: Sequence[int]) -> GroupReader:
+    spec = slots[members[0]].spec
+    if spec.ending is not None:
+        return ShiftedWindowReader(slots, members)
+    if spec.event_count is not None:
+        return EventWindowReader(slots, members)
+    return GroupReader(slots, slots.places[members[0]][0], [slots.places[i][1] for i in members])
 
 
 def build_splitter(

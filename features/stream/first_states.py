@@ -19,7 +19,6 @@ from tondo.features.algebra.kinds import Partial
 from tondo.features.algebra.state import HEAD_FORMAT, NEVER, pack_hops
 from tondo.features.batch.queries import Ints
 from tondo.features.batch.tile_updates import TileUpdates
-from tondo.features.values.windows import window_start
 
 SerializedState = tuple[bytes, bytes]
 """An entity's online store cell and its checkpoint state."""
@@ -41,13 +40,13 @@ class FirstStates:
     def by_key(self) -> dict[bytes, SerializedState]:
         """The states, except for entities with future events or several hops in one window."""
         slots, updates = self._slots, self._updates
-        no_future_events = [_ZERO] * self._size
+        no_tiles = no_future_events = [_ZERO] * self._size
         blocks = [
             self._pack_unwindowed(group) if group.hop is None else self._pack_windowed(group)
             for group in slots.groups
         ]
         cells = _join([self._pack_headers(blocks), *blocks, no_future_events])
-        dumped_slots = [self._dumped_slots[index] for index in range(len(slots))]
+        dumped_slots = [self._dumped_slots.get(index, no_tiles) for index in range(len(slots))]
         dumps = _join([map(encode_time, updates.newest), *dumped_slots, no_future_events])
         states = dict(zip(updates.keys, zip(cells, dumps, strict=True), strict=True))
         for entity in np.flatnonzero(~self._is_supported).tolist():
@@ -64,8 +63,6 @@ class FirstStates:
 
     def _pack_windowed(self, group: AggregationGroup) -> _Column:
         """Returns a group's block of each cell, and records its members' checkpoint bytes."""
-        assert group.window is not None
-        assert group.hop is not None
         group_hops, columns = np.full(self._size, NEVER), []
         members = [self._split_updates(index) for index in group.members]
         for entities, hops, _ in members:
@@ -80,7 +77,7 @@ class FirstStates:
         tables = {hop: pack_hops([hop], []) for hop in set(group_hops.tolist())}
         blocks = _join([map(tables.__getitem__, group_hops.tolist()), *columns])
         query_times, no_hops = np.array(self._updates.newest, np.int64) + 1, pack_hops([], [])
-        is_empty = group_hops < window_start(query_times, group.window, group.hop)
+        is_empty = group_hops < group.oldest_hop(query_times)
         for entity in np.flatnonzero(is_empty).tolist():  # no tile, or one that has expired
             blocks[entity] = no_hops
             for index in group.members:

@@ -21,8 +21,10 @@ class SharedTiles:
     """
 
     def __init__(self, algebra: ViewAlgebra) -> None:
-        keys = [*map(_tile_key, algebra.slots)]
-        slots = dict(zip(keys, algebra.slots, strict=True))
+        self._owners = algebra.slots.owners
+        owners = [algebra.slots[index] for index in self._owners]
+        keys = [*map(_tile_key, owners)]
+        slots = dict(zip(keys, owners, strict=True))
         self._algebra = ViewAlgebra(algebra.view, {slot.name: slot.spec for slot in slots.values()})
         indexes = {key: index for index, key in enumerate(slots)}
         self._indexes = [indexes[key] for key in keys]
@@ -32,7 +34,10 @@ class SharedTiles:
         updates = tile_updates(self._algebra, events)
         return replace(
             updates,
-            by_slot=[updates.by_slot[index] for index in self._indexes],
+            by_slot=[
+                updates.by_slot[self._indexes[index]] if owner == index else []
+                for index, owner in enumerate(self._owners)
+            ],
             waiting=[
                 replace(row, values=tuple(row.values[index] for index in self._indexes))
                 for row in updates.waiting
@@ -42,4 +47,6 @@ class SharedTiles:
 
 def _tile_key(slot: CompiledAggregation) -> bytes:
     kind = _SAME_PARTIALS.get(slot.spec.kind, slot.spec.kind)
-    return to_canonical_json(to_data(slot.spec) | {"kind": kind, "window": str(slot.hop)})
+    return to_canonical_json(
+        to_data(slot.spec) | {"kind": kind, "window": str(slot.hop), "ending": None}
+    )

@@ -185,7 +185,7 @@ class ReplicaLoader:
     def _create_reader(self, plan: ServicePlan) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
         has_short_window = any(
-            aggregation.window and aggregation.window <= self.shared_us
+            aggregation.lookback and aggregation.lookback <= self.shared_us
             for view_plan in plan.views
             if view_plan.view.source.stream is not None  # events may come at any time
             for aggregation in view_plan.aggregations.values()

@@ -238,6 +238,8 @@ def _durations(definition: Any) -> Iterator[tuple[str, int]]:
         for name, aggregation in feature_aggregations(definition):
             if aggregation.window is not None:
                 yield f"the window of {name}", aggregation.window
+            if aggregation.ending:
+                yield f"the ending of {name}", aggregation.ending
 
 
 @dataclass(frozen=True, slots=True)

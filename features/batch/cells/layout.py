@@ -23,10 +23,11 @@ from tondo.features.batch.cells.encoding import (
     encode_integers,
     prefix_sums,
 )
+from tondo.features.batch.cells.newest import encode_newest_events
 from tondo.features.batch.cells.partials import encode_partials
 from tondo.features.batch.cells.suffixes import Suffixes
 from tondo.features.batch.order import Ints, Mask, run_starts
-from tondo.features.values.windows import floor_to_hop, window_start
+from tondo.features.values.windows import floor_to_hop
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +47,10 @@ class SortedEvents:
         rows = np.flatnonzero(self.times >= start)
         if len(rows) == len(self.times):
             return self
+        return self.take(rows)
+
+    def take(self, rows: Ints) -> SortedEvents:
+        """Returns the events at these indexes."""
         columns = {name: column.take(rows) for name, column in self.columns.items()}
         return SortedEvents(columns, self.times[rows], self.entities[rows], self.entity_count)
 
@@ -74,9 +79,7 @@ def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[byt
 
 
 def _group_start(group: AggregationGroup, cut: int) -> int:
-    if group.window is None or group.hop is None:
-        return NEVER
-    return max(NEVER, window_start(cut, group.window, group.hop))
+    return NEVER if group.hop is None else max(NEVER, group.oldest_hop(cut))
 
 
 def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents) -> Encoded:
@@ -89,20 +92,56 @@ def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEve
     hops = np.zeros_like(rows) if group.hop is None else floor_to_hop(events.times[rows], group.hop)
     hop_starts = run_starts(events.entities[rows], hops)
     entities = events.entities[rows[hop_starts]]
+    hop_counts = np.bincount(entities, minlength=events.entity_count)
+    if group.segment:
+        entries = _encode_segments(algebra, group, events.take(rows), hop_starts)
+        return _pack_hops(hops[hop_starts].repeat(2), entries, entities.repeat(2), 2 * hop_counts)
+    encode = encode_newest_events if slots[0].spec.event_count else encode_partials
     suffixes = Suffixes(rows[hop_starts], np.searchsorted(events.entities, entities, side="right"))
     partials = concatenate(
         *(
-            encode_partials(slot, algebra.source, events.columns, inputs, suffixes)
+            encode(slot, algebra.source, events.columns, inputs, suffixes)
             for slot, inputs in zip(slots, member_inputs, strict=True)
         )
     )
-    hop_counts = np.bincount(entities, minlength=events.entity_count)
     if group.hop is not None:
         return _pack_hops(hops[hop_starts], partials, entities, hop_counts)
     newest_times = (
         _encode_newest_times(inputs, events.times, suffixes) for inputs in member_inputs
     )
     return concatenate_runs(concatenate(*newest_times, partials), hop_counts)
+
+
+def _encode_segments(
+    algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents, hop_starts: Ints
+) -> Encoded:
+    """Returns each hop's prefix entry and suffix entry, in turn (see ``algebra.segments``)."""
+    size = len(events.times)
+
+    def encode(columns: Mapping[str, pa.Array], ranges: Suffixes, is_reversed: bool) -> Encoded:
+        partials = (
+            encode_partials(
+                slot,
+                algebra.source,
+                columns,
+                slot.take(columns, size),
+                ranges,
+                is_newest_first=is_reversed,
+            )
+            for slot in (algebra.slots[index] for index in group.members)
+        )
+        return concatenate(*partials)
+
+    bounds = np.append(run_starts(events.entities, events.times // group.segment), size)
+    segments = np.searchsorted(bounds, hop_starts, side="right") - 1
+    suffixes = encode(events.columns, Suffixes(hop_starts, bounds[segments + 1]), False)
+    # A prefix is a suffix of the reversed events.
+    hop_ends = np.append(hop_starts[1:], size)
+    ranges = Suffixes(size - hop_ends[::-1], size - bounds[segments][::-1])
+    prefixes = encode(events.take(np.arange(size)[::-1]).columns, ranges, True)
+    indexes = np.arange(len(hop_starts))
+    order = np.column_stack([indexes[::-1], len(indexes) + indexes]).ravel()
+    return pa.concat_arrays([prefixes, suffixes]).take(order)
 
 
 def _pack_hops(hops: Ints, partials: Encoded, entities: Ints, hop_counts: Ints) -> Encoded:
@@ -121,7 +160,7 @@ def _pack_hops(hops: Ints, partials: Encoded, entities: Ints, hop_counts: Ints) 
 
 def _encode_newest_times(inputs: AggregationInput, times: Ints, suffixes: Suffixes) -> Encoded:
     """The column-wise ``newest_event_time``, which ignores grouped nulls."""
-    mask = _has_value(inputs)
+    mask = _has_value(inputs) if inputs.placed is None else inputs.placed
     suffixes = suffixes.filter(mask)
     last_rows = np.where(suffixes.sizes, suffixes.ends, 0)
     return encode_fixed(np.append(NEVER, times[mask])[last_rows], "<i8")
@@ -129,6 +168,8 @@ def _encode_newest_times(inputs: AggregationInput, times: Ints, suffixes: Suffix
 
 def _creates_tile(inputs: AggregationInput) -> Mask:
     """Marks the events that an aggregation stores. A null value still creates its group."""
+    if inputs.placed is not None:
+        return inputs.placed
     return _has_value(inputs) if inputs.groups is None else inputs.chosen
 
 

@@ -50,6 +50,7 @@ class _Selection:
     columns: Mapping[str, pa.Array]
     inputs: AggregationInput
     rows: Ints
+    is_newest_first: bool = False
 
     def select(self, rows: Ints | Mask) -> _Selection:
         return replace(self, rows=self.rows[rows])
@@ -74,9 +75,13 @@ def encode_partials(
     columns: Mapping[str, pa.Array],
     inputs: AggregationInput,
     suffixes: Suffixes,
+    *,
+    is_newest_first: bool = False,
 ) -> Encoded:
     """Returns the encoded partial of each suffix. The suffixes must be in ascending order."""
-    events = _Selection(slot, source, columns, inputs, np.arange(len(inputs.chosen)))
+    events = _Selection(
+        slot, source, columns, inputs, np.arange(len(inputs.chosen)), is_newest_first
+    )
     if not _is_vectorizable(events):
         return _encode_row_by_row(events, suffixes)
     is_failed = np.zeros_like(inputs.chosen) if inputs.failed is None else inputs.failed
@@ -173,6 +178,9 @@ def _encode_min_max(events: _Selection, suffixes: Suffixes) -> Encoded:
 
 def _encode_first_last(events: _Selection, suffixes: Suffixes) -> Encoded:
     spec, source = events.slot.spec, events.source
+    if events.is_newest_first:
+        size, events = len(events.rows), replace(events, rows=events.rows[::-1])
+        suffixes = Suffixes(size - suffixes.ends, size - suffixes.starts)
     events = _break_time_ties(events, suffixes)
 
     def encode(owners: Ints, indexes: Ints) -> Encoded:

@@ -12,6 +12,7 @@ from fractions import Fraction
 from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
+from tests.support.features.oracle_windows import in_time_window, newest_events
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -19,7 +20,6 @@ from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
-from tondo.features.values.windows import resolve_hop, window_start
 
 Row = Mapping[str, Any]
 Answer = tuple[Any, str]
@@ -161,13 +161,13 @@ def _known(plan: ViewPlan, row: Row, q: int, inclusive: bool) -> bool:
 
 
 def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> Answer:
-    source, view = plan.view.source, plan.view
     seen = bool(events)
     if spec.window is not None:
-        start = window_start(q, spec.window, resolve_hop(spec.window, view.hop))
-        events = [row for row in events if row[source.event_time] >= start]
+        events = in_time_window(plan, spec, events, q)
+    if spec.event_count is not None:
+        events = newest_events(plan, spec, events, _taken, _order, _FAILED)
     taken = _taken(plan, spec, events)
-    if _is_expired(plan, spec, taken, q):
+    if _is_expired(plan, spec, [(row, 1) for row in events] if spec.event_count else taken, q):
         return None, "expired"
     try:
         value = _value(plan, spec, taken, q)
