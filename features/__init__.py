@@ -60,6 +60,7 @@ if TYPE_CHECKING:
         ref,
         when,
     )
+    from tondo.features.language.previous import previous
     from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
 
 __all__ = [
@@ -115,6 +116,7 @@ __all__ = [
     "minutes",
     "mode",
     "quantile",
+    "previous",
     "query_time",
     "ref",
     "resolve",
@@ -143,6 +145,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "distinct first histogram last max mean min stddev sum top_k variance "
             "corr cov decayed_mean decayed_sum kurtosis median mode quantile skew slope",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
+            "language.previous": "previous",
             "durations": "Duration days hours milliseconds minutes seconds",
             "definitions.expectations": "Expect",
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "

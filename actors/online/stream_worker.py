@@ -421,8 +421,7 @@ class StreamWorker:
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """Returns the cutoff (UTC µs) at which events are deferred to a later step."""
-        has_stream_join = any(join.view.source.stream for join in processor.source.joined_views)
-        return now - JOIN_DELAY if has_stream_join else FOREVER
+        return now - JOIN_DELAY if processor.follows_other_partitions else FOREVER
 
     def _idle_watermark(self, now: int) -> int:
         """Returns the watermark for a worker that was caught up at ``now`` (UTC µs).

@@ -21,9 +21,11 @@ from tondo.features.algebra.compiled import (
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.kinds import EventOrder
 from tondo.features.algebra.lists import to_sortable_array
+from tondo.features.definitions.previous_columns import hidden_types
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.previous import HIDDEN_PREFIX, uses_previous, with_hidden_columns
 from tondo.features.values.dtypes import as_dtype
 from tondo.features.values.keys import key_bytes
 
@@ -50,12 +52,19 @@ class ViewAlgebra:
         self.source = view.source
         aggregations = view.aggregations if aggregations is None else aggregations
         columns, before_image = view.source.view_columns, view.source.before_image
+        self.uses_previous = uses_previous(*view.aggregations.values())
+        if self.uses_previous:
+            columns |= hidden_types(view)
+            time = view.source.event_time
+            aggregations = {n: with_hidden_columns(a, time) for n, a in aggregations.items()}
         self.slots = Slots(
             compile_aggregation(name, spec, columns, view.hop, before_image)
             for name, spec in aggregations.items()
         )
         self.columns = view.columns_read(aggregations)
-        self.is_joined = not view.source.joined.keys().isdisjoint(self.columns)
+        self.is_joined = self.uses_previous or not view.source.joined.keys().isdisjoint(
+            self.columns
+        )
 
     def take(self, events: pa.Table) -> list[AggregationInput]:
         """Returns each aggregation's input from well-formed events, in slot order."""
@@ -83,7 +92,12 @@ class ViewAlgebra:
 def typed_columns(events: pa.Table, source: Source, names: Sequence[str]) -> dict[str, pa.Array]:
     """Returns the named columns as contiguous arrays, cast to their declared types."""
     types = source.view_columns
-    return {name: as_dtype(events.column(name), types[name]) for name in names}
+    return {
+        name: events.column(name).combine_chunks()
+        if name.startswith(HIDDEN_PREFIX)
+        else as_dtype(events.column(name), types[name])
+        for name in names
+    }
 
 
 def event_sort_keys(columns: Mapping[str, pa.Array], source: Source) -> Iterator[EventOrder]:

@@ -15,6 +15,7 @@ from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
 from tondo.features.batch.latest import LatestValues, Timeline, has_only_latest_values
+from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import (
     Ints,
     Mask,
@@ -73,6 +74,7 @@ def features_as_of(
         is_queried = event_codes >= 0
         events = events.filter(pa.array(is_queried))
         event_codes, known_from = event_codes[is_queried], known_from[is_queried]
+    events = with_previous(plan.view, events, plan.aggregations.values())
     timings = _event_timings(plan.view.source, events, known_from)
     if has_only_latest_values(plan):
         timeline = Timeline(event_codes, timings, entity_count)
@@ -99,6 +101,7 @@ class LatestValueIndex:
 
     def __init__(self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None) -> None:
         events, known_from = _prepare_events(plan, events, known_from)
+        events = with_previous(plan.view, events, plan.aggregations.values())
         keys = event_keys(plan.view, events)
         codes, _, entity_count = entity_codes(keys, [column[:0] for column in keys])
         row_by_code = np.empty(entity_count + 1, dtype=np.int64)  # the last is for code −1

@@ -13,8 +13,10 @@ from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
 from tondo.features.errors import DefinitionError
+from tondo.features.language.composition import aggregations_in
 from tondo.features.language.derivation import with_dependencies
 from tondo.features.language.expressions import Expr
+from tondo.features.language.previous import previous_reach, uses_previous
 from tondo.features.values.checks import check_type
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean, short_name
@@ -68,6 +70,7 @@ def _has_enough_retention(view: FeatureView, retention: int | None) -> bool:
     if view.source.keep is None:
         return True
     lookback = max((a.max_event_age(view.hop) or 0 for a in view.aggregations.values()), default=0)
+    lookback += previous_reach(*view.aggregations.values())
     return retention is not None and retention + lookback <= view.source.keep
 
 
@@ -131,6 +134,10 @@ def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
     """Returns a copy of the view with only these features and their dependencies."""
     expressions = {name: each for name, each in view.features.items() if isinstance(each, Expr)}
     required_features = with_dependencies(features, expressions, view.evaluation_order())
+    users = [n for n, each in view.features.items() if uses_previous(*aggregations_in(each))]
+    if any(name in required_features for name in users):  # together, their columns break ties
+        order = view.evaluation_order()
+        required_features = with_dependencies([*features, *users], expressions, order)
     return replace(
         view, features={n: f for n, f in view.features.items() if n in required_features}
     )

@@ -23,6 +23,7 @@ from tondo.features.definitions.key_mappings import (
     validate_event_key,
     validate_lookup_key,
 )
+from tondo.features.definitions.previous_columns import PreviousColumns, check_previous
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.window_checks import check_window
 from tondo.features.durations import as_duration, duration, to_plain_number
@@ -42,7 +43,8 @@ from tondo.features.language.derivation import (
     feature_references,
     infer_derived_types,
 )
-from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr
+from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
+from tondo.features.language.previous import reject_previous, uses_previous, without_previous
 from tondo.features.language.units import Quantity, Units, has_microsecond_suffix
 from tondo.features.values.checks import (
     as_name_tuple,
@@ -132,7 +134,10 @@ class FeatureView(Computed, SuggestsAttributes):
             with error_context(f"{self.name}:{name}"):
                 check_aggregation_inputs(feature)
                 check_window(feature, self.source, self.hop)
+                check_previous(self, feature)
             return
+        with error_context(f"{self.name}:{name}"):
+            reject_previous(*walk(feature))
         columns = [operand for operand in feature.names() if not operand.startswith("@")]
         if columns:
             raise DefinitionError(
@@ -201,7 +206,7 @@ class FeatureView(Computed, SuggestsAttributes):
             with error_context(f"{self.name}:{public_name(name)}"):
                 if self.source.before_image is not None:
                     check_infallible(aggregation, columns)
-                dtypes[name] = output_dtype(aggregation, columns)
+                dtypes[name] = output_dtype(without_previous(aggregation), columns)
         schema = {f"@{name}": dtype for name, dtype in dtypes.items()}
         dtypes |= infer_derived_types(self.name, self.derived, self.evaluation_order(), schema)
         return {name: dtypes[name] for name in self._flat_features}
@@ -249,6 +254,8 @@ class FeatureView(Computed, SuggestsAttributes):
         names += [name for name in option_columns if name is not None]
         for aggregation in (self.aggregations if aggregations is None else aggregations).values():
             names += aggregation.columns()
+        if uses_previous(*(self.aggregations if aggregations is None else aggregations).values()):
+            names += PreviousColumns.from_view(self).inputs
         return tuple(dict.fromkeys([*names, *source.join_keys(names)]))
 
     def as_(self, role: str, key: KeyMapping) -> ViewRole:

@@ -16,6 +16,7 @@ from tondo.features.language.expressions import (
     QueryTime,
     Ref,
 )
+from tondo.features.language.previous import reject_previous
 from tondo.features.language.scalar_functions import CASTS, TIME_PARTS
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
@@ -65,6 +66,7 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
             f"{expr.aggregation.kind}() can be used only in a FeatureView",
             "Define it as a feature there, and refer to that feature.",
         )
+    reject_previous(expr)  # aggregations replace it before they are checked
     assert isinstance(expr, Call)
     if expr.op not in TIME_PARTS:
         for arg in expr.args:

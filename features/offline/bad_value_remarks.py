@@ -10,6 +10,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
+from tondo.features.language.previous import without_previous
 from tondo.features.language.types import annotate_types, failure_causes
 from tondo.features.values.dtypes import DType
 
@@ -102,6 +103,7 @@ def _plan_causes(plan: ServicePlan) -> ErrorCauses:
 
 
 def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) -> Iterator[str]:
+    aggregation = without_previous(aggregation)
     for expr in aggregation.expressions():
         yield from failure_causes(annotate_types(expr, columns))
     input_expr = aggregation.of

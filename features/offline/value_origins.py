@@ -10,7 +10,8 @@ from dataclasses import dataclass, field
 import pyarrow as pa
 
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.expressions import Call, Expr, Lit
+from tondo.features.language.expressions import Call, Expr, Lit, walk
+from tondo.features.language.previous import is_previous
 from tondo.features.values.dtypes import DType
 
 _SELECTOR_AGGREGATIONS = ("first", "last", "min", "max", "mode")
@@ -59,6 +60,8 @@ class NameScope:
         return self.features.get(name, [])
 
     def _resolve_call_origins(self, call: Call) -> list[ValueOrigin]:
+        if is_previous(call):
+            return self.resolve_origins(call.args[0])
         args = [
             self.resolve_origins(arg) for arg in (call.args[1:] if call.op == "if" else call.args)
         ]
@@ -67,6 +70,7 @@ class NameScope:
         if call.op in ("if", "fill_null"):
             return [origin for arg in args for origin in arg if not _is_null(origin.expr)]
         is_row_expression = self.table is not None and {*call.names()} <= {*self.table.dtypes}
+        is_row_expression &= not any(map(is_previous, walk(call)))
         origins = []
         for combination in itertools.product(*args):
             tables = [origin.table for origin in combination if origin.table]

@@ -57,6 +57,10 @@ class CellTasks:
         paths = self._run(partial(_write_file, self._folder), errors)
         return heapq.merge(*map(_read_cells, paths))
 
+    def read_events(self) -> Iterator[pa.Table]:
+        """Returns the shuffled events to this process, one group of entities at a time."""
+        return (group.read() for group in self._groups)
+
     def write_parts(self, writer: PartWriter, errors: CellErrors) -> list[TailPart]:
         """Has each task write its cells to a server. Adds their errors to ``errors``."""
         return self._run(lambda _index, cells: writer(cells), errors)

@@ -32,10 +32,12 @@ from tondo.features.batch.join import (
     with_key_errors,
 )
 from tondo.features.batch.kernel import PointInTimeFeatures, features_as_of
+from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
+from tondo.features.language.previous import previous_reach
 from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.join_work import event_partition_key
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
@@ -352,6 +354,8 @@ def features_at_positions(
         version_events = rejoin(
             view.view.source, events_for_cut(events, view.view.source, cut), cut
         )
+        # A head knows previous events from partitions that the position does not include yet.
+        version_events = with_previous(view.view, version_events, view.aggregations.values())
         for group_rows in _monotonic_groups(keys, view, rows, positions):
             visibility_times = _visibility_times(
                 version_events, view, keys, group_rows, positions, cut
@@ -555,4 +559,5 @@ def _retained_mask(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
         return np.ones(len(request_times), dtype=bool)
     ages = (each.max_event_age(view.view.hop) or 0 for each in view.aggregations.values())
     lookback = max(ages, default=0)
+    lookback += previous_reach(*view.aggregations.values())
     return np.asarray(request_times - lookback >= (now - retention) // DAY * DAY)

@@ -14,12 +14,14 @@ from tondo.features.algebra.cell_merging import CellMerger
 from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound
+from tondo.features.language.previous import uses_previous
 from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.added_rows import NotAppendOnly, snapshot_rows
 from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.cell_tasks import compute_cells_with_spill
+from tondo.features.online.entity_histories import changed_histories
 from tondo.features.online.full_load import event_columns
 from tondo.features.online.new_events import NewEvents
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
@@ -67,6 +69,8 @@ class IncrementalLoad:
     ) -> None:
         self._view, self._lake, self._store = view, with_manifest_cache(lake), store
         self._base, self._version = base, version
+        # A cell does not hold its last event, and a backfill changes what later events contribute.
+        self._recomputes_cells = uses_previous(*view.aggregations.values())
         self.entities = self.updated_entities = 0
         self.errors = CellErrors()
 
@@ -117,8 +121,13 @@ class IncrementalLoad:
         return summary
 
     def _aggregate(self, events: NewEvents, folder: str, run: StageRunner) -> Iterator[Cell]:
-        """Returns cells that contain only the new events."""
+        """Returns cells that contain only the new events, or whole cells if they are recomputed."""
         view, cut, blocks = self._view, self._version.cut, events.blocks()
+        if self._recomputes_cells:
+            history = changed_histories(view, self._lake, self._version.snapshot, cut, blocks)
+            if history is None:
+                raise FullLoadRequired("previous() needs too many events of the changed entities")
+            return tail_cells(view, history, cut)
         first_block, second_block = next(blocks), next(blocks, None)
         if second_block is None:
             return tail_cells(view, valid_events(first_block, view.source), cut)
@@ -138,4 +147,4 @@ class IncrementalLoad:
                     self.entities += 1
                     yield key, cell
                 else:
-                    yield key, merger.merge(stored.tail, cell)
+                    yield key, cell if self._recomputes_cells else merger.merge(stored.tail, cell)

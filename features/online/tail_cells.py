@@ -14,6 +14,7 @@ from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_colu
 from tondo.features.batch.cells.encoding import prefix_sums
 from tondo.features.batch.cells.layout import SortedEvents, earliest_reachable_time, pack_cells
 from tondo.features.batch.cells.suffixes import split_by_size
+from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.tile_updates import group_by_entity, tile_updates
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.store import Cell
@@ -34,7 +35,8 @@ def tail_cells(
 ) -> Iterator[Cell]:
     """Aggregates events in memory and yields one cell per entity, sorted by key."""
     algebra, source = ViewAlgebra(view), view.source
-    columns = typed_columns(deduplicate_facts(events, view), source, algebra.columns)
+    events = with_previous(view, deduplicate_facts(events, view), view.aggregations.values())
+    columns = typed_columns(events, source, algebra.columns)
     times = to_micros_array(columns[source.event_time])
     is_waiting = (times >= cut) & (times > to_micros_array(columns[source.available_at]))
     key_columns = event_keys(view, pa.table(columns))

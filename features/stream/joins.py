@@ -9,7 +9,7 @@ time, which makes the join deterministic.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 
 import pyarrow as pa
@@ -22,19 +22,29 @@ from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.definitions.joined import join_plan, joined_column
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.previous import uses_previous
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import nested_scratch_dir
 from tondo.features.online.cache import CachedEntity
+from tondo.features.online.entity_histories import all_histories
 from tondo.features.online.full_load import cells_before_cut
 from tondo.features.online.store import Cell, EntityCells, Head, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.online.views import ViewReader
 from tondo.features.stream.checkpoint import Checkpoint
-from tondo.features.stream.generation import JoinPosition, JoinPositions, checkpoint_space
+from tondo.features.stream.generation import (
+    HeadJoiner,
+    JoinPosition,
+    JoinPositions,
+    checkpoint_space,
+)
 from tondo.features.stream.head_filter import IDS_SUFFIX
+from tondo.features.stream.latest_events import LatestEvents
 from tondo.features.stream.log import EventLog
+from tondo.features.stream.previous_joiner import OWN_ROLE, PreviousJoiner
 from tondo.features.stream.source_follower import SourceFollower
 from tondo.features.stream.states import MAX_CACHED_ENTITIES, StateCache
 from tondo.features.stream.tail_ids import TailIdCache
@@ -47,7 +57,10 @@ _PLACEHOLDER_HEADS = (Head(),)
 
 
 class JoinManager:
-    """Manages the joined views for a partition's heads. ``tolerance`` is in µs."""
+    """Manages the joined views for a partition's heads.
+
+    ``tolerance`` is in µs. ``quarantined`` has the partition's failed events, by offset.
+    """
 
     def __init__(
         self,
@@ -56,18 +69,26 @@ class JoinManager:
         tail_ids: TailIdCache,
         open_log: LogOpener,
         tolerance: int,
+        partition: int,
+        quarantined: Mapping[int, str],
     ) -> None:
+        self._partition, self._quarantine_reasons = partition, quarantined
         self._checkpoint, self._lake, self._tolerance = checkpoint, lake, tolerance
         self._tail_ids, self._open_log = tail_ids, open_log
         self._logs: dict[str, EventLog] = {}
 
     def begin(self, algebra: ViewAlgebra, head: Version) -> JoinPositions:
         """Writes the joined views' tails for a new head, and returns the initial read positions."""
-        return {plan.role: self._write_tail(plan, head) for plan in _joined_view_plans(algebra)}
+        plans = _joined_view_plans(algebra)
+        positions = {plan.role: self._write_tail(plan, head) for plan in plans}
+        if algebra.uses_previous:
+            self._write_latest_events(algebra.view, head.snapshot, head.cut, checkpoint_space(head))
+            positions[OWN_ROLE] = self._position_at(algebra.source, head.cut, head.snapshot)
+        return positions
 
     def create_joiner(
         self, algebra: ViewAlgebra, head: Version, read: JoinPositions
-    ) -> EventJoiner | None:
+    ) -> HeadJoiner | None:
         """Creates a joiner that resumes at ``read``. Returns None if the view has no joins.
 
         Raises NotFound if the lake no longer has a tail's snapshot.
@@ -75,7 +96,13 @@ class JoinManager:
         views = [
             self._open_view(plan, head, read[plan.role]) for plan in _joined_view_plans(algebra)
         ]
-        return EventJoiner(views, algebra.source) if views else None
+        joiner = EventJoiner(views, algebra.source) if views else None
+        if not algebra.uses_previous:
+            return joiner
+        view, space = algebra.view, checkpoint_space(head)
+        quarantined = {self._partition: self._quarantine_reasons}
+        follower = self._follow(view, head, read[OWN_ROLE], f"{space}/followed", quarantined)
+        return PreviousJoiner(view, self._partition, self._checkpoint, space, follower, joiner)
 
     def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
         view, source, space = plan.view, plan.view.source, _join_space(plan, head)
@@ -91,28 +118,48 @@ class JoinManager:
             )
             while batch := list(islice(cells, _BATCH_CELLS)):
                 self._checkpoint.save(self._checkpoint.offset(), {_tail_space(space): batch})
+            if uses_previous(*view.aggregations.values()) and source.stream is not None:
+                self._write_latest_events(view, snapshot, head.cut, space)
+        return self._position_at(source, head.cut, snapshot)
+
+    def _write_latest_events(self, view: FeatureView, snapshot: int, cut: int, space: str) -> None:
+        latest_events = LatestEvents(view, self._checkpoint, space)
+        with nested_scratch_dir(self._checkpoint.folder) as folder:
+            for events in all_histories(view, self._lake, snapshot, cut, folder, thread_runner()):
+                latest_events.save_history(events)
+
+    def _position_at(self, source: Source, cut: int, snapshot: int) -> JoinPosition:
         partitions = range(source.partitions if source.stream else 0)
-        offsets = tuple(
-            self._log(source).offset_at(partition, head.cut) for partition in partitions
-        )
-        return JoinPosition(head.cut, snapshot, offsets)
+        offsets = tuple(self._log(source).offset_at(partition, cut) for partition in partitions)
+        return JoinPosition(cut, snapshot, offsets)
 
     def _open_view(self, plan: ViewPlan, head: Version, position: JoinPosition) -> JoinedView:
         source, space, follower = plan.view.source, _join_space(plan, head), None
         if source.stream is not None:
             tail = Version(view_id(plan.view), 1, head.cut, source.partitions, position.snapshot)
-            follower = SourceFollower(
-                ViewAlgebra(plan.view),
-                tail,
-                position,
-                log=self._log(source),
-                lake=self._lake,
-                checkpoint=self._checkpoint,
-                tail_ids=self._tail_ids,
-                space=f"{space}{IDS_SUFFIX}",
-                tolerance=self._tolerance,
-            )
+            follower = self._follow(plan.view, tail, position, space, {})
         return JoinedView(plan, space, self._checkpoint, follower, position)
+
+    def _follow(
+        self,
+        view: FeatureView,
+        tail: Version,
+        position: JoinPosition,
+        space: str,
+        quarantined: Mapping[int, Mapping[int, str]],
+    ) -> SourceFollower:
+        return SourceFollower(
+            ViewAlgebra(view),
+            tail,
+            position,
+            log=self._log(view.source),
+            lake=self._lake,
+            checkpoint=self._checkpoint,
+            tail_ids=self._tail_ids,
+            space=f"{space}{IDS_SUFFIX}",
+            tolerance=self._tolerance,
+            quarantined=quarantined,
+        )
 
     def _log(self, source: Source) -> EventLog:
         if source.name not in self._logs:
@@ -171,6 +218,9 @@ class JoinedView:
         self._states = StateCache(ViewAlgebra(plan.view).slots, checkpoint, f"{space}/states")
         self._version = Version(view_id(plan.view), 1, 0, 1)
         self._entity_cache: dict[bytes, CachedEntity] = {}
+        self._latest_events = None
+        if uses_previous(*plan.view.aggregations.values()):
+            self._latest_events = LatestEvents(plan.view, checkpoint, space)
 
     @property
     def reading(self) -> JoinPosition:
@@ -179,9 +229,7 @@ class JoinedView:
 
     def columns(self, keys: Sequence[pa.Array], times: Sequence[int]) -> dict[str, pa.Array]:
         """Returns the joined feature columns for ``keys`` as of ``times`` (UTC µs)."""
-        pending_rows = deque[EventRow]()
-        if self._follower is not None and times:
-            pending_rows.extend(self._follower.read_rows_before(times[-1]))
+        pending_rows = deque(self._read_rows_before(times[-1]) if times else ())
         rows = list[Sequence[ValueAndState]]()
         for key, time in zip(map(key_bytes, _row_tuples(keys)), times, strict=True):
             while pending_rows and pending_rows[0].order[1] < time:
@@ -198,15 +246,25 @@ class JoinedView:
         """Returns the unsaved state changes, grouped by checkpoint space."""
         _, states = self._states.settled()
         id_changes = {} if self._follower is None else self._follower.changes()
-        return {self._states.space: states, **id_changes}
+        latest_events = {} if self._latest_events is None else self._latest_events.changes()
+        return {self._states.space: states, **id_changes, **latest_events}
 
     def mark_saved(self) -> None:
         """Marks the pending changes as saved to the checkpoint."""
         self._states.mark_saved()
         if self._follower is not None:
             self._follower.mark_saved()
+        if self._latest_events is not None:
+            self._latest_events.mark_saved()
         if len(self._entity_cache) > MAX_CACHED_ENTITIES:
             self._entity_cache.clear()
+
+    def _read_rows_before(self, time: int) -> list[EventRow]:
+        if self._follower is None or (events := self._follower.read_events_before(time)) is None:
+            return []
+        if self._latest_events is not None:
+            events = self._latest_events.append_columns(events, self._latest_events.advance(events))
+        return self._follower.to_rows(events)
 
     def _apply_row(self, row: EventRow) -> None:
         self._states.load((row.key,))[row.key].add(row)

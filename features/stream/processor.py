@@ -87,14 +87,21 @@ class StreamProcessor:
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
         self._tiles = {view: SharedTiles(algebra) for view, algebra in self._algebras.items()}
         self._tail_ids = TailIdCache(lake, checkpoint.folder)
+        self._quarantine_reasons: dict[int, str] = {}
+        open_other_log = open_log or _raise_log_not_open
         self._join_manager = JoinManager(
-            checkpoint, lake, self._tail_ids, open_log or _raise_log_not_open, future_tolerance
+            checkpoint,
+            lake,
+            self._tail_ids,
+            lambda other: log if other.name == source.name else open_other_log(other),
+            future_tolerance,
+            partition,
+            self._quarantine_reasons,
         )
         self._attempt_file = AttemptFile(checkpoint.folder / "attempt")
         self._head_builder = HeadBuilder(
             checkpoint, self._attempt_file, self._read_block, STORAGE_ERRORS
         )
-        self._quarantine_reasons: dict[int, str] = {}
         self._classifier = EventClassifier(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantine_reasons
         )
@@ -118,6 +125,13 @@ class StreamProcessor:
     def source(self) -> Source:
         """The definition of the source being processed."""
         return self._source
+
+    @property
+    def follows_other_partitions(self) -> bool:
+        """Whether events depend on other partitions or logs, whose appends may still be running."""
+        uses_previous = any(algebra.uses_previous for algebra in self._algebras.values())
+        has_stream_join = any(join.view.source.stream for join in self._source.joined_views)
+        return has_stream_join or (uses_previous and self._source.partitions > 1)
 
     @property
     def offset(self) -> int:

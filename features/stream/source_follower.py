@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.algebra.view import EventRow, ViewAlgebra, event_ids, to_micros_array
 from tondo.features.errors import NotFound, Unavailable
@@ -19,7 +20,7 @@ from tondo.features.stream.generation import JoinPosition
 from tondo.features.stream.head_filter import HeadFilter
 from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.landing import BLOCK
-from tondo.features.stream.log import EventLog, first_retained_offset
+from tondo.features.stream.log import MIN_TIMESTAMP, EventLog, first_retained_offset
 from tondo.features.stream.replay import read_expired_blocks
 from tondo.features.stream.tail_ids import TailIdCache
 
@@ -34,7 +35,7 @@ class SourceFollower:
     """Reads the events of a view's source that are not in the view's tail.
 
     ``tail`` is the tail's version. ``space`` is the checkpoint space for the ids of the events
-    read. ``tolerance`` is in µs.
+    read. ``tolerance`` is in µs. ``quarantined`` has the known failed events, by partition.
     """
 
     def __init__(
@@ -49,6 +50,7 @@ class SourceFollower:
         tail_ids: TailIdCache,
         space: str,
         tolerance: int,
+        quarantined: Mapping[int, Mapping[int, str]],
     ) -> None:
         self._algebra, self._log, self._lake = algebra, log, lake
         source = algebra.source
@@ -58,7 +60,9 @@ class SourceFollower:
             for partition in range(source.partitions)
         ]
         self._classifiers = [
-            EventClassifier(source, partition, tolerance=tolerance, quarantined={})
+            EventClassifier(
+                source, partition, tolerance=tolerance, quarantined=quarantined.get(partition, {})
+            )
             for partition in range(source.partitions)
         ]
         self._seen_ids = [
@@ -71,24 +75,44 @@ class SourceFollower:
             deque(self._read_expired_blocks(partition)) for partition in range(source.partitions)
         ]
 
-    def read_rows_before(self, time: int) -> list[EventRow]:
-        """Returns the unread rows appended before ``time`` (UTC µs).
+    def read_events_before(self, time: int) -> pa.Table | None:
+        """Returns the unread events appended before ``time`` (UTC µs), if any, oldest first.
 
         Raises Missed if any row should have been returned by an earlier call.
         """
-        watermark, offsets = self.reading.through, list(self.reading.offsets)
-        if time <= watermark:
-            return []
-        rows = []
+        watermark = self.reading.through
+        return None if time <= watermark else self._read_events(time, watermark)
+
+    def read_events_through(self, time: int) -> pa.Table | None:
+        """Returns the unread events appended up to and including ``time``, if any, oldest first.
+
+        These may be older than events returned earlier, so the caller must check their order.
+        """
+        return self._read_events(time + 1, MIN_TIMESTAMP)
+
+    def to_rows(self, events: pa.Table) -> list[EventRow]:
+        """Converts events to rows, skipping any that cannot be computed."""
+        try:
+            return list(self._algebra.rows(events))
+        except Exception:
+            return [
+                row for n in range(len(events)) for row in self._to_event_rows(events.slice(n, 1))
+            ]
+
+    def _read_events(self, time: int, watermark: int) -> pa.Table | None:
+        tables, offsets = [], list(self.reading.offsets)
         for partition, offset in enumerate(offsets):
             for block in self._pop_expired_blocks(partition, time):
-                rows += self._accepted_rows(block, partition)
+                tables.append(self._accepted_events(block, partition))
             end = self._log.offset_at(partition, time)
             for block in self._read_blocks(partition, offset, end, watermark):
-                rows += self._accepted_rows(block, partition)
+                tables.append(self._accepted_events(block, partition))
             offsets[partition] = max(offset, end)
         self.reading = JoinPosition(time, self.reading.snapshot, tuple(offsets))
-        return sorted(rows, key=_available_at)
+        if not any(table.num_rows for table in tables):
+            return None
+        events = pa.concat_tables(tables, promote_options="permissive")
+        return events.take(pc.sort_indices(events.column(self._algebra.source.available_at)))
 
     def changes(self) -> dict[str, Sequence[Cell]]:
         """Returns the unsaved event ids, grouped by checkpoint space."""
@@ -134,8 +158,7 @@ class SourceFollower:
             yield self._classifiers[partition](events)
             offset = events[-1].offset + 1
 
-    def _accepted_rows(self, block: EventBlock, partition: int) -> list[EventRow]:
-        """Returns a block's accepted rows, skipping any that cannot be computed."""
+    def _accepted_events(self, block: EventBlock, partition: int) -> pa.Table:
         source = self._algebra.source
         if source.id_columns:
             ids = block.ids or id_digests(event_ids(block.events, source))
@@ -144,12 +167,7 @@ class SourceFollower:
                 block = self._seen_ids[partition].mark_duplicates(block, ids)
         events = self._filters[partition].select(block.accepted_events, block.accepted_ids)
         self._filters[partition].commit()
-        try:
-            return list(self._algebra.rows(events))
-        except Exception:
-            return [
-                row for n in range(len(events)) for row in self._to_event_rows(events.slice(n, 1))
-            ]
+        return events
 
     def _to_event_rows(self, event: pa.Table) -> list[EventRow]:
         try:
@@ -168,7 +186,3 @@ def _slice_block(block: EventBlock, rows: slice) -> EventBlock:
         outcomes=block.outcomes[rows],
         ids=block.ids and block.ids[rows],
     )
-
-
-def _available_at(row: EventRow) -> int:
-    return row.order[1]

@@ -17,7 +17,7 @@ MAX_CACHED_ENTITIES = 100_000
 """The maximum number of states cached in memory between flushes."""
 _LARGE_SLOT_BYTES = 256
 """A busy entity with more bytes per aggregation is cached, so that only its last hop is packed."""
-CheckpointChanges: TypeAlias = Mapping[str, Sequence[Cell]]
+CheckpointChanges: TypeAlias = Mapping[str, Sequence[tuple[bytes, bytes | None]]]
 """New values, by checkpoint space."""
 
 

@@ -53,6 +53,7 @@ from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE_SPACE
 from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.joins import is_id_space, space_belongs_to_head
+from tondo.features.stream.latest_events import owning_key
 from tondo.features.stream.message_letters import BINARY_COLUMNS, VALUE_COLUMN
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.tail_ids import remove_id_indexes
@@ -541,7 +542,7 @@ def erase_from_checkpoint(
             return True
         if is_id_space(key_space):
             return key in (ids if get_joined_ids is None else get_joined_ids(key_space))
-        return key in get_keys(key_space)
+        return owning_key(key_space, key) in get_keys(key_space)
 
     search_patterns = [*get_keys(""), *ids]
     if len(search_patterns) > _MAX_CHECKPOINT_PATTERNS:

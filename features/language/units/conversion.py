@@ -215,6 +215,6 @@ def _result_quantity(call: Call, argument: Quantity) -> Quantity:
         return PENDING
     if call.op == "sqrt":
         return raise_to_power(argument, 0.5)
-    if call.op in _UNIT_PRESERVING_OPS:
+    if call.op in _UNIT_PRESERVING_OPS or call.op == "previous":
         return argument
     return COUNT if call.op in TIME_PARTS or call.op == "length" else UNKNOWN

@@ -114,7 +114,7 @@ class EpochCheck:
     def _visit_call(self, call: Call, args: list[_InferredValue]) -> _InferredValue:
         if call.op == "cast":
             return self._visit_cast(args[0], str(call.params[0]))
-        if call.op in _PASSTHROUGH_OPS:
+        if call.op in _PASSTHROUGH_OPS or call.op == "previous":
             return args[0]
         if call.op in ("add", "sub"):
             args = [_drop_durations(arg) for arg in args]

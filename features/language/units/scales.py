@@ -88,6 +88,8 @@ class ScaleCheck:
             if scale is not None and not is_factor:
                 self._check_divisor(scale)
             return scale
+        if expr.op == "previous":
+            return scales[0]
         if expr.op == "cast":
             return self._visit_cast(scales[0], str(expr.params[0]))
         if expr.op in _SHARED_UNIT_OPS:

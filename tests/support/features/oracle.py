@@ -13,6 +13,7 @@ from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
 from tests.support.features.oracle_windows import in_time_window, newest_events
+from tests.support.features.oracle_previous import compile_event, link_events
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
@@ -95,6 +96,7 @@ def answer(
     if q is None or any(part is None for part in key):
         return dict.fromkeys((*plan.aggregations, *(n for n, _ in plan.derived)), NULL)
     events = [row for row in counting(plan, rows) if _key(plan, row) == tuple(key)]
+    events = link_events(plan.view, events)
     seen = q - lag
     events = _without_cancelled(plan, [row for row in events if _known(plan, row, seen, inclusive)])
     answers = {name: _aggregate(plan, a, events, seen) for name, a in plan.aggregations.items()}
@@ -181,8 +183,8 @@ def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> 
 def _taken(plan: ViewPlan, spec: Aggregation, events: list[Row]) -> list[tuple[Row, Any]]:
     """The events that the aggregation counts, with their values."""
     schema = plan.view.source.view_columns
-    condition = None if spec.condition is None else compile_row(spec.condition, schema)
     value = statistics.compile_input(spec, schema)
+    condition = None if spec.condition is None else compile_event(spec.condition, schema)
     taken = []
     for row in events:
         try:

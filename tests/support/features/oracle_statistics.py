@@ -10,7 +10,7 @@ from typing import Any
 from tondo.features.algebra.decay import weight_at
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.compile_row import compile_row
+from tests.support.features.oracle_previous import compile_event
 from tondo.features.language.types import infer_dtype
 
 
@@ -127,7 +127,7 @@ def decayed(spec: Aggregation, events: list[tuple[int, Any]], q: int) -> Any:
 
 def compile_input(spec: Aggregation, schema: Any) -> Callable[[Any, int], Any] | None:
     """An event's value, or its pair of values, of which a time in second place is in days."""
-    inputs = [compile_row(expr, schema) for expr in (spec.of, spec.against) if expr is not None]
+    inputs = [compile_event(expr, schema) for expr in (spec.of, spec.against) if expr is not None]
     if spec.against is None:
         return inputs[0] if inputs else None
     is_time = infer_dtype(spec.against, schema) == "time"
@@ -145,7 +145,7 @@ def group_of(spec: Aggregation, schema: Any, row: Any) -> Any:
     """An event's group. Raises ValueStateError if it cannot be computed."""
     assert spec.group is not None
     return (
-        row[spec.group] if isinstance(spec.group, str) else compile_row(spec.group, schema)(row, 0)
+        row[spec.group] if isinstance(spec.group, str) else compile_event(spec.group, schema)(row, 0)
     )
 
 
