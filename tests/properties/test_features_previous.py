@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.crashes import Fuse
@@ -54,7 +54,6 @@ OPTIONS = st.fixed_dictionaries({
 })  # fmt: skip
 REQUESTS = [{"a": "p"}, {"a": "q"}]
 CLOCKS_CHANGE = to_epoch_micros(datetime(2025, 3, 30, 1, tzinfo=UTC))
-FEWER_EXAMPLES = settings(max_examples=settings().max_examples // 3)
 TIMES = st.sampled_from([0, 0, 0, -1, -3_000, -9_000, -40_000, 2_000])
 ROWS = st.lists(st.fixed_dictionaries({
     "a": st.sampled_from(["p", "p", "p", "q", None]), "at": TIMES,
@@ -109,7 +108,6 @@ def test_the_kernel_agrees_whichever_features_are_selected(
                 assert has_failed == (expected[name][1] == "error"), name
 
 
-@FEWER_EXAMPLES
 @given(LOADS, OPTIONS)
 def test_refreshes_agree_after_new_rows_and_backfills(loads: Any, options: Any) -> None:
     world = World(Path(), create_view(**options, available_at="known"))
@@ -121,7 +119,6 @@ def test_refreshes_agree_after_new_rows_and_backfills(loads: Any, options: Any) 
     world.check(REQUESTS)
 
 
-@FEWER_EXAMPLES
 @given(PUSH, ROUNDS, OPTIONS, st.integers(1, 2), st.none() | st.integers(1, 400))
 def test_streams_agree_across_partitions_batches_and_crashes(
     history: Any, rounds: Any, options: Any, partitions: int, crash: int | None
@@ -130,7 +127,6 @@ def test_streams_agree_across_partitions_batches_and_crashes(
     run_script(view, [history, ("publish",), *(step for each in rounds for step in each)], crash)
 
 
-@settings(max_examples=settings().max_examples // 6)
 @given(ROUNDS, st.lists(ROWS, min_size=5, max_size=5), st.booleans())
 def test_streams_agree_on_both_sides_of_a_join(rounds: Any, changes: Any, is_inside: bool) -> None:
     shops = f.FeatureView(

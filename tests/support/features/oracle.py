@@ -12,8 +12,8 @@ from fractions import Fraction
 from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
-from tests.support.features.oracle_windows import in_time_window, newest_events
 from tests.support.features.oracle_previous import compile_event, link_events
+from tests.support.features.oracle_windows import in_time_window, newest_events
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source

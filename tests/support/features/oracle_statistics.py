@@ -7,10 +7,10 @@ from collections.abc import Callable
 from fractions import Fraction
 from typing import Any
 
+from tests.support.features.oracle_previous import compile_event
 from tondo.features.algebra.decay import weight_at
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import Aggregation
-from tests.support.features.oracle_previous import compile_event
 from tondo.features.language.types import infer_dtype
 
 
@@ -145,7 +145,9 @@ def group_of(spec: Aggregation, schema: Any, row: Any) -> Any:
     """An event's group. Raises ValueStateError if it cannot be computed."""
     assert spec.group is not None
     return (
-        row[spec.group] if isinstance(spec.group, str) else compile_event(spec.group, schema)(row, 0)
+        row[spec.group]
+        if isinstance(spec.group, str)
+        else compile_event(spec.group, schema)(row, 0)
     )
 
 
