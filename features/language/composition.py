@@ -6,10 +6,12 @@ inside a feature ``ratio`` are named ``ratio#1``, ``ratio#2`` and so on.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Aggregated, Call, Expr, Ref, walk
+from tondo.features.values.frozen import structural_key
 
 Feature = Aggregation | Expr
 _SEPARATOR = "#"
@@ -26,20 +28,26 @@ def flatten(features: Mapping[str, Feature], *, share: bool = True) -> dict[str,
         for name, feature in sorted(features.items())
         if isinstance(feature, Expr) and aggregations_in(feature)
     }
-    names: dict[Aggregation, str] = {}
+    identify = computation_key if share else structural_key
+    names: dict[Hashable, str] = {}
     if composed and share:
-        names = {each: name for name, each in features.items() if isinstance(each, Aggregation)}
+        names = {
+            identify(each): name
+            for name, each in sorted(features.items())
+            if isinstance(each, Aggregation)
+        }
 
     def to_reference(leaf: Expr) -> Expr:
-        return Ref(names[leaf.aggregation]) if isinstance(leaf, Aggregated) else leaf
+        return Ref(names[identify(leaf.aggregation)]) if isinstance(leaf, Aggregated) else leaf
 
     for name, expr in composed.items():
         if not share:
             names.clear()
-        for number, aggregation in enumerate(aggregations_in(expr), start=1):
-            if aggregation not in names:
-                names[aggregation] = f"{name}{_SEPARATOR}{number}"
-                flat_features[names[aggregation]] = aggregation
+        aggregations = {identify(each): each for each in aggregations_in(expr)}
+        for number, (key, aggregation) in enumerate(aggregations.items(), start=1):
+            if key not in names:
+                names[key] = f"{name}{_SEPARATOR}{number}"
+                flat_features[names[key]] = aggregation
         flat_features[name] = map_leaves(expr, to_reference)
     return flat_features
 
