@@ -59,6 +59,7 @@ class CachedEntity:
         since: When the cells were originally read from the store.
         size: The estimated memory use in bytes, including the memo.
         read_number: Orders reads by their start, since they can finish in any order.
+        layout: The layout of the cells, if their version records one.
     """
 
     cells: tuple[OpenCell, ...]
@@ -70,6 +71,7 @@ class CachedEntity:
     memo: MemoizedValues | None = None
     size: int = 0
     read_number: int = 0
+    layout: str = ""
     floor: int = field(init=False)
     since: int = field(init=False)
     expires: int = field(init=False, default=0)

@@ -167,12 +167,15 @@ def _encode_entry(entry: VersionEntry) -> dict[str, Any]:
         tail = {"format": _LAYERED_FORMAT, "layers": entry.layers}
     elif entry.tail:
         tail = {"name": entry.tail.name, "size": entry.tail.size, "checksum": entry.tail.checksum}
+    version = dataclasses.asdict(entry.version)
     item = {
-        "version": entry.version,
+        "version": version,
         "tail": tail,
         "heads": entry.heads,
         "published": entry.published,
     }
+    if layout := version.pop("layout"):  # earlier releases reject unknown fields in a version
+        item["layout"] = layout
     return item if entry.summary is None else {**item, "summary": entry.summary}
 
 
@@ -180,7 +183,7 @@ def _decode_entry(item: dict[str, Any]) -> VersionEntry:
     tail = item["tail"]
     layers = tail.get("layers", [tail]) if tail else ()
     entry = VersionEntry(
-        Version(**item["version"]),
+        Version(**item["version"], layout=item.get("layout", "")),
         heads=tuple(item["heads"]),
         published=item["published"],
         summary=TailSummary(**item["summary"]) if "summary" in item else None,

@@ -107,8 +107,10 @@ class IncrementalLoad:
     def _check_base(self) -> TailSummary:
         """Returns the base's summary if its cells still match its snapshot."""
         table, summary = self._view.source.table, self._store.tail_summary(self._base)
-        if summary is None:
+        if summary is None or not self._base.layout:
             raise FullLoadRequired("the current version was written by an earlier release")
+        if self._base.layout != self._version.layout:
+            raise FullLoadRequired("the view's features were reordered")
         if summary.has_erasures:
             raise FullLoadRequired("an erasure removed entities from the current version")
         if summary.recipe != tail_recipe(self._view):

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.entity_keys import event_keys
+from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.view import event_ids, valid_events
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
@@ -99,7 +100,9 @@ def materialize(
     if isinstance(store, PlacedStore):
         version_number, move_reason = store.begin_load(view_id(view))
     partition_count = 0 if source.stream is None else source.partitions
-    version = Version(view_id(view), version_number, cut, partition_count, snapshot)
+    version = Version(
+        view_id(view), version_number, cut, partition_count, snapshot, layout_of(view)
+    )
     # Heads read the tail's ids from its snapshot. The lake keeps snapshots of published versions.
     with pin_snapshots(lake, {source.table: snapshot}):
         skipped_count = _count_file_only_events(view, lake, snapshot, cut) if partition_count else 0

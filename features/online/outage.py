@@ -26,7 +26,7 @@ OUTAGE_GRACE_US = HOUR
 
 Most outages are shorter. After a longer one a model may do better without the old values.
 """
-_MAX_SNAPSHOT_AGE = 7 * DAY
+MAX_SNAPSHOT_AGE = 7 * DAY
 
 
 def read_snapshot_entry(
@@ -42,7 +42,7 @@ def read_snapshot_entry(
         if (
             cells is not None
             and version is not None
-            and 0 <= query_time - version.cut <= _MAX_SNAPSHOT_AGE
+            and 0 <= query_time - version.cut <= MAX_SNAPSHOT_AGE
         ):
             return view.decode(cells, query_time)
     return None

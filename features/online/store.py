@@ -30,6 +30,8 @@ class Version:
         cut: The timestamp (UTC µs) that separates the tail from the heads.
         partitions: The number of log partitions, or 0 if the source has no stream.
         snapshot: The lake snapshot that the tail was built from, or 0 for an empty table.
+        layout: The order of the aggregations in the tail and heads (see ``algebra.layouts``).
+            Empty if it was not recorded, in which case each reader assumes its own order.
     """
 
     view: str
@@ -37,6 +39,7 @@ class Version:
     cut: int
     partitions: int = 0
     snapshot: int = 0
+    layout: str = ""
 
 
 @dataclass(frozen=True, slots=True)

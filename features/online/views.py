@@ -6,6 +6,7 @@ Results are memoized until a window advances by a hop.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import chain
 from operator import itemgetter
 from typing import Any
@@ -17,9 +18,9 @@ from tondo.features.algebra.finishing import (
     ShiftedWindowReader,
     ValueAndState,
 )
+from tondo.features.algebra.layouts import algebra_for_layout, layout_of
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import Value, aggregate
-from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.compiled import native
 from tondo.features.definitions.plan import RequestPlan, ViewPlan
 from tondo.features.durations import FOREVER
@@ -58,8 +59,10 @@ class ViewReader:
         windows: How long before the query time each feature's most recent window starts, in µs.
     """
 
-    def __init__(self, plan: ViewPlan) -> None:
-        algebra = ViewAlgebra(plan.view)
+    def __init__(self, plan: ViewPlan, layout: str = "") -> None:
+        algebra = algebra_for_layout(plan.view, layout)
+        self._plan, self._own_layouts = plan, ("", layout or layout_of(plan.view))
+        self._other_readers: dict[str, tuple[ViewReader, list[int]]] = {}
         self.role = plan.role
         self.id = view_id(plan.view)
         self.keys = plan.key_columns
@@ -119,6 +122,8 @@ class ViewReader:
         version = result.version
         if version is None:
             return CachedEntity((), NOWHERE, NEVER, NEVER, now, result.origin)
+        if (layout := version.layout) not in self._own_layouts:
+            return self._reader_for(layout)[0].decode(result, now)
         cells, size = [], _ENTRY_BYTES
         for blob in (result.tail, *result.heads):
             if blob is not None:
@@ -130,9 +135,31 @@ class ViewReader:
         if cells:
             size += self._memo_bytes
         position, newest_time, watermark = self._compute_freshness(version, result.positions)
-        return CachedEntity(
+        entry = CachedEntity(
             tuple(cells), position, newest_time, watermark, now, result.origin, None, size
         )
+        entry.layout = layout
+        return entry
+
+    def _reader_for(self, layout: str) -> tuple[ViewReader, list[int]]:
+        """Returns a reader for another layout, and the index of each of ``names`` in its values."""
+        if layout not in self._other_readers:
+            reader = ViewReader(self._plan, layout)
+            self._other_readers[layout] = reader, [*map(reader.names.index, self.names)]
+        return self._other_readers[layout]
+
+    def _reordered_values(
+        self, entry: CachedEntity, old_memo: MemoizedValues | None, query_time: int
+    ) -> list[ValueAndState]:
+        """Computes time-independent values from cells in another layout, and memoizes them."""
+        reader, indexes = self._reader_for(entry.layout)
+        copy = replace(entry, memo=old_memo)  # other threads must not see the other order
+        stored_values = reader._time_independent_values(copy, query_time)
+        values = [stored_values[index] for index in indexes[: len(stored_values)]]
+        if copy.memo is not None and copy.memo is not old_memo:
+            entry.memo = memo = replace(copy.memo, values=values)
+            hide_from_collector(memo)
+        return values
 
     def _compute_freshness(self, version: Version, heads: tuple[Head, ...]) -> Freshness:
         """Computes a version's position and freshness, memoizing the last result."""
@@ -179,6 +206,8 @@ class ViewReader:
         memo = entry.memo
         if memo is not None and memo.begins <= query_time < memo.ends:
             return memo.values
+        if entry.layout not in self._own_layouts:
+            return self._reordered_values(entry, memo, query_time)
         if memo is None and any(cell.waiting for cell in entry.cells):
             return self._add_time_independent(
                 [*aggregate(self._ordered_slots, entry.cells, query_time, self._ttl)]

@@ -47,7 +47,8 @@ class GenerationProgress:
 
     ``newest`` is the latest available_at seen. ``through`` is the watermark: all earlier events are
     included. ``published`` is true once the store has published the version. ``joined`` contains
-    the read positions in the joined logs.
+    the read positions in the joined logs, and ``joined_layouts`` the layouts of the joined views'
+    private states, by role.
     """
 
     version: Version
@@ -55,13 +56,16 @@ class GenerationProgress:
     through: int
     published: bool = False
     joined: JoinPositions = field(default_factory=dict)
+    joined_layouts: Mapping[str, str] = field(default_factory=dict)
 
     def to_data(self) -> dict[str, Any]:
         """Returns the progress as a JSON-serializable dict."""
         data = dataclasses.asdict(self)
-        return (
-            data if self.joined else {key: value for key, value in data.items() if key != "joined"}
-        )
+        if not self.version.layout:
+            del data["version"]["layout"]
+        if not self.joined:
+            del data["joined"], data["joined_layouts"]
+        return data
 
     @classmethod
     def from_data(cls, data: dict[str, Any]) -> GenerationProgress:

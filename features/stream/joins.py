@@ -17,6 +17,7 @@ import pyarrow as pa
 from tondo.features.algebra.compiled import to_plain_list
 from tondo.features.algebra.entity_keys import lookup_keys
 from tondo.features.algebra.finishing import ValueAndState
+from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import EventRow, ViewAlgebra, to_micros_array
 from tondo.features.definitions.joined import join_plan, joined_column
@@ -292,6 +293,11 @@ def _joined_view_plans(algebra: ViewAlgebra) -> Sequence[ViewPlan]:
 def _join_space(plan: ViewPlan, head: Version) -> str:
     """Returns a join's checkpoint space. Erasure expects it to start with the joined view's id."""
     return f"{view_id(plan.view)}/{plan.role} of {checkpoint_space(head)}"
+
+
+def joined_layouts(algebra: ViewAlgebra) -> dict[str, str]:
+    """Returns the layout of each joined view's private tail and states, by role."""
+    return {plan.role: layout_of(plan.view) for plan in _joined_view_plans(algebra)}
 
 
 def _tail_space(space: str) -> str:

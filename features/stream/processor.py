@@ -14,6 +14,7 @@ from typing import Any, NoReturn
 
 import pyarrow as pa
 
+from tondo.features.algebra.layouts import algebra_for_layout, layout_of
 from tondo.features.algebra.view import ViewAlgebra, event_ids
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -36,7 +37,12 @@ from tondo.features.stream.generation import (
 )
 from tondo.features.stream.ids import IDS_SPACE as IDS
 from tondo.features.stream.ids import SeenIds, id_digests
-from tondo.features.stream.joins import JoinManager, LogOpener, space_belongs_to_head
+from tondo.features.stream.joins import (
+    JoinManager,
+    LogOpener,
+    joined_layouts,
+    space_belongs_to_head,
+)
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
 from tondo.features.stream.log import Event, EventLog, first_retained_offset
 from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
@@ -85,7 +91,8 @@ class StreamProcessor:
         self._store = store
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
-        self._tiles = {view: SharedTiles(algebra) for view, algebra in self._algebras.items()}
+        self._tiles = {algebra: SharedTiles(algebra) for algebra in self._algebras.values()}
+        self._reordered_algebras: dict[tuple[str, str], ViewAlgebra] = {}
         self._tail_ids = TailIdCache(lake, checkpoint.folder)
         self._quarantine_reasons: dict[int, str] = {}
         open_other_log = open_log or _raise_log_not_open
@@ -297,15 +304,27 @@ class StreamProcessor:
         if self._needs_reload:
             self._load()
 
+    def _algebra_for(self, version: Version) -> ViewAlgebra:
+        """Returns the algebra for a version's head, which must have the layout of its tail."""
+        algebra, key = self._algebras[version.view], (version.view, version.layout)
+        if version.layout in ("", layout_of(algebra.view)):
+            return algebra
+        if key not in self._reordered_algebras:
+            algebra = algebra_for_layout(algebra.view, version.layout)
+            self._reordered_algebras[key], self._tiles[algebra] = algebra, SharedTiles(algebra)
+        return self._reordered_algebras[key]
+
     def _create_generation(self, progress: GenerationProgress) -> Generation:
         version = progress.version
-        algebra = self._algebras[version.view]
+        algebra = self._algebra_for(version)
         excluded_ids = self._tail_ids.open(self._source, version)
         joiner = self._join_manager.create_joiner(algebra, version, progress.joined)
         return Generation(progress, algebra, self._checkpoint, excluded_ids, joiner)
 
     def _restore(self, progress: GenerationProgress) -> Generation | None:
         """Restores a saved generation, or returns None if it must be rebuilt."""
+        if progress.joined_layouts != joined_layouts(self._algebras[progress.version.view]):
+            return None
         try:
             return self._create_generation(progress)
         except NotFound:
@@ -339,14 +358,16 @@ class StreamProcessor:
         block = self._classify(events)
         accepted_events = block.accepted_events
         for view, algebra in self._algebras.items():
-            partials = None if algebra.is_joined else self._tiles[view].updates(accepted_events)
+            partials = None if algebra.is_joined else self._tiles[algebra].updates(accepted_events)
             merger = None if partials is None else StateMerger(algebra.slots, partials)
             for generation in self._generations_for(view):
                 head_events = self._select_events(generation, block, accepted_events)
                 if head_events is None:
                     continue
-                if partials is None or head_events is not accepted_events:
-                    generation.add(self._tiles[view].updates(head_events), head_events)
+                tiles = self._tiles[generation.algebra]
+                is_reordered = generation.algebra is not algebra
+                if partials is None or head_events is not accepted_events or is_reordered:
+                    generation.add(tiles.updates(head_events), head_events)
                 else:
                     generation.add(partials, head_events, merger)
         self._outcome_counts.add(block)
@@ -402,7 +423,7 @@ class StreamProcessor:
                 events = self._select_events(generation, block, accepted_events)
                 if events is None:
                     continue
-                new_states = generation.dry_run_rows(list(algebra.rows(events)))
+                new_states = generation.dry_run_rows(list(generation.algebra.rows(events)))
                 states.append((generation, new_states, events))
         return states
 
@@ -493,6 +514,7 @@ class StreamProcessor:
             if space_belongs_to_head(space, version):
                 self._checkpoint.drop(space)
         join_positions = self._join_manager.begin(self._algebras[version.view], version)
+        layouts = joined_layouts(self._algebras[version.view])
         first_offset = first_retained_offset(self._log, self._partition)
         read_expired = partial(
             read_expired_blocks,
@@ -505,7 +527,9 @@ class StreamProcessor:
         start = self._log.offset_at(self._partition, version.cut)
         create_generation = partial(
             self._create_generation,
-            GenerationProgress(version, None, version.cut, joined=join_positions),
+            GenerationProgress(
+                version, None, version.cut, joined=join_positions, joined_layouts=layouts
+            ),
         )
         return self._head_builder.head(
             version.view, create_generation, start, self.offset, read_expired

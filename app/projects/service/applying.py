@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.definitions import build_library, refresh_nested_definitions
+from tondo.app.catalog.definitions import build_library, extract_views, refresh_nested_definitions
 from tondo.app.catalog.differences import diff_planned_changes
 from tondo.app.catalog.history import find_earlier_generation
 from tondo.app.catalog.names import assign_stored_names
@@ -23,6 +23,7 @@ from tondo.app.control.client import Control, control
 from tondo.app.control.concurrent_changes import plan_against_catalog
 from tondo.app.control.service import build_apply_arguments
 from tondo.app.control.warnings.units import UnitChecker
+from tondo.app.data.service.feature_order import check_applied_order
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
@@ -154,6 +155,7 @@ def _plan_change(
     if _has_hidden_projects(platform):
         change_set, _ = _plan_locally(platform, resources, full_projects, is_undo=is_undo)
     else:
+        check_applied_order(platform, extract_views(resources))
         change_set = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
             change_set = _with_warnings(
@@ -230,6 +232,7 @@ def _plan_locally(
     is_undo: bool = False,
 ) -> tuple[ChangeSet, Sequence[Resource]]:
     """Returns the plan for ``resources``, and the currently applied resources."""
+    check_applied_order(platform, extract_views(resources))
     with platform.catalog() as catalog, platform.gallery() as registry:
         position = catalog.position()
         table_sizes, caller = platform.table_sizes(), platform.identity

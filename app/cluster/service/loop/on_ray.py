@@ -44,6 +44,7 @@ from tondo.app.cluster.service.actor_factories import build_cache, open_predicti
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
+from tondo.app.data.service.feature_order import is_online_for_model
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
 from tondo.app.data.service.published_tables import ExternalCatalogSync
@@ -84,7 +85,6 @@ from tondo.app.streams.service.workers import StreamWorkers, eligible_nodes, rel
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
-from tondo.features.online.view_ids import view_id
 from tondo.features.system.clock import Clock
 from tondo.features.system.ray_internals import delete_application
 from tondo.serving import on_ray as predictors
@@ -131,7 +131,7 @@ def build_plane(home: str) -> ControlPlane:
         platform.artifacts(),
         platform.library,
         timeout_s=settings.validation_timeout_s,
-        is_online=lambda view: bool(platform.online().versions(view_id(view))),
+        is_online=partial(is_online_for_model, platform),
         unfamiliar=partial(describe_input_drift, platform),
     )
     return ControlPlane(

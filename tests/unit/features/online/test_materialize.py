@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.features.materialize import NAME, SCHEMA, SOURCE, VIEW, bring, event, lake_of
 from tondo.features import FeatureView, Source, count
+from tondo.features.algebra.layouts import layout_of
 from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
@@ -38,7 +39,7 @@ def test_versions_count_from_one_and_two_stay() -> None:
     lake, store = lake_of(event("a", 1.0, 10)), MemoryStore()
     snapshot = lake.describe(SOURCE.table).snapshot or 0
     first = bring(lake, store, 100)
-    assert first == MaterializeOutcome(Version(NAME, 1, 100, 2, snapshot), 1)
+    assert first == MaterializeOutcome(Version(NAME, 1, 100, 2, snapshot, layout_of(VIEW)), 1)
     second, third = (bring(lake, store, cut).version for cut in (200, 300))
     assert store.versions(NAME) == (third, second)
     store.publish(second)
@@ -69,7 +70,7 @@ def test_an_empty_table_makes_an_empty_version() -> None:
     """Before the first event everybody is absent, which is known."""
     store = MemoryStore()
     done = bring(lake_of(), store, 100)
-    assert done == MaterializeOutcome(Version(NAME, 1, 100, 2, 0), 0)
+    assert done == MaterializeOutcome(Version(NAME, 1, 100, 2, 0, layout_of(VIEW)), 0)
     assert values(store, "a", 100)["n"] == (0, "absent")
     (found,) = store.read([(NAME, b"?")], 100)
     assert found.positions == (Head(0, None, 100),) * 2
