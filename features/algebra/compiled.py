@@ -26,6 +26,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import value_dtype
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
+from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
@@ -354,7 +355,7 @@ class Slots(tuple[CompiledAggregation, ...]):
 
 def _find_owners(slots: Slots) -> tuple[int, ...]:
     """Of the aggregations that can share their partials, the one that reaches furthest has them."""
-    keys = [_sharing_key(slot.spec, index) for index, slot in enumerate(slots)]
+    keys = [computation_key(_sharing_key(slot.spec, index)) for index, slot in enumerate(slots)]
     reaches = [slot.spec.event_count or slot.spec.ending or 0 for slot in slots]
     owners = {keys[index]: index for index in sorted(range(len(slots)), key=reaches.__getitem__)}
     return tuple(owners[key] for key in keys)

@@ -45,6 +45,11 @@ FEATURES: dict[str, Any] = {
     "day": f.count().over(f.days(1)),
     "recent": f.last(B, k=3),
     "variance": f.variance(A).over(f.days(1)),
+    "shifted": f.sum(B).over(f.hours(1), ending=f.hours(1)),
+    "shifted_more": f.sum(B).over(f.hours(1), ending=f.hours(2)),
+    "mean_of_two": f.mean(A).over(f.events(2)),
+    "max_of_two": f.max(A).over(f.events(2)),
+    "decayed": f.decayed_sum(B, half_life=f.hours(1)),
     "ratio": f.sum(A) / f.min(B),
     "spread": f.max(B) - f.min(B),
     "age": f.query_time() - f.last(f.col("at")),
@@ -163,6 +168,16 @@ def test_the_spelling_of_a_duration_does_not_change_the_cells() -> None:
     views += [from_data(to_data(view)) for view in views]
     assert len({view.fingerprint for view in views}) == 1
     assert {tuple(view.aggregations) for view in views} == {("ratio#1", "ratio#2")}
+
+
+@pytest.mark.parametrize("window", [f.minutes(1), 60_000_000])
+def test_shifted_windows_share_storage_however_they_are_spelled(window: int) -> None:
+    features = {
+        "a": f.count().over(f.minutes(1), ending=f.minutes(1)),
+        "b": f.count().over(window, ending=f.minutes(2)),
+    }
+    view = replace(build_view("a"), features=features)
+    assert algebra_for_layout(view, "").slots.owners == (1, 1)
 
 
 def test_a_layout_for_other_aggregations_is_rejected() -> None:
