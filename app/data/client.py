@@ -222,7 +222,7 @@ class DataMethods(OperationClient):
     def get(
         self,
         service: str | Iterable[str],
-        keys: Mapping[str, Any],
+        keys: Mapping[str, Any] | None = None,
         *,
         request: Mapping[str, Any] | None = None,
         at: TimestampLike | None = None,

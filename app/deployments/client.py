@@ -74,7 +74,7 @@ class DeploymentMethods(OperationClient):
     def predict(
         self,
         model: str,
-        entities: Mapping[str, Any],
+        entities: Mapping[str, Any] | None = None,
         *,
         request: Mapping[str, Any] | None = None,
         explain: bool = False,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
@@ -10,7 +11,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.entity_keys import has_key_mask
+from tondo.features.algebra.entity_keys import event_keys, has_key_mask
 from tondo.features.algebra.fact_rows import fact_id_columns
 from tondo.features.algebra.view import late_event_mask, on_time_events, typed_columns, valid_events
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
@@ -18,6 +19,7 @@ from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
+from tondo.features.errors import DefinitionError
 from tondo.features.offline.events import group_files
 from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.known_rows import (
@@ -95,15 +97,23 @@ def computed_key_remarks(
     read: LoadReader, source: Source, views: Sequence[FeatureView]
 ) -> Iterator[str]:
     """Warns about rows whose key expression is null or fails."""
+    for view in _views_with_computed_keys(source, views):
+        batches = read(view.key_inputs or [source.event_time])
+        if count := sum(int((~has_key_mask(view, rows)).sum()) for rows in batches):
+            yield (
+                f"{view.name} ignores {format_row_count(count)} whose key "
+                f"{' or '.join(view.entity.keys)} is null or cannot be computed"
+            )
+
+
+def _views_with_computed_keys(source: Source, views: Sequence[FeatureView]) -> list[FeatureView]:
+    """Returns the views that compute a key from the source's own columns, with its schema."""
+    typed_views = []
     for view in views:
-        names, inputs = key_expressions(view.key), view.key_inputs
-        if names and inputs and {*inputs} <= source.columns.keys():
-            typed_view = replace(view, source=source) if view.source.is_open else view
-            if count := sum(int((~has_key_mask(typed_view, rows)).sum()) for rows in read(inputs)):
-                yield (
-                    f"{view.name} ignores {format_row_count(count)} whose key "
-                    f"{' or '.join(view.entity.keys)} is null or cannot be computed"
-                )
+        if key_expressions(view.key) and {*view.key_inputs} <= source.columns.keys():
+            with suppress(DefinitionError):  # a view that does not fit fails when it is used
+                typed_views.append(replace(view, source=source))
+    return typed_views
 
 
 def key_remarks(
@@ -167,13 +177,29 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
         )
 
 
+def _count_replaced_facts(read: LoadReader, view: FeatureView) -> int:
+    """Counts the facts that lose to another row of their load with the same computed key."""
+    columns = [name for name in fact_id_columns(view) if name not in view.event_key_columns]
+    digests = [np.zeros(0, np.uint64)]
+    for rows in read([*dict.fromkeys([*view.key_inputs, *columns])]):
+        ids = [*event_keys(view, rows), *typed_columns(rows, view.source, columns).values()]
+        digests.append(row_digests(ids)[0][has_key_mask(view, rows) & non_null_mask(rows, columns)])
+    return sum(map(len, digests)) - len(np.unique(np.concatenate(digests)))
+
+
 def review_facts(read: LoadReader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
     """Warns about keys with conflicting rows in a single load of facts."""
+    for view in filter(fact_id_columns, _views_with_computed_keys(source, views)):
+        if count := _count_replaced_facts(read, view):
+            yield (
+                f"{view.name} ignores {format_row_count(count)} with the same "
+                f"{', '.join(view.entity.keys)} as another: it uses the row with the largest values"
+            )
     for names in dict.fromkeys(filter(None, map(fact_id_columns, views))):
         if {*names} <= source.columns.keys():
             yield from conflict_remark(
                 find_conflicts(read, source, names),
-                [name for name in names if name != VALID_FROM_COLUMN],
+                [name for name in names if name != VALID_FROM_COLUMN] or ["entity"],
                 "features use the row with the largest values. To override this, load a file "
                 "with one row per key",
             )

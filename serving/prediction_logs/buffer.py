@@ -205,5 +205,7 @@ def _group_by_model(records: list[_PackedEntry]) -> list[list[_PackedEntry]]:
 
 
 def _is_sampled(entry: PredictionEntry, threshold: int) -> bool:
+    if not entry.plan.keys:  # otherwise all requests would be logged, or none
+        return zlib.crc32(entry.request_id.encode()) < threshold
     keys = [[row[key.name] for key in entry.plan.keys] for row in entry.rows]
     return zlib.crc32(orjson.dumps(keys)) < threshold

@@ -149,7 +149,12 @@ def _content(plan: ViewPlan, row: Row) -> Any:
 
 
 def _key(plan: ViewPlan, row: Row) -> tuple[Any, ...]:
-    return tuple(row[name] for name in plan.view.entity.keys)
+    parts = [plan.view.key.get(name, name) for name in plan.view.entity.keys]
+    types = plan.view.source.view_columns
+    try:
+        return tuple(row[p] if isinstance(p, str) else compile_row(p, types)(row, 0) for p in parts)
+    except ValueStateError:
+        return (None,)
 
 
 def _id(plan: ViewPlan, row: Row) -> tuple[Any, ...]:

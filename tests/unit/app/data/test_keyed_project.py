@@ -1,0 +1,110 @@
+"""A project with computed keys, from applying it to erasing an entity."""
+
+import pyarrow.parquet as pq
+import pytest
+
+from tondo import open as open_store
+from tondo.app.catalog.definitions import service_view_names
+from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.errors import BadInput
+from tondo.app.installation.compose import open_platform
+
+DEFINITIONS = """
+import tondo.features as f
+
+user, city = f.Entity("user", key="user"), f.Entity("city", key="city")
+users = f.Source("users", table="lake.users")
+orders = f.Source("orders", table="lake.orders", event_time="t",
+                  schema={"buyer": str, "town": str, "t": "time"})
+count = {"n": f.count()}
+profile = f.FeatureView("profile", entity=user, source=users,
+                        features={"city": f.last(f.col("home"))})
+resident = f.FeatureView("resident", entity=city, source=users, key={"city": f.col("home").lower()},
+                         features={"age": f.last(f.col("age"))})
+buying = f.FeatureView("buying", entity=user, source=orders, key={"user": "buyer"}, features=count)
+cities = f.FeatureView("cities", entity=city, source=orders, features=count,
+                       key={"city": f.col("town").lower()})
+daily = f.FeatureView("daily", entity=f.Entity("user_day", key=["user", "day"], type=[str, int]),
+                      source=orders, key={"user": "buyer", "day": f.col("t").day()}, features=count)
+total = f.FeatureView("total", entity=f.Entity("everyone"), source=orders, features=count)
+risk = f.FeatureService("risk", [
+    cities.as_("home", key={"city": f.ref("profile:city")}), buying, total,
+    daily.as_("first", key={"day": f.lit(1)}),
+])
+"""
+DAY_1, DAY_2 = "2025-01-01T00:00:00Z", "2025-01-02T00:00:00Z"
+EXPECTED = {"home__n": 2, "buying__n": 1, "total__n": 3, "first__n": 1}
+
+
+def apply(folder):
+    folder.mkdir()
+    (folder / "definitions.py").write_text(DEFINITIONS)
+    open_store().apply(folder)
+
+
+@pytest.fixture
+def store(tondo_home, tmp_path):
+    apply(tmp_path / "shop")
+    store = open_store()
+    store.ingest("users", [{"user": "annika", "home": "oslo", "age": 30}])
+    orders = [("annika", "Oslo"), ("bob", "OSLO"), ("bob", "Rome")]
+    store.ingest("orders", [{"buyer": b, "town": town, "t": DAY_1} for b, town in orders])
+    for view in ("profile", "resident", "buying", "cities", "daily", "total"):
+        store.materialize(view)
+    return store
+
+
+def test_reads_joins_and_loads_use_the_computed_keys(store, tondo, tmp_path):
+    row = {"user": "annika", "event_time": DAY_2}
+    for at in (None, DAY_2):
+        assert store.get("risk", {"user": "annika"}, at=at)["values"] == EXPECTED
+        assert store.get("total:n", at=at)["values"] == {"total__n": 3}
+    assert store.join([row], "risk").select([*EXPECTED]).to_pylist() == [EXPECTED]
+    assert store.join([{"event_time": DAY_2}], "total:n")["total__n"].to_pylist() == [3]
+    out = tmp_path / "dated.parquet"
+    result = tondo(
+        "features", "join", "--features", "risk", "--from", DAY_1, "--until", DAY_2, "--out", out
+    )
+    assert result.code == 0, result.err
+    assert pq.read_table(out).sort_by("user")["home__n"].to_pylist() == [2, None]
+    for view in ("total", "daily"):
+        result = tondo("features", "stats", view)
+        assert result.code == 0, result.err
+
+    homes = {"c": "Rome", "d": "ROME", "e": None}
+    report = str(
+        store.ingest("users", [{"user": u, "home": h, "age": 1} for u, h in homes.items()])
+    )
+    assert "resident ignores 1 row whose key city is null" in report
+    assert "resident ignores 1 row with the same city" in report
+    store.ingest("orders", [{"buyer": "c", "town": "oslO", "t": DAY_2}])
+    for view in ("cities", "total"):
+        store.materialize(view)
+    assert store.get("risk", {"user": "annika"})["values"] == EXPECTED | {
+        "home__n": 3,
+        "total__n": 4,
+    }
+
+
+def test_a_key_refers_to_the_view_of_its_own_project(tondo_home, tmp_path):
+    apply(tmp_path / "shop")
+    apply(tmp_path / "garden")
+    names = service_view_names(open_platform(None).library().service("garden.risk"))
+    assert names == {f"garden.{n}" for n in ("profile", "cities", "buying", "total", "daily")}
+
+
+def test_erasure_cleans_computed_keys_or_reports_what_remains(store):
+    platform = open_platform(None)
+    store.create_training_set([{"user": "annika", "event_time": DAY_2}], "risk")
+
+    def erase_entity(name, **key):
+        subject = parse_subject(platform.library(), name, key)
+        return erase(platform, platform.library(), subject, lambda *_: None)
+
+    assert erase_entity("user", user="annika")["left"] == []
+    values = store.get("risk", {"user": "annika"})["values"]
+    assert values == {"home__n": None, "buying__n": 0, "total__n": 2, "first__n": 0}
+    assert store.get("cities:n", {"city": "oslo"})["values"] == {"cities__n": 1}
+    assert "view cities computes the key" in str(erase_entity("city", city="rome")["left"])
+    with pytest.raises(BadInput, match="has no key"):
+        erase_entity("everyone")
