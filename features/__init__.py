@@ -60,6 +60,9 @@ if TYPE_CHECKING:
         ref,
         when,
     )
+    from tondo.features.language.functions.choices import coalesce, greatest, least
+    from tondo.features.language.functions.lists import concat_list
+    from tondo.features.language.functions.numbers import atan2
     from tondo.features.language.previous import previous
     from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
 
@@ -90,7 +93,10 @@ __all__ = [
     "ViewRole",
     "approx_distinct",
     "approx_quantiles",
+    "atan2",
+    "coalesce",
     "col",
+    "concat_list",
     "corr",
     "cosine",
     "count",
@@ -103,10 +109,12 @@ __all__ = [
     "events",
     "first",
     "geo_distance",
+    "greatest",
     "histogram",
     "hours",
     "kurtosis",
     "last",
+    "least",
     "lit",
     "max",
     "mean",
@@ -151,6 +159,9 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
             "TondoError Unavailable",
             "language.expressions": "Expr col cosine dot geo_distance lit query_time ref when",
+            "language.functions.choices": "coalesce greatest least",
+            "language.functions.lists": "concat_list",
+            "language.functions.numbers": "atan2",
             "definitions.library": "Library resolve",
             "outside.places": "Delta Iceberg Parquet Query",
             "definitions.plan": "ServicePlan",

@@ -32,7 +32,7 @@ from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
-from tondo.features.language.scalar_functions import check_int64
+from tondo.features.values.integers import check_int64
 
 ValueAndState = tuple[Any, str]
 """A (value, state) pair like ``Value``. A plain tuple is five times faster to create."""

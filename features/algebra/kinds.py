@@ -14,7 +14,7 @@ from typing import Any, Protocol
 from tondo.features.algebra import exact
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
 from tondo.features.algebra.exact import ALL_FINITE, ZERO, NonFiniteCounts, ScaledInt
-from tondo.features.language.scalar_functions import check_int64
+from tondo.features.values.integers import check_int64
 
 EventOrder = tuple[int, int, Any]
 """An event's sort key: (event time in µs, available time in µs, sequence number)."""

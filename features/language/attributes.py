@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import fields, is_dataclass
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
 from tondo.features.errors import DefinitionError
 from tondo.features.values.naming import did_you_mean
@@ -37,3 +37,12 @@ def method_names(value: object) -> list[str]:
     """The public methods of an object or class."""
     field_names = {each.name for each in fields(value)} if is_dataclass(value) else set()
     return [name for name in dir(value) if not name.startswith("_") and name not in field_names]
+
+
+def raising_method(message: str, hint: str) -> Callable[..., NoReturn]:
+    """Returns an operator method that always raises DefinitionError with this message and hint."""
+
+    def fail(*_: Any) -> NoReturn:
+        raise DefinitionError(message, hint)
+
+    return fail

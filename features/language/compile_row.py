@@ -6,15 +6,12 @@ state ``error``. A property test compares the results with those of ``compile_co
 
 from __future__ import annotations
 
-import operator
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tondo.features.language import scalar_functions as scalar
-from tondo.features.language.expressions import Call, Col, Expr, Lit, QueryTime, Ref
-from tondo.features.language.scalar_functions import cosine, dot
-from tondo.features.language.types import TypedExpr, annotate_types
-from tondo.features.language.zones import local_time
+from tondo.features.language.expressions import Col, Expr, Lit, QueryTime, Ref
+from tondo.features.language.functions.registry import Nulls
+from tondo.features.language.types import TypedCall, TypedExpr, annotate_types
 from tondo.features.values.dtypes import DType
 
 RowFunction = Callable[[Mapping[str, Any], int], Any]
@@ -39,14 +36,32 @@ def _compile(typed_expr: TypedExpr) -> RowFunction:
         return lambda row, q: constant
     if isinstance(node, QueryTime):
         return lambda row, q: q
-    assert isinstance(node, Call)
-    args = [_compile(arg) for arg in typed_expr.args]
-    compile_null_aware = _NULL_AWARE_OPS.get(node.op)
-    return (
-        compile_null_aware(args)
-        if compile_null_aware
-        else _propagate_nulls(scalar_function_for(node, typed_expr), args)
-    )
+    assert isinstance(typed_expr, TypedCall)
+    typed_args, params = split_arguments(typed_expr)
+    args, function = [_compile(arg) for arg in typed_args], typed_expr.overload.row
+    if typed_expr.function.nulls is Nulls.LAZY:
+        compiled: RowFunction = function(*args, *params)
+        return compiled
+    if typed_expr.function.nulls is Nulls.HANDLE:
+        return lambda row, q: function(*[arg(row, q) for arg in args], *params)
+    if params and len(args) == 1:
+        (arg,) = args
+        return lambda row, q: None if (value := arg(row, q)) is None else function(value, *params)
+    return _propagate_nulls(bind_parameters(function, params), args)
+
+
+def split_arguments(call: TypedCall) -> tuple[tuple[TypedExpr, ...], tuple[Any, ...]]:
+    """Returns the arguments to evaluate for each row, and the implementations' parameters."""
+    function, args = call.function, call.args
+    params = () if function.op == "cast" else call.node.params  # a cast's chose its overload
+    if (index := function.constants_from) is not None:
+        args, params = args[:index], tuple(_compile(arg)({}, 0) for arg in args[index:])
+    return args, (function.prepare(*params),) if function.prepare else params
+
+
+def bind_parameters(function: Callable[..., Any], params: tuple[Any, ...]) -> Callable[..., Any]:
+    """Returns a function that passes ``params`` after its own arguments."""
+    return (lambda *args: function(*args, *params)) if params else function
 
 
 def _propagate_nulls(function: Callable[..., Any], args: list[RowFunction]) -> RowFunction:
@@ -79,111 +94,3 @@ def _compile_strict_binary(
         return None if a is None or b is None else function(a, b)
 
     return evaluate
-
-
-def _compile_is_null(args: list[RowFunction]) -> RowFunction:
-    (arg,) = args
-    return lambda row, q: arg(row, q) is None
-
-
-def _compile_fill_null(args: list[RowFunction]) -> RowFunction:
-    arg, fallback = args
-
-    def fill(row: Mapping[str, Any], q: int) -> Any:
-        value = arg(row, q)
-        return fallback(row, q) if value is None else value
-
-    return fill
-
-
-def _compile_conditional(args: list[RowFunction]) -> RowFunction:
-    condition, then, otherwise = args
-    return lambda row, q: then(row, q) if condition(row, q) else otherwise(row, q)
-
-
-def _logical_operator(dominant_value: bool) -> Callable[[list[RowFunction]], RowFunction]:
-    """Builds three-valued ``and`` (if ``dominant_value`` is False) or ``or`` (if it is True)."""
-
-    def build(args: list[RowFunction]) -> RowFunction:
-        left, right = args
-
-        def evaluate(row: Mapping[str, Any], q: int) -> Any:
-            a, b = left(row, q), right(row, q)
-            if a is dominant_value or b is dominant_value:
-                return dominant_value
-            return None if a is None or b is None else not dominant_value
-
-        return evaluate
-
-    return build
-
-
-_NULL_AWARE_OPS: dict[str, Callable[[list[RowFunction]], RowFunction]] = {
-    "and": _logical_operator(False),
-    "fill_null": _compile_fill_null,
-    "if": _compile_conditional,
-    "is_null": _compile_is_null,
-    "or": _logical_operator(True),
-}
-
-
-def scalar_function_for(node: Call, typed_expr: TypedExpr) -> Callable[..., Any]:
-    """Returns the scalar function that implements an operation on non-null values."""
-    input_dtype = typed_expr.args[0].dtype
-    if node.op == "cast":
-        return scalar.CASTS[input_dtype, typed_expr.dtype]
-    if node.op == "sub" and input_dtype == "time":
-        return scalar.seconds_between
-    function = (_INT_OPS.get(node.op) if input_dtype == "int" else None) or _GENERIC_OPS[node.op]
-    return (lambda typed_expr: function(typed_expr, *node.params)) if node.params else function
-
-
-def _with_overflow_check(function: Callable[..., int]) -> Callable[..., int]:
-    return lambda *args: scalar.check_int64(function(*args))
-
-
-_INT_OPS: dict[str, Callable[..., Any]] = {
-    "abs": _with_overflow_check(abs),
-    "add": _with_overflow_check(operator.add),
-    "floordiv": lambda a, b: scalar.check_int64(a // b) if b else None,
-    "mul": _with_overflow_check(operator.mul),
-    "neg": _with_overflow_check(operator.neg),
-    "sub": _with_overflow_check(operator.sub),
-}
-_GENERIC_OPS: dict[str, Callable[..., Any]] = {
-    **scalar.TIME_PARTS,
-    "abs": abs,
-    "add": operator.add,
-    "ceil": scalar.ceil,
-    "clip": scalar.clip,
-    "contains": lambda value, text: text in value,
-    "cosine": cosine,
-    "div": lambda a, b: a / b if b else None,
-    "dot": dot,
-    "ends_with": lambda value, text: value.endswith(text),
-    "eq": operator.eq,
-    "floor": scalar.floor,
-    "floordiv": lambda a, b: a // b if b else None,
-    "ge": operator.ge,
-    "geo_distance": scalar.geo_distance,
-    "gt": operator.gt,
-    "hash_bucket": scalar.hash_bucket,
-    "in_zone": local_time,
-    "le": operator.le,
-    "is_in": scalar.is_in,
-    "length": len,
-    "log": scalar.log,
-    "lower": str.lower,
-    "lt": operator.lt,
-    "mod": lambda a, b: a % b if b else None,
-    "mul": operator.mul,
-    "ne": operator.ne,
-    "neg": operator.neg,
-    "not": operator.not_,
-    "sqrt": scalar.sqrt,
-    "starts_with": lambda value, text: value.startswith(text),
-    "strip": str.strip,
-    "sub": operator.sub,
-    "substring": lambda value, start, count: value[start : start + count],
-    "upper": str.upper,
-}

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Any, NoReturn, overload
-from zoneinfo import ZoneInfo
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import numpy as np
 
@@ -19,8 +18,25 @@ from tondo.features.durations import (
     to_plain_number,
 )
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.language.attributes import SuggestsMethods
-from tondo.features.language.zones import check_zone
+from tondo.features.language.attributes import SuggestsMethods, raising_method
+from tondo.features.language.functions.calendar import CalendarMethods
+from tondo.features.language.functions.casts import CastMethods
+from tondo.features.language.functions.choices import ChoiceMethods
+from tondo.features.language.functions.choices import (
+    reject_incomplete_when as reject_incomplete_when,
+)
+from tondo.features.language.functions.choices import when as when
+from tondo.features.language.functions.conditions import ConditionMethods
+from tondo.features.language.functions.lists import ListMethods
+from tondo.features.language.functions.numbers import NumberMethods
+from tondo.features.language.functions.numbers import geo_distance as geo_distance
+from tondo.features.language.functions.operators import ArithmeticMethods
+from tondo.features.language.functions.reductions import ReductionMethods
+from tondo.features.language.functions.registry import FUNCTIONS, explain_arguments
+from tondo.features.language.functions.strings import StringMethods
+from tondo.features.language.functions.vectors import cosine as cosine
+from tondo.features.language.functions.vectors import dot as dot
+from tondo.features.language.hints import METHOD_HINTS
 from tondo.features.values.checks import check_pandas_timedelta
 from tondo.features.values.dtypes import DType, dtype_of
 
@@ -29,13 +45,12 @@ if TYPE_CHECKING:
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_MISSING: Any = object()
-
 
 OPERATOR_SYMBOLS = {
-    "add": "+", "sub": "-", "mul": "*", "div": "/", "floordiv": "//", "mod": "%",
-    "gt": ">", "ge": ">=", "lt": "<", "le": "<=", "eq": "==", "ne": "!=", "and": "&", "or": "|",
-}  # fmt: skip
+    op: function.symbol
+    for op, function in FUNCTIONS.items()
+    if function.symbol and function.overloads[0].patterns(2)
+}
 """The symbols of the binary operations."""
 
 _REFLECTED_METHODS: dict[np.ufunc, str] = {
@@ -43,51 +58,27 @@ _REFLECTED_METHODS: dict[np.ufunc, str] = {
     np.true_divide: "__rtruediv__", np.floor_divide: "__rfloordiv__", np.remainder: "__rmod__",
     np.bitwise_and: "__rand__", np.bitwise_or: "__ror__", np.equal: "__eq__",
     np.not_equal: "__ne__", np.less: "__gt__", np.less_equal: "__ge__", np.greater: "__lt__",
-    np.greater_equal: "__le__",
+    np.greater_equal: "__le__", np.power: "__rpow__",
 }  # fmt: skip
 """Maps each NumPy ufunc to the corresponding reflected operator method."""
-
-_AGGREGATION_NAMES = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
-_METHOD_HINTS = {
-    **{name: f"Call it as a function: {name}(col('x'))." for name in _AGGREGATION_NAMES},
-    **dict.fromkeys(
-        ("over", "where", "by"), "Aggregate first, as in sum(col('x')).over(days(7)).where(…)."
-    ),
-    **dict.fromkeys(("str", "dt"), "Call the method directly, as in col('x').lower() or .hour()."),
-    **dict.fromkeys(("when", "then", "otherwise"), "Write when(…).then(…).otherwise(…)."),
-    **{unit: f"Divide a time difference by {unit}(1)." for unit in ("days", "hours", "seconds")},
-    "alias": "A feature is named by its key in features={…}.",
-    "astype": "Use cast(), as in cast(float).",
-    "between": "Write (col('x') >= low) & (col('x') <= high).",
-    "round": "Use floor() or ceil(). For one decimal place: (col('x') * 10 + 0.5).floor() / 10.",
-    "total_seconds": "Time differences are already in seconds. Divide durations by seconds(1).",
-}
-_INCOMPLETE_WHEN_ERROR = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
-
-
-def raising_method(message: str, hint: str) -> Callable[..., NoReturn]:
-    """Returns an operator method that always raises DefinitionError with this message and hint."""
-
-    def fail(*_: Any) -> NoReturn:
-        raise DefinitionError(message, hint)
-
-    return fail
 
 
 def _unsupported_operator(operator: str, hint: str) -> Callable[..., NoReturn]:
     return raising_method(f"expressions do not support {operator}", hint)
 
 
-def _operator(op: str) -> Callable[[Operand, Any], Expr]:
-    return lambda self, other: _call(op, self, other)
-
-
-def _reflected_operator(op: str) -> Callable[[Operand, Any], Expr]:
-    """Creates a reflected operator method, such as ``__rsub__`` for ``1 - col('x')``."""
-    return lambda self, other: _call(op, other, self)
-
-
-class Operand(SuggestsMethods):
+class Operand(
+    ArithmeticMethods,
+    CalendarMethods,
+    CastMethods,
+    ChoiceMethods,
+    ConditionMethods,
+    ListMethods,
+    NumberMethods,
+    ReductionMethods,
+    StringMethods,
+    SuggestsMethods,
+):
     """The operators and methods that expressions and aggregations share."""
 
     __slots__ = ()
@@ -96,18 +87,7 @@ class Operand(SuggestsMethods):
         raise NotImplementedError
 
     def _hints(self) -> Mapping[str, str]:
-        return _METHOD_HINTS
-
-    __add__, __radd__ = _operator("add"), _reflected_operator("add")
-    __sub__, __rsub__ = _operator("sub"), _reflected_operator("sub")
-    __mul__, __rmul__ = _operator("mul"), _reflected_operator("mul")
-    __truediv__, __rtruediv__ = _operator("div"), _reflected_operator("div")
-    __floordiv__, __rfloordiv__ = _operator("floordiv"), _reflected_operator("floordiv")
-    __mod__, __rmod__ = _operator("mod"), _reflected_operator("mod")
-    __and__, __rand__ = _operator("and"), _reflected_operator("and")
-    __or__, __ror__ = _operator("or"), _reflected_operator("or")
-    __lt__, __le__ = _operator("lt"), _operator("le")
-    __gt__, __ge__ = _operator("gt"), _operator("ge")
+        return METHOD_HINTS
 
     def __array_ufunc__(self, ufunc: np.ufunc, method: str, *inputs: Any, **options: Any) -> Expr:
         """Allows a NumPy scalar as the left operand, and rejects other NumPy functions."""
@@ -118,29 +98,20 @@ class Operand(SuggestsMethods):
         if is_operator and isinstance(left, np.generic):
             result: Expr = getattr(self, _REFLECTED_METHODS[ufunc])(left)
             return result
+        name = ufunc.__name__
+        hint = (
+            f"Use the method col('x').{name}()."
+            if hasattr(Operand, name)
+            else METHOD_HINTS.get(name)
+        )
         raise DefinitionError(
-            f"expressions do not support NumPy's {ufunc.__name__}() or NumPy arrays",
-            "Use operators, when(), or methods such as col('x').log(), sqrt(), clip(), is_null().",
+            f"expressions do not support NumPy's {name}() or NumPy arrays",
+            hint or "Use operators, when(), or methods such as col('x').log(), sqrt() and clip().",
         )
 
     __array_function__ = _unsupported_operator(
         "NumPy's functions", "Use when(…).then(…).otherwise(…), or methods such as clip()."
     )
-
-    def __neg__(self) -> Expr:
-        return _call("neg", self)
-
-    def __abs__(self) -> Expr:
-        return _call("abs", self)
-
-    def __invert__(self) -> Expr:
-        return _call("not", self)
-
-    def __eq__(self, other: object) -> Expr:  # type: ignore[override]
-        return _call("eq", self, _reject_none(other))
-
-    def __ne__(self, other: object) -> Expr:  # type: ignore[override]
-        return _call("ne", self, _reject_none(other))
 
     def __hash__(self) -> int:
         return object.__hash__(self)
@@ -151,178 +122,24 @@ class Operand(SuggestsMethods):
         "parentheses.",
     )
     __contains__ = _unsupported_operator(
-        "in", "Use contains('…') for strings, is_in([…]) for constants."
+        "in", "Use contains(…) for strings, lists and maps, and is_in([…]) for constants."
     )
-    __getitem__ = _unsupported_operator("[…]", "Use substring(start, count) for strings.")
     __iter__ = _unsupported_operator(
         "loops", "Remove the loop. Expressions are evaluated once per event."
     )
-    __len__ = _unsupported_operator("len()", "Use length() for strings and lists.")
-    __pow__ = __rpow__ = _unsupported_operator("**", "Use repeated multiplication or sqrt().")
-    __round__ = _unsupported_operator("round()", "Use floor() or ceil().")
+    __len__ = _unsupported_operator("len()", "Use length() for strings, lists and maps.")
     __float__ = __int__ = _unsupported_operator(
         "float(), int() and math functions", "Use cast(), or methods such as log() and sqrt()."
     )
-    __xor__ = __rxor__ = _unsupported_operator("^", "Use != between two conditions.")
+    __xor__ = __rxor__ = _unsupported_operator(
+        "^", "Use ** for a power, or != between two conditions."
+    )
     __matmul__ = __rmatmul__ = _unsupported_operator("@", "Use dot(a, b).")
     __divmod__ = __rdivmod__ = _unsupported_operator("divmod()", "Use // and %.")
     __pos__ = _unsupported_operator("unary +", "Remove the +.")
     __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported_operator(
         "<< and >>", "Use * or // with a power of two."
     )
-
-    def is_null(self) -> Expr:
-        """Returns a boolean expression that is true where the value is null."""
-        return _call("is_null", self)
-
-    def is_not_null(self) -> Expr:
-        """Returns a boolean expression that is true where the value is not null."""
-        return ~self.is_null()
-
-    def fill_null(self, value: Any) -> Expr:
-        """Replaces nulls with ``value``, a constant or an expression."""
-        return _call("fill_null", self, value)
-
-    def is_in(self, values: Iterable[Any], *more: Any) -> Expr:
-        """Tests whether the value is in a list of constants. A null input returns null."""
-        if more or isinstance(values, (str, Operand)) or not isinstance(values, Iterable):
-            arguments = ", ".join(map(repr, (values, *more)))
-            raise DefinitionError(
-                f"is_in({arguments}) requires a list", "For example: is_in(['a', 'b'])."
-            )
-        if getattr(values, "ndim", 1) > 1:  # a data frame would give its column names
-            raise DefinitionError(
-                "is_in() requires a list, not a table", "Pass a column: is_in(table['a'])."
-            )
-        constants = [lit(value) for value in values]
-        if isinstance(values, Set) and any(each.dtype in ("str", "time") for each in constants):
-            # Their order differs in each process, and the fingerprint would change with it.
-            constants.sort(key=lambda constant: str(constant.value))
-        if not constants or any(constant.value is None for constant in constants):
-            raise DefinitionError(
-                "is_in() requires non-null constants", "Use is_null() to test for null."
-            )
-        return Call("is_in", (to_expr(self), *constants))
-
-    def cast(self, to: Any) -> Expr:
-        """Casts the value to another type. A failed conversion results in the ``error`` state.
-
-        Casts between timestamps and integers use epoch microseconds. For a column in epoch seconds,
-        use ``(col("x") * 1_000_000).cast(datetime)``.
-        """
-        return Call("cast", (to_expr(self),), (dtype_of(to),))
-
-    def abs(self) -> Expr:
-        """Returns the absolute value."""
-        return _call("abs", self)
-
-    def log(self) -> Expr:
-        """Returns the natural logarithm, or null for zero and negative values."""
-        return _call("log", self)
-
-    def sqrt(self) -> Expr:
-        """Returns the square root, or null for negative values."""
-        return _call("sqrt", self)
-
-    def floor(self) -> Expr:
-        """Rounds down to the nearest integer. The result is a float."""
-        return _call("floor", self)
-
-    def ceil(self) -> Expr:
-        """Rounds up to the nearest integer. The result is a float."""
-        return _call("ceil", self)
-
-    def clip(self, low: Any = None, high: Any = None) -> Expr:
-        """Clamps the value to ``[low, high]``. NaN is unchanged.
-
-        Args:
-            low: The lower bound, or None for no lower bound.
-            high: The upper bound, or None for no upper bound.
-        """
-        if low is None and high is None:
-            raise DefinitionError("clip(None, None) has no effect", "Pass at least one bound.")
-        if low is None:
-            return when(self > high).then(high).otherwise(self)
-        if high is None:
-            return when(self < low).then(low).otherwise(self)
-        return _call("clip", self, low, high)
-
-    def lower(self) -> Expr:
-        """Converts a string to lowercase, using Unicode rules."""
-        return _call("lower", self)
-
-    def upper(self) -> Expr:
-        """Converts a string to uppercase, using Unicode rules."""
-        return _call("upper", self)
-
-    def length(self) -> Expr:
-        """Returns the length of a string (in code points) or a list."""
-        return _call("length", self)
-
-    def contains(self, text: str) -> Expr:
-        """Tests whether a string contains the substring ``text``."""
-        return Call("contains", (to_expr(self),), (_validate_string(text),))
-
-    def starts_with(self, text: str) -> Expr:
-        """Tests whether a string starts with ``text``."""
-        return Call("starts_with", (to_expr(self),), (_validate_string(text),))
-
-    def ends_with(self, text: str) -> Expr:
-        """Tests whether a string ends with ``text``."""
-        return Call("ends_with", (to_expr(self),), (_validate_string(text),))
-
-    def strip(self) -> Expr:
-        """Removes leading and trailing whitespace from a string."""
-        return _call("strip", self)
-
-    def substring(self, start: int, count: int) -> Expr:
-        """Extracts ``count`` code points from a string, starting at zero-based ``start``."""
-        bounds = _validate_int("substring", start, 0), _validate_int("substring", count, 0)
-        return Call("substring", (to_expr(self),), bounds)
-
-    def in_zone(self, zone: str | ZoneInfo | Operand) -> Expr:
-        """Sets the time zone for a calendar part, as in ``t.in_zone("Asia/Tokyo").hour()``.
-
-        Args:
-            zone: An IANA time zone name, or an expression that evaluates to one. An unknown
-                constant name is rejected; an unknown computed name results in the ``error`` state.
-        """
-        name = to_expr(zone.key if isinstance(zone, ZoneInfo) else zone)
-        if isinstance(name, Lit):
-            check_zone(str(name.value))
-        return Call("in_zone", (to_expr(self), name))
-
-    def second(self) -> Expr:
-        """Extracts the second (0 to 59) from a timestamp."""
-        return _call("second", self)
-
-    def hour(self) -> Expr:
-        """Extracts the hour (0 to 23). Uses UTC unless ``in_zone`` sets a time zone."""
-        return _call("hour", self)
-
-    def minute(self) -> Expr:
-        """Extracts the minute (0 to 59) from a timestamp."""
-        return _call("minute", self)
-
-    def weekday(self) -> Expr:
-        """Extracts the weekday (Monday is 0). Uses UTC unless ``in_zone`` sets a time zone."""
-        return _call("weekday", self)
-
-    def month(self) -> Expr:
-        """Extracts the month (1 to 12). Uses UTC unless ``in_zone`` sets a time zone."""
-        return _call("month", self)
-
-    def day(self) -> Expr:
-        """Extracts the day of the month. Uses UTC unless ``in_zone`` sets a time zone."""
-        return _call("day", self)
-
-    def year(self) -> Expr:
-        """Extracts the year. Uses UTC unless ``in_zone`` sets a time zone."""
-        return _call("year", self)
-
-    def hash_bucket(self, buckets: int) -> Expr:
-        """Hashes a string or integer to a stable bucket in ``[0, buckets)``, using CRC-32."""
-        return Call("hash_bucket", (to_expr(self),), (_validate_int("hash_bucket", buckets, 1),))
 
 
 class Expr(Operand):
@@ -401,11 +218,13 @@ class Aggregated(Expr):
     aggregation: Aggregation
 
 
+@explain_arguments("col('amount')")
 def col(name: str) -> Expr:
     """Refers to a source column or a request field by name, as in ``col("amount")``."""
     return Col(_validate_name("col", name))
 
 
+@explain_arguments("ref('view:feature')")
 def ref(name: str) -> Expr:
     """Refers to a ``feature`` of the same view or, in a request view, to ``view:feature``."""
     return Ref(_validate_name("ref", name))
@@ -422,6 +241,7 @@ def query_time() -> Expr:
     return QueryTime()
 
 
+@explain_arguments("lit(1)")
 def lit(value: Any) -> Lit:
     """Creates a literal expression. Raises DefinitionError for unsupported values."""
     if isinstance(value, DurationPower):
@@ -474,129 +294,9 @@ def _validate_string(value: Any) -> str:
     raise DefinitionError(f"{value!r} is not valid Unicode", "Use a str without lone surrogates.")
 
 
-def _validate_int(operation: str, value: Any, minimum: int) -> int:
-    if type(value) is int and value >= minimum and fits_int64(value):
-        return value
-    raise DefinitionError(f"{operation}() does not accept {value!r}", f"Use an int >= {minimum}.")
-
-
 def to_expr(value: Any) -> Expr:
     """Converts a constant or an aggregation to an expression, unless it already is one."""
     return value._as_expr() if isinstance(value, Operand) else lit(value)
-
-
-def _reject_none(other: object) -> object:
-    if other is None:
-        raise DefinitionError(
-            "a comparison with None is always null", "Use is_null() or is_not_null()."
-        )
-    return other
-
-
-def _call(op: str, *args: Any) -> Expr:
-    return Call(op, tuple(to_expr(arg) for arg in args))
-
-
-def geo_distance(lat1: Any, lon1: Any, lat2: Any, lon2: Any) -> Expr:
-    """The great-circle distance in km between two points in degrees (haversine, R = 6371.0088)."""
-    return _call("geo_distance", lat1, lon1, lat2, lon2)
-
-
-def dot(a: Any, b: Any) -> Expr:
-    """Computes the dot product of two numeric lists, or null if their lengths differ."""
-    return _call("dot", a, b)
-
-
-def cosine(a: Any, b: Any) -> Expr:
-    """Computes the cosine similarity of two numeric lists, in [-1, 1].
-
-    The result is null if the lengths differ or either list is a zero vector.
-    """
-    return _call("cosine", a, b)
-
-
-class _WhenBuilder(SuggestsMethods):
-    """Base class for a ``when`` chain that is still missing its ``otherwise``."""
-
-    __slots__ = ()
-    _noun = "an incomplete when()"
-
-    def _hints(self) -> Mapping[str, str]:
-        return dict.fromkeys((*dir(Expr), "when", "then", "otherwise"), _INCOMPLETE_WHEN_ERROR[1])
-
-    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = raising_method(
-        *_INCOMPLETE_WHEN_ERROR
-    )
-    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = raising_method(
-        *_INCOMPLETE_WHEN_ERROR
-    )
-    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = raising_method(
-        *_INCOMPLETE_WHEN_ERROR
-    )
-    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = raising_method(
-        *_INCOMPLETE_WHEN_ERROR
-    )
-
-
-def reject_incomplete_when(value: Any) -> None:
-    """Raises DefinitionError for a ``when`` without its ``otherwise``."""
-    if isinstance(value, _WhenBuilder):
-        raise DefinitionError(*_INCOMPLETE_WHEN_ERROR)
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class When(_WhenBuilder):
-    """The result of ``when(…)``, which must be followed by ``then()``."""
-
-    condition: Expr
-    previous: Then | None = None
-
-    def then(self, value: Any) -> Then:
-        """Sets the value to return when the condition is true."""
-        return Then(self.condition, to_expr(value), self.previous)
-
-
-@dataclass(frozen=True, slots=True, eq=False)
-class Then(_WhenBuilder):
-    """The result of ``when(…).then(…)``, to be followed by ``when()`` or ``otherwise()``."""
-
-    condition: Expr
-    value: Expr
-    previous: Then | None = None
-
-    def when(self, condition: Operand) -> When:
-        """Adds a case that applies if no earlier condition is true."""
-        return When(to_expr(condition), self)
-
-    def otherwise(self, value: Any) -> Expr:
-        """Completes the expression with the value to return when no condition is true."""
-        conditional_expr = Call("if", (self.condition, self.value, to_expr(value)))
-        return (
-            conditional_expr if self.previous is None else self.previous.otherwise(conditional_expr)
-        )
-
-
-@overload
-def when(condition: Operand) -> When: ...
-@overload
-def when(condition: Operand, then: Any, otherwise: Any) -> Expr: ...
-def when(condition: Operand, then: Any = _MISSING, otherwise: Any = _MISSING) -> When | Expr:
-    """Builds a conditional expression: ``when(c).then(x).otherwise(y)`` or ``when(c, x, y)``.
-
-    Args:
-        condition: A bool expression. Null counts as false.
-        then: The value if the condition is true.
-        otherwise: The value if the condition is false or null.
-    """
-    builder = When(to_expr(condition))
-    if then is _MISSING and otherwise is _MISSING:
-        return builder
-    if then is _MISSING or otherwise is _MISSING:
-        raise DefinitionError(
-            "when() requires both then= and otherwise=, or neither",
-            "Use when(condition, then, otherwise).",
-        )
-    return builder.then(then).otherwise(otherwise)
 
 
 def walk(expr: Expr) -> Iterator[Expr]:

@@ -1,28 +1,19 @@
-"""Infers the types of expressions, and rejects invalid ones."""
+"""Infers the types of expressions from the functions' signatures, and rejects invalid ones."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tondo.features.errors import DefinitionError, ValueStateError
-from tondo.features.language.expressions import (
-    OPERATOR_SYMBOLS,
-    Aggregated,
-    Call,
-    Col,
-    Expr,
-    Lit,
-    QueryTime,
-    Ref,
-)
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Aggregated, Call, Col, Expr, Lit, QueryTime, Ref
+from tondo.features.language.functions.casts import find_cast
+from tondo.features.language.functions.registry import FUNCTIONS, NUMBERS, Function, Overload, Unit
 from tondo.features.language.previous import reject_previous
-from tondo.features.language.scalar_functions import CASTS, TIME_PARTS
-from tondo.features.values.dtypes import DType
+from tondo.features.values.dtypes import DType, element_dtype
 from tondo.features.values.naming import did_you_mean
 
 NULL = "null"
-NUMERIC_TYPES = ("int", "float")
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +25,13 @@ class TypedExpr:
     args: tuple[TypedExpr, ...] = ()
 
 
-TypeRule = Callable[[Call, tuple[TypedExpr, ...]], TypedExpr]
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TypedCall(TypedExpr):
+    """A type-annotated call, with the implementation for its types."""
+
+    node: Call
+    function: Function
+    overload: Overload
 
 
 def infer_dtype(expr: Expr, schema: Mapping[str, DType]) -> DType:
@@ -68,27 +65,31 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
         )
     reject_previous(expr)  # aggregations replace it before they are checked
     assert isinstance(expr, Call)
-    if expr.op not in TIME_PARTS:
+    function = FUNCTIONS.get(expr.op)
+    if function is None:
+        raise DefinitionError(
+            f"function {expr.op!r} not found",
+            "Upgrade Tondo to the release that stored this definition.",
+        )
+    if function.calendar is None:
         for arg in expr.args:
             _reject_local_time(arg)
-    return _TYPE_RULES[expr.op](expr, tuple(annotate_types(arg, schema) for arg in expr.args))
+    args = tuple(annotate_types(arg, schema) for arg in expr.args)
+    if expr.op == "cast":  # the only function whose type is a parameter
+        return insert_cast(args[0], str(expr.params[0]))
+    if function.is_reduction and isinstance(args[0], TypedCall) and args[0].node.op == "values":
+        args = (*args[0].args, *args[1:])  # saves sorting the map
+    return _resolve_overload(function, expr, args)
 
 
 def _reject_local_time(expr: Expr) -> None:
     """Rejects ``in_zone()`` without a calendar part; other operations would treat it as UTC."""
     if isinstance(expr, Call) and expr.op == "in_zone":
         raise DefinitionError(
-            "in_zone() must be followed by a calendar part",
+            "in_zone() must be followed by a calendar part, truncate() or strftime()",
             "For example, use in_zone(…).hour(). To compare, subtract or store timestamps, remove "
             "in_zone(); those operations do not depend on the time zone.",
         )
-
-
-def _infer_in_zone(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtypes = tuple(arg.dtype for arg in args)
-    if dtypes != ("time", "str"):
-        raise _type_error(expr.op, dtypes, "a timestamp and a time zone name (str)")
-    return TypedExpr(expr, "time", args)
 
 
 def _lookup_dtype(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
@@ -108,28 +109,95 @@ def insert_cast(value: TypedExpr, target_type: DType) -> TypedExpr:
         return value
     if value.dtype == NULL:
         return TypedExpr(Lit(None, target_type), target_type)
-    return TypedExpr(Call("cast", (value.node,), (target_type,)), target_type, (value,))
+    overload = find_cast(value.node, value.dtype, target_type)
+    node = Call("cast", (value.node,), (target_type,))
+    return TypedCall(
+        node=node, dtype=target_type, args=(value,), function=FUNCTIONS["cast"], overload=overload
+    )
 
 
-def unify_types(op: str, args: tuple[TypedExpr, ...]) -> tuple[DType, tuple[TypedExpr, ...]]:
-    """Casts the arguments to a common type, and returns the type and the cast arguments."""
-    arg_types = {arg.dtype for arg in args} - {NULL}
-    if len(arg_types) == 1:
-        dtype = arg_types.pop()
-    elif arg_types and arg_types <= set(NUMERIC_TYPES):
-        dtype = "float"
-    elif not arg_types:
-        raise DefinitionError(f"all arguments of {_symbol(op)} are null", "Cast one of them.")
-    else:
-        message = f"{_symbol(op)} mixes {' and '.join(sorted(arg_types))}"
-        raise DefinitionError(message, _mixed_types_hint(arg_types))
-    return dtype, tuple(insert_cast(arg, dtype) for arg in args)
+def _resolve_overload(function: Function, expr: Call, args: tuple[TypedExpr, ...]) -> TypedCall:
+    dtypes = [arg.dtype for arg in args]
+    if set(dtypes) == {NULL} and len(function.overloads) > 1:
+        raise _type_error(function, dtypes)
+    for overload in function.overloads:
+        if types := _match(overload, dtypes, is_operator=bool(function.symbol)):
+            if function.check:
+                function.check(expr)
+            args = tuple(map(insert_cast, args, types))
+            return TypedCall(
+                node=expr, dtype=types[-1], args=args, function=function, overload=overload
+            )
+    raise _type_error(function, dtypes)
+
+
+def _match(overload: Overload, dtypes: Sequence[DType], is_operator: bool) -> list[DType] | None:
+    """Returns the types of the arguments and the result, or None if the overload does not fit."""
+    patterns = overload.patterns(len(dtypes))
+    if patterns is None:
+        return None
+    variable = ""
+    if "T" in overload.signature:
+        candidates = _variable_types(patterns, dtypes)
+        candidates = {"float"} if candidates == set(NUMBERS) else candidates
+        if len(candidates) != 1 or not candidates <= set(overload.types or candidates):
+            return None
+        (variable,) = candidates
+    types = []
+    for pattern, dtype in zip(patterns, dtypes, strict=True):
+        choices = pattern.replace("T", variable).split("|")
+        accepts_null = is_operator or pattern == "T" or len(choices) > 1
+        if pattern == "any" or dtype in choices:
+            types.append(dtype)
+        elif (dtype == NULL and accepts_null) or (dtype, choices[0]) == ("int", "float"):
+            types.append(choices[0])
+        else:
+            return None
+    return [*types, overload.result.replace("T", variable)]
+
+
+def _variable_types(patterns: Sequence[str], dtypes: Sequence[DType]) -> set[DType]:
+    """Returns the types that the arguments have in the place of ``T``."""
+    return {
+        element_dtype(dtype) if "<" in pattern and "<" in dtype else dtype
+        for pattern, dtype in zip(patterns, dtypes, strict=True)
+        if "T" in pattern and dtype != NULL
+    }
+
+
+def _type_error(function: Function, dtypes: Sequence[DType]) -> DefinitionError:
+    name = "then/otherwise" if function.op == "if" else function.name
+    operands = set(dtypes[function.unit is Unit.CHOOSE :]) - {NULL}
+    if not operands:
+        return DefinitionError(f"all arguments of {name} are null", "Cast one of them.")
+    has_one_type = function.unit in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE, Unit.PRODUCT)
+    if has_one_type and len(operands) > 1 and operands != set(NUMBERS):
+        return DefinitionError(
+            f"{name} mixes {' and '.join(sorted(operands))}", _mixed_types_hint(operands)
+        )
+    if function.op == "if":
+        name, dtypes = "when()", dtypes[:1]
+    return DefinitionError(
+        f"{name} does not accept {', '.join(dtypes)}", function.hint or _signature_hint(function)
+    )
+
+
+def _signature_hint(function: Function) -> str:
+    words = {"int": "a number", "float": "a number", "list<T>": "a list", "map<str,T>": "a map"}
+    first_types = (
+        dtype
+        for overload in function.overloads
+        for pattern in overload.signature.split()[0].rstrip(",").split("|")
+        for dtype in ((overload.types or ()) if pattern == "T" else (pattern,))
+    )
+    choices = dict.fromkeys(words.get(dtype, f"a {dtype}") for dtype in first_types)
+    return f"Use {' or '.join(choices)}, as in {next(iter(function.examples))}."
 
 
 def _mixed_types_hint(arg_types: set[DType]) -> str:
     if any("<" in kind for kind in arg_types):
         return "Use scalars, or lists with the same element type."
-    if "time" in arg_types and arg_types & set(NUMERIC_TYPES):
+    if "time" in arg_types and arg_types & set(NUMBERS):
         return (
             "Subtract two timestamps to get seconds, which you can compare with a number or with "
             "days(7). To shift a timestamp, add a duration: col('at') + days(7)."
@@ -141,201 +209,16 @@ def _mixed_types_hint(arg_types: set[DType]) -> str:
     return "Cast one side to the type of the other."
 
 
-def _symbol(op: str) -> str:
-    return OPERATOR_SYMBOLS.get(op, op)
-
-
-def _type_error(op: str, dtypes: tuple[DType, ...], supported_types: str) -> DefinitionError:
-    return DefinitionError(
-        f"{_symbol(op)} does not accept {', '.join(dtypes)}", f"Use {supported_types}."
-    )
-
-
-def _infer_arithmetic(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    if expr.op == "sub" and {arg.dtype for arg in args} == {"time"}:
-        return TypedExpr(expr, "float", args)
-    dtype, args = unify_types(expr.op, args)
-    if expr.op == "add" and dtype == "str":
-        return TypedExpr(expr, "str", args)
-    if dtype not in NUMERIC_TYPES:
-        raise _type_error(
-            expr.op,
-            tuple(arg.dtype for arg in args),
-            "numbers (+ also accepts strings, and - also accepts two timestamps)",
-        )
-    if expr.op == "div":
-        return TypedExpr(expr, "float", tuple(insert_cast(arg, "float") for arg in args))
-    return TypedExpr(expr, dtype, args)
-
-
-def _infer_comparison(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify_types(expr.op, args)
-    if "<" in dtype:
-        raise _type_error(expr.op, (dtype,), "scalar values, not lists or maps")
-    return TypedExpr(expr, "bool", args)
-
-
-def _infer_clip(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify_types(expr.op, args)
-    if dtype not in ("int", "float", "time"):
-        raise _type_error(expr.op, (dtype,), "numbers or timestamps")
-    low, high = expr.args[1:]
-    if not (isinstance(low, Lit) and isinstance(high, Lit)) or None in (low.value, high.value):
-        return TypedExpr(expr, dtype, args)
-    if low.value > high.value:  # type: ignore[operator]
-        raise DefinitionError(
-            f"clip({low.value!r}, {high.value!r}): the lower bound exceeds the upper bound",
-            "Swap the bounds.",
-        )
-    return TypedExpr(expr, dtype, args)
-
-
-def _infer_common_type(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    dtype, args = unify_types(expr.op, args)
-    return TypedExpr(expr, dtype, args)
-
-
-def _infer_conditional(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    condition, *branches = args
-    if condition.dtype != "bool":
-        raise _type_error("when()", (condition.dtype,), "a bool condition")
-    dtype, cast_branches = unify_types("then/otherwise", tuple(branches))
-    return TypedExpr(expr, dtype, (condition, *cast_branches))
-
-
-def _type_rule(
-    allowed_types: tuple[DType, ...],
-    description: str,
-    result: DType | None = None,
-    *,
-    null_as: DType = NULL,
-    cast_args: bool = False,
-) -> TypeRule:
-    """Returns a type rule for operations whose arguments must have an ``allowed_types`` type.
-
-    The result type defaults to the first argument's type. Nulls get the type ``null_as``. If
-    ``cast_args`` is true, the arguments are cast to the result type.
-    """
-
-    def rule(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-        args = tuple(insert_cast(arg, null_as) if arg.dtype == NULL else arg for arg in args)
-        if any(arg.dtype not in allowed_types for arg in args):
-            raise _type_error(expr.op, tuple(arg.dtype for arg in args), description)
-        dtype = result or args[0].dtype
-        return TypedExpr(
-            expr, dtype, tuple(insert_cast(a, dtype) for a in args) if cast_args else args
-        )
-
-    return rule
-
-
-def _infer_length(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    if args[0].dtype != "str" and not args[0].dtype.startswith("list<"):
-        raise _type_error(expr.op, (args[0].dtype,), "a str or a list")
-    return TypedExpr(expr, "int", args)
-
-
-def _infer_cast(expr: Call, args: tuple[TypedExpr, ...]) -> TypedExpr:
-    source, target = args[0].dtype, str(expr.params[0])
-    if source != target and source != NULL and (source, target) not in CASTS:
-        raise DefinitionError(f"{source} cannot be cast to {target}", _cast_hint(source, target))
-    if isinstance(args[0].node, Lit) and source not in (target, NULL):
-        _check_constant_cast(args[0].node, source, target)
-    return insert_cast(args[0], target)
-
-
-def _cast_hint(source: DType, target: DType) -> str:
-    if (source, target) == ("time", "float"):
-        return (
-            "For seconds since 1970, use .cast(int) / 1e6. For elapsed time, subtract timestamps."
-        )
-    if (source, target) == ("float", "time"):
-        return "For seconds since 1970, use (col('x') * 1e6).floor().cast(int).cast(datetime)."
-    targets = sorted(to_type for from_type, to_type in CASTS if from_type == source)
-    return f"Supported casts: {', '.join(targets)}." if targets else "Only scalars can be cast."
-
-
-def _check_constant_cast(constant: Lit, source: DType, target: DType) -> None:
-    """Raises DefinitionError if a constant cannot be cast to the target type."""
-    try:
-        CASTS[source, target](constant.value)
-    except ValueStateError as error:
-        raise DefinitionError(
-            f"the constant {constant.value!r} cannot be cast to {target}: {error.what}",
-            f"Use a constant of type {target}.",
-        ) from None
-
-
-_VECTOR_TYPES = ("list<float>", "list<int>")
-_TYPE_RULES: dict[str, TypeRule] = {
-    **dict.fromkeys(("add", "sub", "mul", "div", "floordiv", "mod"), _infer_arithmetic),
-    **dict.fromkeys(("eq", "ne", "lt", "le", "gt", "ge", "is_in"), _infer_comparison),
-    **dict.fromkeys(
-        ("and", "or", "not"), _type_rule(("bool",), "a bool, such as a comparison", null_as="bool")
-    ),
-    **dict.fromkeys(("neg", "abs"), _type_rule(NUMERIC_TYPES, "a number")),
-    **dict.fromkeys(
-        ("log", "sqrt", "floor", "ceil", "geo_distance"),
-        _type_rule(NUMERIC_TYPES, "numbers", "float", cast_args=True),
-    ),
-    **dict.fromkeys(("lower", "upper", "strip", "substring"), _type_rule(("str",), "a str")),
-    **dict.fromkeys(
-        ("contains", "ends_with", "starts_with"), _type_rule(("str",), "a str", "bool")
-    ),
-    **dict.fromkeys(
-        ("dot", "cosine"),
-        _type_rule(_VECTOR_TYPES, "two lists of numbers", "float", null_as="list<float>"),
-    ),
-    **dict.fromkeys(TIME_PARTS, _type_rule(("time",), "a time", "int")),
-    "cast": _infer_cast,
-    "clip": _infer_clip,
-    "fill_null": _infer_common_type,
-    "hash_bucket": _type_rule(("str", "int"), "a str or an int", "int"),
-    "if": _infer_conditional,
-    "in_zone": _infer_in_zone,
-    "is_null": lambda expr, args: TypedExpr(expr, "bool", args),
-    "length": _infer_length,
-}
-
-_INFALLIBLE_OPS = frozenset(
-    {
-        *("and", "or", "not", "is_null", "fill_null", "if", "is_in", "clip"),
-        *("eq", "ne", "lt", "le", "gt", "ge"),
-        *("lower", "upper", "strip", "length", "substring", "hash_bucket"),
-        *("contains", "ends_with", "starts_with"),
-        *TIME_PARTS,
-        *("log", "sqrt", "floor", "ceil", "geo_distance", "div", "dot", "cosine"),
-    }
-)
-_OVERFLOW_OPS = frozenset({"add", "sub", "mul", "floordiv", "mod", "neg", "abs"})
-_SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), ("time", "int")})
-
-
 def can_fail(tree: TypedExpr) -> bool:
     """Whether evaluating the expression can produce an error for some input."""
-    return _node_can_fail(tree) or any(can_fail(arg) for arg in tree.args)
+    return any(failure_causes(tree))
 
 
 def failure_causes(tree: TypedExpr) -> Iterator[str]:
     """Yields a description of each way the expression can fail. Causes may repeat."""
     for arg in tree.args:
         yield from failure_causes(arg)
-    node = tree.node
-    if not (isinstance(node, Call) and _node_can_fail(tree)):
-        return
-    if node.op == "cast":
-        names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
-        yield f"a value{f' from {names}' if names else ''} that cannot be cast to {tree.dtype}"
-    else:
-        yield "an unknown time zone" if node.op == "in_zone" else "a 64-bit integer overflow"
-
-
-def _node_can_fail(tree: TypedExpr) -> bool:
-    node = tree.node
-    if not isinstance(node, Call) or node.op in _INFALLIBLE_OPS:
-        return False
-    if node.op == "in_zone":
-        return not isinstance(node.args[1], Lit)
-    if node.op == "cast":
-        return (tree.args[0].dtype, tree.dtype) not in _SAFE_CASTS
-    return not (node.op in _OVERFLOW_OPS and tree.args[0].dtype in ("float", "str"))
+    if isinstance(tree, TypedCall):
+        fails = tree.overload.fails
+        if cause := fails if isinstance(fails, str) else fails(tree.node):
+            yield cause

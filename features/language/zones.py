@@ -9,6 +9,7 @@ from __future__ import annotations
 import difflib
 import logging
 import re
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib import resources
@@ -17,14 +18,15 @@ from zoneinfo import ZoneInfo
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 import tzdata  # type: ignore[import-untyped]
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DefinitionError, ValueStateError
+from tondo.features.language.columns import Result, to_numpy
 from tondo.features.values.naming import is_zone_abbreviation
 
 Times = npt.NDArray[np.int64]
-Mask = npt.NDArray[np.bool_]
 
 TZDATA_VERSION: str = tzdata.IANA_VERSION
 """The release of the IANA time zone database in use, such as ``2025b``."""
@@ -121,23 +123,28 @@ def local_time(time: int, zone: str) -> int:
     return local_us
 
 
-def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, None, Mask]:
-    """Converts a column of UTC timestamps to local time.
+def local_times(times: Times, zones: pa.StringArray) -> Result:
+    """Applies ``local_time`` to a column."""
+    offsets = _map_zones(lambda zone, times: _utc_offsets(zone, times // SECOND), times, zones)
+    local_us = times + offsets.values
+    overflow = ((times ^ local_us) & (offsets.values ^ local_us)) < 0
+    return Result(local_us, errors=offsets.errors | overflow)
 
-    Returns (values, null mask, error mask). The null mask is always None.
-    """
-    names = zones.tolist()
-    codes = {name: code for code, name in enumerate(dict.fromkeys(names))}
-    zone_codes = np.fromiter(map(codes.__getitem__, names), np.int32, len(names))
-    offsets, errors = np.zeros(len(times), np.int64), np.zeros(len(times), bool)
-    for name, code in codes.items():
+
+def _map_zones(
+    function: Callable[[ZoneInfo, Times], Times], times: Times, zones: pa.StringArray
+) -> Result:
+    """Applies a function to the times of each zone. An unknown zone is an error."""
+    encoded = zones.dictionary_encode()
+    zone_codes = to_numpy(encoded.indices)
+    results, errors = np.zeros(len(times), np.int64), np.zeros(len(times), bool)
+    for code, name in enumerate(encoded.dictionary.to_pylist()):
         rows = np.flatnonzero(zone_codes == code)
         if name in zone_names():
-            offsets[rows] = _utc_offsets(_load_zone(name), times[rows] // SECOND)
+            results[rows] = function(_load_zone(name), times[rows])
         else:
             errors[rows] = True
-    local_us = times + offsets
-    return local_us, None, errors | (((times ^ local_us) & (offsets ^ local_us)) < 0)
+    return Result(results, errors=errors)
 
 
 def _utc_offsets(zone: ZoneInfo, seconds: Times) -> Times:

@@ -10,7 +10,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, public_name, unflatten
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
-from tondo.features.language.scalar_functions import TIME_PARTS
+from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.aggregated import aggregated_quantity
 from tondo.features.language.units.epochs import EpochCheck
 from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
@@ -35,10 +35,7 @@ from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
 
-_ORDERING_OPS = frozenset({"lt", "le", "gt", "ge"})
-_COMPARISON_OPS = _ORDERING_OPS | {"eq", "ne", "is_in"}
-_SAME_UNIT_OPS = frozenset({"add", "sub", "mod", "clip", "fill_null"})
-_UNIT_PRESERVING_OPS = frozenset({"abs", "neg", "floor", "ceil", "cast"})
+_ORDERING_OPS = frozenset({"lt", "le", "gt", "ge", "bins"})
 
 
 class Units:
@@ -111,7 +108,7 @@ class Units:
         if not isinstance(expr, Call):
             return Term(expr, self._leaf_quantity(expr))
         self._warn_about_untyped_columns(expr)
-        if expr.op in ("mul", "div", "floordiv"):
+        if unit_of(expr.op) is Unit.PRODUCT:
             return ProductConverter(self._convert_term, self._current_findings).convert(expr)
         terms = [self._convert_term(arg) for arg in expr.args]
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
@@ -127,19 +124,22 @@ class Units:
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """Returns a call's arguments in matching units, and the quantity of its result."""
-        if call.op == "log":
-            self._current_findings.check_logarithm(terms[0])
-        if call.op == "dot":
+        unit = unit_of(call.op)
+        if unit is Unit.SEARCH and len(terms) > 1:
+            unit = Unit.COMPARE
+        if unit in (Unit.PLAIN, Unit.POWER):
+            self._current_findings.check_plain_argument(call.op, terms[-1])
+        if unit is Unit.DOT:
             return terms, _dot_product_quantity(*terms)
-        if call.op in _SAME_UNIT_OPS | _COMPARISON_OPS | {"if"} and not _is_rounding(call):
+        if unit not in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
+            return terms, _result_quantity(call, terms[0].quantity)
+        if not _is_rounding(call):
             self._current_findings.check_plain_numbers(terms)
-        if call.op == "if":
+        if unit is Unit.CHOOSE:
             branches, quantity = unify_units(terms[1:], self._current_findings)
             return [terms[0], *branches], quantity
-        if call.op in _SAME_UNIT_OPS:
+        if unit is Unit.SHARE:
             return unify_units(terms, self._current_findings)
-        if call.op not in _COMPARISON_OPS:
-            return terms, _result_quantity(call, terms[0].quantity)
         terms, quantity = unify_units(terms, self._current_findings)
         if call.op in _ORDERING_OPS and quantity == SECONDS:
             for term in terms:
@@ -171,7 +171,7 @@ class Units:
             return TIME if expr.dtype == "time" else CONSTANT
         if isinstance(expr, Ref):
             return self.features.get(expr.name, PENDING)
-        if not isinstance(expr, Col) or self._columns.get(expr.name) == "time":
+        if not isinstance(expr, Col) or "time" in self._columns.get(expr.name, ""):
             return TIME
         if expr.name not in self._columns and not has_microsecond_suffix(expr.name):
             return PENDING  # type checking reports the name
@@ -211,10 +211,10 @@ def _result_quantity(call: Call, argument: Quantity) -> Quantity:
         return TIME
     if call.op == "cast" and argument.kind is Kind.TIME:
         return MICROSECONDS if call.params[0] == "int" else UNKNOWN
-    if call.op == "sqrt" and argument.kind is Kind.PENDING:
-        return PENDING
-    if call.op == "sqrt":
-        return raise_to_power(argument, 0.5)
-    if call.op in _UNIT_PRESERVING_OPS or call.op == "previous":
+    unit = unit_of(call.op)
+    if unit in (Unit.ROOT, Unit.SQUARE, Unit.POWER):
+        exponent = {Unit.ROOT: 0.5, Unit.SQUARE: 2}.get(unit) or constant_value(call.args[1]) or 0
+        return PENDING if argument.kind is Kind.PENDING else raise_to_power(argument, exponent)
+    if unit in (Unit.KEEP, Unit.CAST):
         return argument
-    return COUNT if call.op in TIME_PARTS or call.op == "length" else UNKNOWN
+    return {Unit.COUNT: COUNT, Unit.TIME: TIME}.get(unit, UNKNOWN)

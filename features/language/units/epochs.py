@@ -9,6 +9,7 @@ from enum import Enum, auto
 from tondo.features.durations import MINUTE
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
     PLAUSIBLE_TIME_RANGE,
@@ -19,9 +20,7 @@ from tondo.features.language.units.quantities import (
 from tondo.features.language.units.terms import constant_value
 from tondo.features.values.dtypes import DType
 
-_COMPARISON_OPS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
-_SELECTION_OPS = frozenset({"clip", "fill_null", "if"})
-_PASSTHROUGH_OPS = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
+_PASSTHROUGH_AGGREGATIONS = frozenset({"first", "last", "min", "max", "mean"})
 _TYPICAL_VALUES = frozenset({"median", "quantile", "mode", "decayed_mean"})
 _MICROS_PER_UNIT = {"seconds": 1_000_000, "milliseconds": 1_000}
 _SUFFIXES_BY_UNIT = {
@@ -78,7 +77,9 @@ class EpochCheck:
                 self._visit(feature.condition)
             value = _InferredValue() if feature.of is None else self._visit(feature.of)
             value = (
-                value if feature.kind in _PASSTHROUGH_OPS | _TYPICAL_VALUES else _InferredValue()
+                value
+                if feature.kind in _PASSTHROUGH_AGGREGATIONS | _TYPICAL_VALUES
+                else _InferredValue()
             )
         self._values[name] = _InferredValue(value.type) if has_microsecond_suffix(name) else value
 
@@ -114,13 +115,16 @@ class EpochCheck:
     def _visit_call(self, call: Call, args: list[_InferredValue]) -> _InferredValue:
         if call.op == "cast":
             return self._visit_cast(args[0], str(call.params[0]))
-        if call.op in _PASSTHROUGH_OPS or call.op == "previous":
+        unit = unit_of(call.op)
+        if unit is Unit.TIME:
+            return _InferredValue(_ValueType.TIME)
+        if unit is Unit.KEEP and call.op != "neg":
             return args[0]
         if call.op in ("add", "sub"):
             args = [_drop_durations(arg) for arg in args]
-        elif call.op not in _COMPARISON_OPS | _SELECTION_OPS:
+        elif call.op == "mod" or unit not in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
             return _InferredValue()  # a factor is taken as the conversion
-        args = args[1:] if call.op == "if" else args
+        args = args[1:] if unit is Unit.CHOOSE else args
         types, value = [arg.type for arg in args], _merge_values(args)
         if _ValueType.EPOCH in types:
             self._warn(value)
@@ -128,7 +132,7 @@ class EpochCheck:
         elif any(isinstance(arg, DurationLit) for arg in call.args):
             value = _InferredValue(value.type)  # a number next to a duration has its own warning
         is_difference = call.op == "sub" and types[1] in (_ValueType.TIME, _ValueType.EPOCH)
-        return _InferredValue() if is_difference or call.op in _COMPARISON_OPS else value
+        return _InferredValue() if is_difference or unit is Unit.COMPARE else value
 
     def _visit_cast(self, value: _InferredValue, target: str) -> _InferredValue:
         if target == "time":

@@ -84,11 +84,12 @@ class Findings:
                 f"in seconds({offset:.0f})."
             )
 
-    def check_logarithm(self, argument: Term) -> None:
-        """Warns if a logarithm is applied to a raw duration in microseconds."""
+    def check_plain_argument(self, op: str, argument: Term) -> None:
+        """Warns if a function such as ``log`` is applied to a raw duration in microseconds."""
         if _is_unlabeled_duration(argument):
+            action = "takes the logarithm of" if op.startswith("log") else f"applies {op}() to"
             self.warn(
-                f"takes the logarithm of {_duration_name(argument)}, which is in microseconds. "
+                f"{action} {_duration_name(argument)}, which is in microseconds. "
                 "Divide it by a unit first, such as seconds(1) or days(1)."
             )
 

@@ -14,6 +14,7 @@ from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
+from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import looks_like_microseconds
 from tondo.features.language.units.names import (
     format_unit_call,
@@ -24,14 +25,8 @@ from tondo.features.language.units.names import (
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE, Kind, Quantity, Scale
 from tondo.features.language.units.terms import constant_value
 
-_COMPARISON_OPS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
-_SHARED_UNIT_OPS = _COMPARISON_OPS | {"add", "sub", "mod", "clip", "fill_null", "if"}
 _PRODUCT_OPS = ("mul", "div", "floordiv")
-_UNIT_PRESERVING_OPS = (
-    "abs",
-    "neg",
-    "floor",
-    "ceil",
+_UNIT_PRESERVING_AGGREGATIONS = (
     "first",
     "last",
     "min",
@@ -88,15 +83,15 @@ class ScaleCheck:
             if scale is not None and not is_factor:
                 self._check_divisor(scale)
             return scale
-        if expr.op == "previous":
-            return scales[0]
+        if unit_of(expr.op) is Unit.TIME:
+            return _TIMESTAMP_SCALE
         if expr.op == "cast":
             return self._visit_cast(scales[0], str(expr.params[0]))
-        if expr.op in _SHARED_UNIT_OPS:
-            start = 1 if expr.op == "if" else 0
+        if (unit := unit_of(expr.op)) in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
+            start = 1 if unit is Unit.CHOOSE else 0
             scale = self._combine_scales(expr.op, expr.args[start:], scales[start:])
-            return None if expr.op in _COMPARISON_OPS else scale
-        return scales[0] if expr.op in _UNIT_PRESERVING_OPS else None
+            return None if unit is Unit.COMPARE else scale
+        return scales[0] if unit is Unit.KEEP else None
 
     def _visit_leaf(self, expr: Expr) -> Scale | None:
         if isinstance(expr, DurationLit):
@@ -223,11 +218,9 @@ class ScaleCheck:
 
     def _name_without_unit(self, expr: Expr) -> str | None:
         """Returns the operand's column or feature name if its unit is unknown, or None."""
-        while isinstance(expr, Call) and expr.op in (
-            *_UNIT_PRESERVING_OPS,
-            "cast",
-            "clip",
-            "fill_null",
+        while isinstance(expr, Call) and (
+            unit_of(expr.op) in (Unit.KEEP, Unit.CAST)
+            or expr.op in ("clip", "fill_null", "coalesce")
         ):
             expr = expr.args[0]
         if isinstance(expr, Call) and expr.op in ("mul", "div"):
@@ -245,7 +238,7 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
     name, duration_us = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
-    if scale.is_epoch and op in _COMPARISON_OPS:
+    if scale.is_epoch and unit_of(op) is Unit.COMPARE:
         low, high = PLAUSIBLE_TIME_RANGE
         units = (unit for unit in (1e-3, 1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _units_differ(unit, scale.unit)), None)
@@ -254,7 +247,7 @@ def _guess_unit(number: float, scale: Scale, op: str) -> float | None:
         return next((unit for unit in smaller_units if is_multiple(number * unit, DAY)), None)
     is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
     if name == "seconds":
-        return MILLISECOND if is_millis and op in _COMPARISON_OPS else None
+        return MILLISECOND if is_millis and unit_of(op) is Unit.COMPARE else None
     if name == "minutes" or is_multiple(duration_us, 5 * SECOND):
         return None
     if name == "microseconds" and (is_millis or is_multiple(number, 86_400_000)):

@@ -20,11 +20,11 @@ X = col("n")
 @pytest.mark.parametrize(
     ("subject", "name", "hint"),
     [
-        (X, "round", "floor()"),
+        (X, "between", "is_between("),
         (X + 1, "fillnull", "fill_null"),
         (f.ref("a"), "isin", "is_in"),
         (f.query_time(), "hours", "hour"),
-        (f.lit(1), "sum", "sum(col("),
+        (f.lit(1), "count", "count(col("),
         (f.count(), "were", "where"),
         (f.count(), "fillnull", "fill_null"),
         (when(X > 1), "otherwise", ".then("),
