@@ -226,15 +226,16 @@ class ReductionMethods:
             lambda values: check_int64(sum(values)),
             _sum_ints,
             ("bool", "int"),
+            empty=0,
             fails=OVERFLOW,
         ),
-        _reduction("float", exact_sum, partial(_exactly, exact_sums), ("float",)),
+        _reduction("float", exact_sum, partial(_exactly, exact_sums), ("float",), empty=0.0),
         unit=Unit.KEEP,
         hint=_hint("sum(col('x'))"),
         examples={"xs.sum()": 9.0},
     )
     def sum(self) -> Expr:
-        """Returns the exact sum of a list, rounded once, or null if it has no values."""
+        """Returns the exact sum of a list, rounded once, or 0 if it has no values."""
         return call("sum", self)
 
     @_define_reduction(

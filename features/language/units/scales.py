@@ -26,15 +26,6 @@ from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE, Kind,
 from tondo.features.language.units.terms import constant_value
 
 _PRODUCT_OPS = ("mul", "div", "floordiv")
-_UNIT_PRESERVING_AGGREGATIONS = (
-    "first",
-    "last",
-    "min",
-    "max",
-    "mean",
-    "sum",
-    "stddev",
-)
 _MAX_PLAUSIBLE_S = 3_660 * 86_400
 _UNKNOWN_UNIT_HINTS = {
     Scale(1): "* 1_000_000 after the value if it is in seconds",
