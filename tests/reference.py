@@ -15,10 +15,18 @@ import yaml
 import tondo
 import tondo.features
 import tondo.training
+from tests.support.features.functions import EXAMPLE_COLUMNS, run_example
 from tondo.app.api.application import build_app
 from tondo.app.cli import app
 from tondo.app.installation.compose import platform_at
 from tondo.app.installation.settings import CONFIG_DIR
+from tondo.features.language.functions.registry import (
+    FUNCTIONS,
+    SCALARS,
+    Function,
+    Overload,
+    format_usage,
+)
 
 FOLDER = Path(__file__).resolve().parents[1] / "docs" / "reference"
 MARK = "<!-- The rest of this page is generated: make docs -->\n"
@@ -96,6 +104,45 @@ def _callable(owner: Any, name: str) -> Sequence[str]:
     return f"`{name}({', '.join([*shown, *more])})`", _summary(inspect.getdoc(thing))
 
 
+def _functions() -> Iterator[str]:
+    columns = (
+        (f"`{name}`", f"`{dtype}`", _result(run_example(name)))
+        for name, (dtype, _) in EXAMPLE_COLUMNS.items()
+    )
+    yield _table("Columns in the examples", ("column", "type", "value"), columns)
+    families: dict[str, list[Sequence[str]]] = {}
+    for function in FUNCTIONS.values():
+        if function.symbol or not function.builder.__name__.startswith("_"):
+            family = function.builder.__module__.rpartition(".")[2]
+            families.setdefault(family.capitalize(), []).append(_function(function))
+    for family, rows in sorted(families.items()):
+        yield _table(family, ("function", "types", "meaning", "examples"), rows)
+
+
+def _function(function: Function) -> Sequence[str]:
+    usage = "." * ("." in function.builder.__qualname__) + format_usage(function.builder)
+    text, _, arguments = (inspect.getdoc(function.builder) or "").partition("Args:")
+    text += re.sub(r"(?m)^    (\w+):", r"`\1`:", arguments)
+    overloads = function.overloads
+    if function.op == "lookup":  # its stored form takes the position of the key
+        overloads = ()
+    return (
+        f"`{function.symbol or usage.replace('=Ellipsis', '=…')}`",
+        "<br>".join(map(_signature, overloads)),
+        _summary(text.replace("\n", " ")),
+        "<br>".join(f"`{code}` is {_result(value)}" for code, value in function.examples.items()),
+    )
+
+
+def _signature(overload: Overload) -> str:
+    types = ("scalar",) if overload.types == SCALARS else overload.types
+    return f"`{overload.signature}`" + (f" (T: {', '.join(types)})" if types else "")
+
+
+def _result(value: Any) -> str:
+    return "null" if value is None else f"`{value!r}`"
+
+
 def _routes() -> Iterator[str]:
     with tempfile.TemporaryDirectory() as home:
         paths = build_app(platform_at(Path(home))).openapi()["paths"]
@@ -134,6 +181,7 @@ def _table(title: str, head: Sequence[str], rows: Iterable[Sequence[str]]) -> st
 PAGES: dict[str, Callable[[], Iterator[str]]] = {
     "commands": _commands,
     "control-api": _routes,
+    "functions": _functions,
     "metrics": _metrics,
     "python": _python,
     "settings": _settings,

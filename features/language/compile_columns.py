@@ -124,6 +124,12 @@ def _compile_constant(value: Any, dtype: DType) -> _Evaluator:
 def _compile_operation(tree: TypedCall, params: tuple[Any, ...]) -> Callable[..., MaskedColumn]:
     row, kernel = bind_parameters(tree.overload.row, params), tree.overload.column
     if kernel is None:
+        nodes = [arg.node for arg in tree.args[1:]]
+        constants = tuple(
+            node.value for node in nodes if isinstance(node, Lit) and node.value is not None
+        )
+        if constants and len(constants) == len(nodes):  # so that equal strings are computed once
+            return lambda first, *_: _map_rows(bind_parameters(row, constants), tree.dtype, first)
         return partial(_map_rows, row, tree.dtype)
     kernel = bind_parameters(kernel, params)
     if tree.function.nulls is Nulls.PROPAGATE:

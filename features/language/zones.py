@@ -1,4 +1,4 @@
-"""Local time conversion for ``in_zone``, shared by the row and column compilers.
+"""Local time conversion for the calendar functions, shared by the row and column compilers.
 
 Zones come from the ``tzdata`` package and never from the operating system, whose copy can differ
 between the machine that trains a model and the one that serves it.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import difflib
 import logging
 import re
+from bisect import bisect_left
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from functools import cache
@@ -23,7 +24,9 @@ import tzdata  # type: ignore[import-untyped]
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DefinitionError, ValueStateError
+from tondo.features.language.civil import period_start
 from tondo.features.language.columns import Result, to_numpy
+from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.values.naming import is_zone_abbreviation
 
 Times = npt.NDArray[np.int64]
@@ -43,9 +46,12 @@ _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
 
 
 def uses_zones(data: Any) -> bool:
-    """Whether a serialized definition, plan or expression uses ``in_zone``."""
+    """Whether a serialized definition, plan or expression uses a time zone."""
     if isinstance(data, dict):
-        return data.get("op") == "in_zone" or any(map(uses_zones, data.values()))
+        function = FUNCTIONS.get(str(data.get("op")))
+        index = None if function is None else function.zone_argument
+        has_zone = index is not None and index < len(data.get("args", ()))
+        return has_zone or any(map(uses_zones, data.values()))
     return isinstance(data, list) and any(map(uses_zones, data))
 
 
@@ -68,11 +74,11 @@ def zone_names() -> frozenset[str]:
     return frozenset(resources.files(tzdata).joinpath("zones").read_text("utf-8").split())
 
 
-def check_zone(name: str) -> None:
+def check_zone(name: str, function: str = "in_zone") -> None:
     """Raises DefinitionError for an unknown time zone name."""
     if name not in zone_names():
         raise DefinitionError(
-            f"in_zone({name!r}): unknown time zone",
+            f"{function}({name!r}): unknown time zone",
             f"Use an IANA name, such as 'Europe/Berlin'. {_suggest_zone(name)}".strip(),
         )
 
@@ -129,6 +135,59 @@ def local_times(times: Times, zones: pa.StringArray) -> Result:
     local_us = times + offsets.values
     overflow = ((times ^ local_us) & (offsets.values ^ local_us)) < 0
     return Result(local_us, errors=offsets.errors | overflow)
+
+
+def utc_time(local_us: int, zone: str) -> int:
+    """Returns the first moment at which a zone's clocks show this time or a later one.
+
+    That is the earlier of two repeated times, and the end of the gap for a skipped time.
+    """
+    return _first_moment(_load_zone(zone), local_us)
+
+
+def _first_moment(zone: ZoneInfo, local_us: int) -> int:
+    early, late = sorted(
+        local_us - _utc_offset(zone, (local_us + shift) // SECOND) for shift in (-DAY, DAY)
+    )
+    for time in (early, late):
+        if time + _utc_offset(zone, time // SECOND) == local_us:
+            return time
+    seconds = range(early // SECOND, late // SECOND + 1)
+    index = bisect_left(seconds, local_us, key=lambda s: s * SECOND + _utc_offset(zone, s))
+    return (seconds.start + index) * SECOND
+
+
+def local_period_start(time: int, zone: str, period: str | int) -> int:
+    """Returns the UTC time at which the local period, such as the day, of a UTC time began."""
+    rules = _load_zone(zone)
+    offset = _utc_offset(rules, time // SECOND)
+    start: int = period_start(time + offset, period)
+    if _can_repeat(period) and _utc_offset(rules, (start - offset) // SECOND) == offset:
+        return start - offset
+    return _first_moment(rules, start)
+
+
+def local_period_starts(times: Times, zones: pa.StringArray, period: str | int) -> Result:
+    """Applies ``local_period_start`` to a column."""
+
+    def in_one_zone(zone: ZoneInfo, times: Times) -> Times:
+        offsets = _utc_offsets(zone, times // SECOND)
+        starts = period_start(times + offsets, period)
+        results: Times = starts - offsets
+        rows = (
+            _utc_offsets(zone, results // SECOND) != offsets if _can_repeat(period) else slice(None)
+        )
+        distinct_starts, indices = np.unique(starts[rows], return_inverse=True)
+        moments = [_first_moment(zone, start) for start in distinct_starts.tolist()]
+        results[rows] = np.array(moments, np.int64)[indices]
+        return results
+
+    return _map_zones(in_one_zone, times, zones)
+
+
+def _can_repeat(period: str | int) -> bool:
+    """When clocks go back, an hour happens twice, but a day only gets longer."""
+    return isinstance(period, int) and period < DAY
 
 
 def _map_zones(

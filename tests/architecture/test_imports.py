@@ -54,6 +54,7 @@ ONLY_HERE_MAY = {
     "features/reading/pandas_periods": {"pandas"},
     "features/reading/table_formats": {"pyiceberg"},
     "features/reading/workbook": {"python_calamine"},
+    "features/language/patterns": {"re2"},
     "features/language/zones": {"tzdata"},
     "features/durations": {"yaml"},
     "features/online/cassandra": {"cassandra"},

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import numpy as np
 
 from tondo.features.errors import DefinitionError
+from tondo.features.language.functions.registry import FUNCTIONS
 
 if TYPE_CHECKING:
     from tondo.features.language import expressions as nodes
@@ -39,6 +40,8 @@ __all__ = [
 
 def call(op: str, *args: Any, params: tuple[Scalar, ...] = ()) -> Expr:
     """Builds a call. The arguments can be expressions, aggregations or constants."""
+    if params and (prepare := FUNCTIONS[op].prepare):
+        prepare(*params)  # reports an invalid pattern or format on the line that has it
     return nodes.Call(op, tuple(map(nodes.to_expr, args)), params)
 
 

@@ -1,0 +1,55 @@
+"""Reads one field of a JSON document."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+import orjson
+
+from tondo.features.errors import DefinitionError
+
+_STEP = re.compile(r"""\.([^.\[\]*]+)|\[(-?[0-9]+)\]|\["([^"]*)"\]|\['([^']*)'\]""")
+JsonPath = list[tuple[str, int | None]]
+"""Each step as a key of an object and, if it is a number, as an index of an array."""
+
+
+def parse_path(path: str) -> JsonPath:
+    """Parses a path such as ``a.b[0]``, with or without ``$.``. Raises DefinitionError."""
+    steps = (
+        path[1:] if path.startswith(("$.", "$[")) else path if path.startswith("[") else f".{path}"
+    )
+    if _STEP.sub("", steps):
+        raise DefinitionError(
+            f"json_field({path!r}): invalid path",
+            """Name one field, as in 'a.b', 'items[0].price' or '["key.with.dots"]'.""",
+        )
+    keys = ["".join(groups) for groups in _STEP.findall(steps)]
+    return [(key, int(key) if re.fullmatch("-?[0-9]{1,18}", key) else None) for key in keys]
+
+
+def read_field(text: str, path: JsonPath) -> str | None:
+    """Returns a string field as it is, and any other as JSON. None if missing or invalid."""
+    try:
+        value = _follow(orjson.loads(text), path)
+        if isinstance(value, float) and abs(value) >= 2**63:  # orjson rounds long integers
+            return json.dumps(_follow(json.loads(text), path))
+        return value if value is None or isinstance(value, str) else _format(value)
+    except (ValueError, RecursionError):
+        return None
+
+
+# Unlike orjson's, its format of floats does not change between releases.
+_format = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+
+
+def _follow(value: Any, path: JsonPath) -> Any:
+    for key, index in path:
+        if isinstance(value, dict):
+            value = value.get(key)
+        elif isinstance(value, list) and index is not None and -len(value) <= index < len(value):
+            value = value[index]
+        else:
+            return None
+    return value
