@@ -55,7 +55,9 @@ def native_request_schema(shape: RequestShape | None = None) -> Schema:
         time_property: dict[str, Schema] = {"at": _DATE_TIME}
     else:
         fields_by_section = {"entities": shape.keys, "request": shape.fields}
-        required_sections = [name for name, fields in fields_by_section.items() if fields]
+        required_sections = [
+            name for name, fields in fields_by_section.items() if _required_names(fields)
+        ]
         row = _object_schema(
             {name: _fields_schema(fields) for name, fields in fields_by_section.items()},
             required_sections,
@@ -67,7 +69,12 @@ def native_request_schema(shape: RequestShape | None = None) -> Schema:
 
 
 def _fields_schema(fields: Sequence[Field]) -> Schema:
-    return exact_object_schema(**{field.name: type_schema(field.dtype) for field in fields})
+    properties = {field.name: type_schema(field.dtype) for field in fields}
+    return _object_schema(properties, _required_names(fields))
+
+
+def _required_names(fields: Sequence[Field]) -> list[str]:
+    return [field.name for field in fields if not field.is_optional]
 
 
 def _object_schema(properties: Mapping[str, Schema], required: Sequence[str] = ()) -> Schema:

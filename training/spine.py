@@ -62,6 +62,7 @@ def read_spine(
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
     origin, columns = model.spine.table, spine_columns(model, plans)
+    columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.names())])]
     table_sources = (
         [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
     )
@@ -77,12 +78,13 @@ def read_spine(
     return build_spine(model, valid_events(rows, source), plans)
 
 
-def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan]) -> pa.Table:
+def build_spine(model: CanvasModel, table: pa.Table, plans: Sequence[ServicePlan]) -> pa.Table:
     """Selects the rows with a label, and their time, keys, request fields, segments and label.
 
     Rows keep their order. Raises BadInput if the table lacks a column.
     """
     columns = _passthrough_columns(model, plans)
+    columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.column_names)])]
     for name in (*columns, *spine_columns(model, ())):
         if name not in table.column_names:
             raise BadInput(
@@ -112,6 +114,11 @@ def _select_latest_rows(table: pa.Table, key_columns: Sequence[str]) -> pa.Table
     sizes = pc.list_value_length(groups.column("__row_list")).to_numpy()
     latest_arrivals = np.repeat(groups.column(f"{ARRIVAL_COLUMN}_max").to_numpy(), sizes)
     return table.take(pa.array(np.sort(indexes[arrivals[indexes] == latest_arrivals])))
+
+
+def _id_columns(plans: Iterable[ServicePlan], names: Sequence[str]) -> list[str]:
+    """Returns the columns by which ``including_request()`` recognizes a row's own event."""
+    return [name for plan in plans for name in plan.optional_columns if name in names]
 
 
 def _passthrough_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]:

@@ -333,6 +333,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     """The (group index, index within the group) of each aggregation."""
     owners: tuple[int, ...]
     """The aggregation that stores each one's partials, usually itself. Only owners have tiles."""
+    index_by_name: dict[str, int]
     encoders: tuple[Encoder, ...]
     header: struct.Struct
     """The header of a packed cell: its format, the number of blocks, and their offsets."""
@@ -340,6 +341,7 @@ class Slots(tuple[CompiledAggregation, ...]):
     def __new__(cls, slots: Iterable[CompiledAggregation]) -> Slots:
         """Creates the ordered collection and assigns each aggregation to a storage group."""
         instance = super().__new__(cls, slots)
+        instance.index_by_name = {slot.name: index for index, slot in enumerate(instance)}
         instance.owners = _find_owners(instance)
         instance.groups = _group_aggregations(instance)
         locations = {

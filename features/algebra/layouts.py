@@ -7,6 +7,7 @@ it. Stored state therefore records its writer's layout, and everything that open
 from __future__ import annotations
 
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData
 
@@ -31,4 +32,5 @@ def algebra_for_layout(view: FeatureView, layout: str) -> ViewAlgebra:
             f"the stored features of view {view.name} do not match its definition",
             f"Run: tondo features materialize {view.name}",
         )
-    return ViewAlgebra(view, {names[rank]: aggregations[names[rank]] for rank in ranks})
+    ordered = {names[rank]: aggregations[names[rank]] for rank in ranks}
+    return ViewAlgebra(view, ordered | supporting_aggregations(view.source, ordered.values()))

@@ -22,6 +22,7 @@ from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.kinds import EventOrder
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.definitions.previous_columns import hidden_types
+from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
@@ -50,7 +51,9 @@ class ViewAlgebra:
     ) -> None:
         self.view = view
         self.source = view.source
-        aggregations = view.aggregations if aggregations is None else aggregations
+        if aggregations is None:
+            supporting = supporting_aggregations(view.source, view.aggregations.values())
+            aggregations = view.aggregations | supporting
         columns, before_image = view.source.view_columns, view.source.before_image
         self.uses_previous = uses_previous(*view.aggregations.values())
         if self.uses_previous:

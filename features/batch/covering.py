@@ -36,6 +36,8 @@ def last_interval_indexes(intervals: Intervals) -> Ints:
     Among the intervals that start before a query, the last one also ends last. If it has already
     ended, so have all the others.
     """
+    if not intervals.has_sorted_ends:
+        return np.maximum(max_keys(intervals, np.arange(len(intervals.end))), -1)
     last_indexes = np.full(intervals.size + 1, -1, dtype=np.int64)
     last_indexes[intervals.first] = np.arange(len(intervals.first))  # the last assignment wins
     last_indexes = np.maximum.accumulate(last_indexes[:-1])

@@ -28,6 +28,7 @@ _BATCH_SIZE = 4_096
 
 def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Counts distinct values per query. A count above 10,000 is an error."""
+    intervals, values, entities = _sort_by_end(intervals, values, entities)
     codes, _ = encode_as_strings(values)
     order, pair_codes = argsort_by_pair(entities, codes)
     counts = covering.count(_remove_overlaps(intervals.chosen(order), pair_codes))
@@ -35,6 +36,15 @@ def distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> Aggregat
     return AggregateResult(
         pa.array(counts, mask=error_mask), error_mask if error_mask.any() else None
     )
+
+
+def _sort_by_end(
+    intervals: Intervals, values: pa.Array, entities: Ints
+) -> tuple[Intervals, pa.Array, Ints]:
+    if intervals.has_sorted_ends:
+        return intervals, values, entities
+    order = np.argsort(intervals.end, kind="stable")
+    return intervals.chosen(order), values.take(order), entities[order]
 
 
 def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
@@ -53,6 +63,7 @@ def _remove_overlaps(intervals: Intervals, pair_codes: Ints) -> Intervals:
 
 def approx_distinct(intervals: Intervals, values: pa.Array, entities: Ints) -> AggregateResult:
     """Estimates the distinct count per query from HyperLogLog registers."""
+    intervals, values, entities = _sort_by_end(intervals, values, entities)
     unique_values = values.unique()
     register_ranks = np.array(
         [

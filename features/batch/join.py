@@ -133,12 +133,14 @@ def with_key_errors(
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
-    """Extracts the view's key columns from a spine, plus the time as ``AS_OF_COLUMN``.
+    """Extracts the view's keys and request fields from a spine, plus the time as ``AS_OF_COLUMN``.
 
     Raises BadInput if a key or time column has the wrong type. Columns are never cast.
     """
     types = dict(zip(view.key_columns, view.view.entity.types, strict=True))
     columns = {name: spine_column(spine, name, dtype) for name, dtype in types.items()}
+    ids = {name: dtype for name, dtype in view.request_ids.items() if name in spine.column_names}
+    columns |= {n: spine_column(spine, n, t) for n, t in (view.request_columns | ids).items()}
     if (error_column := _KEY_ERROR_PREFIX + view.role) in spine.column_names:
         columns[error_column] = spine.column(error_column)
     times = spine_column(spine, time_column, "time")

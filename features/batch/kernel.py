@@ -25,7 +25,8 @@ from tondo.features.batch.queries import (
     to_contiguous,
     to_int64_array,
 )
-from tondo.features.batch.series import WindowSeries
+from tondo.features.batch.request_events import RequestEvents
+from tondo.features.batch.series import WindowSeries, window_events
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import Source
@@ -88,7 +89,10 @@ def features_as_of(
     else:
         queries = SpineQueries(spine_codes, to_int64_array(times), has_query, entity_count)
         history = EventHistory.build(event_codes, timings, queries, inclusive=inclusive)
-        results = _compute_aggregations(plan, events, history, spine.num_rows)
+        requests = RequestEvents(
+            plan, events, spine, history, lag, timings.entered if inclusive else None
+        )
+        results = _compute_aggregations(plan, events, history, requests, spine.num_rows)
     del spine_codes, event_codes, timings  # frees their memory before the results are computed
     return _finish_features(plan, results, times, has_query, lag)
 
@@ -230,7 +234,7 @@ def _latest_values(
 
 
 def _compute_aggregations(
-    plan: ViewPlan, events: pa.Table, history: EventHistory, row_count: int
+    plan: ViewPlan, events: pa.Table, history: EventHistory, requests: RequestEvents, row_count: int
 ) -> Iterator[tuple[str, AggregateResult]]:
     """Yields results in spine order, reusing work for the same expression and window."""
     algebra, queries = ViewAlgebra(plan.view, plan.aggregations), history.questions
@@ -239,9 +243,13 @@ def _compute_aggregations(
         inputs = slots_by_window[0][0].take(columns, events.num_rows)
         for slots in slots_by_window:
             ttl = algebra.view.ttl if slots[0].window is None else None
-            series = WindowSeries(slots[0], inputs, history, ttl)
-            for slot in slots:
-                result = series.answer(slot)
+            results: Iterable[AggregateResult]
+            if slots[0].spec.includes_request:
+                results = requests.aggregate(slots, inputs, ttl)
+            else:
+                visible_events = window_events(slots[0], inputs, history)
+                results = map(WindowSeries(visible_events, inputs, history, ttl).answer, slots)
+            for slot, result in zip(slots, results, strict=True):
                 errors = (
                     None
                     if result.errors is None

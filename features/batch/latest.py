@@ -29,6 +29,7 @@ def has_only_latest_values(plan: ViewPlan) -> bool:
         and spec.event_count is None
         and spec.group is None
         and spec.k is None
+        and not spec.includes_request
         for spec in plan.aggregations.values()
     )
 

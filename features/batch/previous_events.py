@@ -13,6 +13,7 @@ from tondo.features.batch.order import argsort_by_code_and_time, argsort_selecte
 from tondo.features.batch.picks import tie_break_keys, values_at
 from tondo.features.batch.queries import Ints, Mask, entity_codes
 from tondo.features.definitions.previous_columns import PreviousColumns
+from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.previous import (
@@ -31,6 +32,8 @@ def with_previous(
 
     ``events`` must have the whole history of its entities, and only events that count.
     """
+    aggregations = [*aggregations]
+    aggregations += supporting_aggregations(view.source, aggregations).values()
     missing_names = {
         name
         for aggregation in filter(uses_previous, aggregations)

@@ -33,7 +33,8 @@ class Intervals:
     """The half-open range ``[first, end)`` of query indices that each event contributes to.
 
     ``size`` is the total number of queries. ``first`` never exceeds ``end``, and the range may be
-    empty. Events are sorted by entity and event time, so ``end`` never decreases within an entity.
+    empty. Events are sorted by entity and event time, so ``end`` never decreases within an entity,
+    unless requests were appended as events.
     """
 
     first: Ints
@@ -43,6 +44,11 @@ class Intervals:
     def chosen(self, selection: Mask | Ints) -> Intervals:
         """Returns the intervals selected by a mask or by indices."""
         return Intervals(self.first[selection], self.end[selection], self.size)
+
+    @property
+    def has_sorted_ends(self) -> bool:
+        """Whether later intervals never end earlier."""
+        return _is_sorted(self.end)
 
     def runs(self) -> tuple[Ints, Ints] | None:
         """Returns each query's event range ``[low, high)``, or None if not contiguous."""

@@ -22,13 +22,13 @@ from tondo.features.batch.sums import AggregateResult, SumAggregator, count_even
 class WindowSeries:
     """Aggregates one expression over one window for every query.
 
-    ``slot`` is any aggregation with that window. ``inputs`` is aligned with the rows of the event
+    ``events`` come from ``window_events``. ``inputs`` is aligned with the rows of the event
     block. ``ttl`` is in µs, and is None for time windows.
     """
 
     def __init__(
         self,
-        slot: CompiledAggregation,
+        events: VisibleEvents,
         inputs: AggregationInput,
         history: EventHistory,
         ttl: int | None,
@@ -36,7 +36,7 @@ class WindowSeries:
         self._inputs = inputs
         self._history = history
         self._ttl = ttl
-        self._events = self._window_events = _window_events(slot, inputs, history)
+        self._events = self._window_events = events
         is_aggregated = inputs.chosen if inputs.failed is None else inputs.chosen & ~inputs.failed
         if not is_aggregated.all():
             self._events = self._events.chosen(is_aggregated[self._events.rows])
@@ -131,7 +131,7 @@ class WindowSeries:
         return np.where(newest_indexes < 0, -1, visible_events.events[newest_indexes])
 
 
-def _window_events(
+def window_events(
     slot: CompiledAggregation, inputs: AggregationInput, history: EventHistory
 ) -> VisibleEvents:
     """Returns the events with the queries in whose window they are."""

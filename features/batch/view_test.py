@@ -52,7 +52,7 @@ _LOSSLESS_CASTS = frozenset(
 
 
 @boundary
-def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]:
+def test_view(view: FeatureView, rows: Any, at: Any, key: Any, request: Any) -> dict[str, Any]:
     """Computes one entity's features at a point in time; see ``FeatureView.test``.
 
     Raises BadInput for rows that do not fit the source, or a missing key.
@@ -73,8 +73,31 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
     spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at)], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
-    result = features_as_of(plan, events, pa.table(spine))
+    result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
     return {name: _first_value(column) for name, column in result.columns.items()}
+
+
+def _request_columns(plan: ViewPlan, request: Any) -> dict[str, pa.Array]:
+    """Converts the request of ``FeatureView.test`` to spine columns."""
+    types = plan.request_columns | plan.request_ids
+    row = {} if request is None else read_row("request", request, {*types})
+    if row and not plan.request_aggregations:
+        raise BadInput(
+            f"no feature of {plan.view.name} reads the request",
+            "Remove request=, or add including_request() to an aggregation.",
+        )
+    for name in row.keys() - plan.view.source.columns.keys():
+        raise BadInput(f"unknown request field {name!r}", did_you_mean(name, types, "fields"))
+    if missing := [name for name in plan.request_columns if name not in row]:
+        fields = ", ".join(f"{name!r}: …" for name in plan.request_columns)
+        raise BadInput(
+            f"view {plan.view.name} includes the request, which needs {missing[0]!r}",
+            f"Pass request={{{fields}}}.",
+        )
+    return {
+        name: pa.array([_coerce_value(name, row.get(name), dtype)], to_arrow(dtype))
+        for name, dtype in types.items()
+    }
 
 
 @boundary

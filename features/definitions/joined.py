@@ -50,6 +50,11 @@ def validate_joins(source: str, joins: Any, retention: int | None) -> tuple[View
                 f"{context}: joins= cannot compute the key of {join.role!r}",
                 "Use a column of the source as the key, or add the role to a service instead.",
             )
+        if any(each.includes_request for each in join.view.aggregations.values()):
+            raise DefinitionError(
+                f"{context}: cannot join view {join.view.name!r}, which uses including_request()",
+                "Move the features to join into a view without including_request().",
+            )
         if join.view.source.joins:
             raise DefinitionError(
                 f"{context}: cannot join view {join.view.name!r}: nested joins are not supported",

@@ -11,6 +11,7 @@ from tondo.features.definitions.computed import Computed
 from tondo.features.definitions.key_mappings import (
     is_computed_column,
 )
+from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
@@ -77,6 +78,32 @@ class ViewPlan(ByValue):
         return {f"@{name}": dtype for name, dtype in self.dtypes.items()}
 
     @property
+    def request_aggregations(self) -> dict[str, Aggregation]:
+        """The aggregations in which the request counts as an event."""
+        return {name: each for name, each in self.aggregations.items() if each.includes_request}
+
+    def request_field(self, column: str) -> str:
+        """Returns the request or spine column that provides one of the source's columns."""
+        event_columns = (self.view.key.get(name, name) for name in self.view.entity.keys)
+        pairs = zip(event_columns, self.key_columns, strict=True)
+        return {name: field for name, field in pairs if isinstance(name, str)}.get(column, column)
+
+    @property
+    def request_columns(self) -> dict[str, DType]:
+        """The fields besides the key that a request needs in order to count as an event."""
+        source, names = self.view.source, own_columns(*self.request_aggregations.values())
+        return self._fields([n for n in names if n not in (source.event_time, source.available_at)])
+
+    @property
+    def request_ids(self) -> dict[str, DType]:
+        """The optional fields with which a request names its own event."""
+        return self._fields(self.view.source.id_columns if self.request_aggregations else ())
+
+    def _fields(self, columns: Collection[str]) -> dict[str, DType]:
+        names = (name for name in columns if self.request_field(name) not in self.key_columns)
+        return {name: self.view.source.columns[name] for name in names}
+
+    @property
     def source_columns(self) -> tuple[str, ...]:
         """The distinct source columns that this plan reads."""
         columns = self.view.columns_read(self.aggregations)
@@ -126,7 +153,8 @@ class ServicePlan(Computed):
 
     ``requests`` is sorted in dependency order. ``unread`` lists key columns that are required in
     requests but not used by any view in the plan. Likewise, ``computed_keys`` includes the keys
-    of views that were pruned, because requests still have their fields.
+    of views that were pruned, because requests still have their fields, and ``unread_fields``
+    and ``unread_ids`` the fields of pruned ``including_request()`` features.
     """
 
     name: str
@@ -140,6 +168,8 @@ class ServicePlan(Computed):
     defaults: Mapping[str, Any] = field(default_factory=FrozenMap)
     unread: Mapping[str, DType] = field(default_factory=FrozenMap)
     computed_keys: tuple[ComputedKey, ...] = ()
+    unread_fields: Mapping[str, DType] = field(default_factory=FrozenMap)
+    unread_ids: Mapping[str, DType] = field(default_factory=FrozenMap)
 
     def keys_of(self, role: str) -> list[ComputedKey]:
         """Returns the parts of a role's key that are computed."""
@@ -170,7 +200,20 @@ class ServicePlan(Computed):
         fields = {n: t for plan in self.requests for n, t in plan.view.request.items()}
         for key in self.computed_keys:
             fields |= {n: t for n, t in key.fields.items() if n not in self.key_columns}
-        return fields
+        return fields | {n: t for n, t in self.event_fields.items() if n not in self.key_columns}
+
+    @property
+    def event_fields(self) -> dict[str, DType]:
+        """The fields that ``including_request()`` features read."""
+        fields = {n: t for view in self.views for n, t in view.request_columns.items()}
+        return {**fields, **self.unread_fields}
+
+    @property
+    def optional_columns(self) -> dict[str, DType]:
+        """The event id columns that a request or spine may have, with their types."""
+        ids = {n: t for view in self.views for n, t in view.request_ids.items()}
+        required = {*self.key_columns, *self.request_columns}
+        return {n: t for n, t in {**ids, **self.unread_ids}.items() if n not in required}
 
 
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:
@@ -232,6 +275,8 @@ def _select_features(plan: ServicePlan, refs: Collection[str]) -> ServicePlan:
         views=dependency,
         requests=tuple(request_plans),
         outputs=(),
+        unread_fields=FrozenMap(plan.event_fields),
+        unread_ids=FrozenMap(plan.optional_columns),
         defaults=FrozenMap({ref: v for ref, v in plan.defaults.items() if ref in required_refs}),
         unread=FrozenMap({n: dtype for n, dtype in plan.key_columns.items() if n not in keys}),
     )

@@ -398,11 +398,12 @@ def _all_dtypes(views: Iterable[ViewPlan], requests: Iterable[RequestPlan]) -> d
 
 
 def _check_columns(
-    service: str, views: Iterable[ViewPlan], requests: Iterable[RequestPlan]
+    service: str, views: Sequence[ViewPlan], requests: Iterable[RequestPlan]
 ) -> None:
     """Raises DefinitionError if views require conflicting types for a spine column."""
     keys = (zip(plan.key_columns, plan.view.entity.types, strict=True) for plan in views)
-    fields = (plan.view.request.items() for plan in requests)
+    fields = [plan.view.request.items() for plan in requests]
+    fields += [(plan.request_columns | plan.request_ids).items() for plan in views]
     dtypes: dict[str, DType] = {}
     for name, dtype in chain(*keys, *fields):
         if dtypes.setdefault(name, dtype) != dtype:

@@ -41,12 +41,14 @@ from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL_FIELDS = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
+    | {"unread_fields", "unread_ids"}
     | {"sheet", "units", "read_as", "optional", "unique", "duplicates_within"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", "quantiles")
 _EXTENDED_AGGREGATION = "extended_aggregation"
 """The stored name of an aggregation with other fields, which earlier releases would ignore."""
+_PLAN_MAP_FIELDS = ("defaults", "unread", "unread_fields", "unread_ids")
 _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
@@ -174,7 +176,7 @@ def _without(form: _StoredForm, field: str) -> _StoredForm:
 
 
 def _decode_plan(**field_values: Any) -> ServicePlan:
-    maps = {name: FrozenMap(field_values.get(name, {})) for name in ("defaults", "unread")}
+    maps = {name: FrozenMap(field_values.get(name, {})) for name in _PLAN_MAP_FIELDS}
     return ServicePlan(**field_values | maps)
 
 
@@ -209,7 +211,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     RequestPlan: _build_stored_form("request_plan", RequestPlan, "schema"),
     RequestView: _build_stored_form("request_view", RequestView, "request", "features"),
     ServicePlan: _StoredForm(
-        "plan", _decode_plan, _build_stored_form("", ServicePlan).fields, ("defaults", "unread")
+        "plan", _decode_plan, _build_stored_form("", ServicePlan).fields, _PLAN_MAP_FIELDS
     ),
     Source: _build_stored_form("source", Source, "schema", "units", "read_as"),
     ViewPlan: _StoredForm(

@@ -24,6 +24,7 @@ from tondo.features.definitions.key_mappings import (
     validate_lookup_key,
 )
 from tondo.features.definitions.previous_columns import PreviousColumns, check_previous
+from tondo.features.definitions.request_events import check_request_event
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.window_checks import check_window
 from tondo.features.durations import as_duration, duration, to_plain_number
@@ -134,6 +135,7 @@ class FeatureView(Computed, SuggestsAttributes):
             with error_context(f"{self.name}:{name}"):
                 check_aggregation_inputs(feature)
                 check_window(feature, self.source, self.hop)
+                check_request_event(feature, self.source)
                 check_previous(self, feature)
             return
         with error_context(f"{self.name}:{name}"):
@@ -269,17 +271,18 @@ class FeatureView(Computed, SuggestsAttributes):
         """
         return ViewRole(self, role, key)
 
-    def test(self, rows: Any, at: Any, key: Any = None) -> dict[str, Any]:
+    def test(self, rows: Any, at: Any, key: Any = None, request: Any = None) -> dict[str, Any]:
         """Computes the features from in-memory rows, using the same code as batch joins.
 
         Args:
             rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.
             at: The query time: a datetime with a time zone, or µs since 1970.
             key: The entity key. Optional if all rows have the same key.
+            request: The request's fields, for features with ``including_request()``.
         """
         from tondo.features.batch.view_test import test_view
 
-        return test_view(self, rows, at, key)
+        return test_view(self, rows, at, key, request)
 
 
 def source_units(source: Source) -> Units:

@@ -12,7 +12,7 @@ from typing import TypeGuard
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.expressions import Call, Col, Expr, QueryTime, to_expr, walk, when
+from tondo.features.language.expressions import Call, Col, Expr, to_expr, walk, when
 from tondo.features.values.checks import require_duration
 
 HIDDEN_PREFIX = "__previous()"
@@ -96,7 +96,9 @@ def previous_nodes(*aggregations: Aggregation) -> Iterator[Call]:
 
 def uses_previous(*aggregations: Aggregation) -> bool:
     """Whether any of the aggregations depends on other events than those that it counts."""
-    return any(True for _ in previous_nodes(*aggregations)) or any(map(ignores_ttl, aggregations))
+    return any(True for _ in previous_nodes(*aggregations)) or any(
+        map(_is_newest_value, aggregations)
+    )
 
 
 def previous_reach(*aggregations: Aggregation) -> int:
@@ -126,30 +128,13 @@ def with_hidden_columns(aggregation: Aggregation, event_time: str) -> Aggregatio
     return _rewrite(aggregation, expand)
 
 
-def value_for_request(node: Call, event_time: str) -> Expr:
-    """Returns a ``previous()`` call's value for a request, as an expression of aggregations.
-
-    They must be stored in a view that also has ``node``, because its columns break ties.
-    """
-    if node_by(node):
-        raise DefinitionError(
-            "including_request() cannot be combined with previous(…, by=…)",
-            "Remove by=, and add its columns to the entity's key.",
-        )
-    wins_tie = Call(_WINS_TIE, (Col(event_time).is_not_null(),))
-
-    def last(value: Expr) -> Expr:
-        return to_expr(Aggregation("last", value, condition=wins_tie))
-
-    def read_column(name: str) -> Expr:
-        value = last(Col(name))  # it skips nulls, and previous() must not
-        return value if name == event_time else when(last(Col(name).is_null()), None, value)
-
-    return _expand(node, read_column, event_time, QueryTime())
+def newest_value(value: Expr, event_time: str) -> Aggregation:
+    """Returns ``last(value)``, with ties broken as ``previous()`` breaks them in the same view."""
+    return Aggregation("last", value, condition=Call(_WINS_TIE, (Col(event_time).is_not_null(),)))
 
 
-def ignores_ttl(aggregation: Aggregation) -> bool:
-    """Whether ``value_for_request`` created the aggregation. A previous event never expires."""
+def _is_newest_value(aggregation: Aggregation) -> bool:
+    """Whether ``newest_value`` created the aggregation."""
     condition = aggregation.condition
     if isinstance(condition, Col):
         return condition.name == WINS_TIE_COLUMN

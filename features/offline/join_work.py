@@ -57,8 +57,11 @@ class JoinJob:
 
     def part_keys_path(self, view: ViewPlan, part: int) -> str:
         """Returns the path of a spine part's bucketed keys, shared by views with that key."""
-        keys = [view_plan.key_columns for view_plan in self.plan.views]
-        return f"{self.folder}/keys-{keys.index(view.key_columns)}-{part}.arrow"
+        inputs = {
+            each.role: (each.key_columns, each.request_columns, each.request_ids)
+            for each in self.plan.views
+        }
+        return f"{self.folder}/keys-{[*inputs.values()].index(inputs[view.role])}-{part}.arrow"
 
     def chunk_events_path(self, view: ViewPlan, chunk: int) -> str:
         """Returns the path of a chunk's bucketed events for a view's source and entity."""

@@ -184,15 +184,14 @@ def partition_spine(
     input_tasks = {view.role: tasks_by_role[view.role] for each in inputs for view in each.views}
     spine, stored_features = read_partition([job.spine], part), _read_stored(input_tasks, part)
     spine = with_computed_keys(job.plan, views, spine, job.time_column, stored_features)
-    counts: dict[tuple[str, ...], list[int]] = {}
+    counts: dict[str, list[int]] = {}
     for view in views:
-        if view.key_columns not in counts:
+        if (path := job.part_keys_path(view, part)) not in counts:
             keys = key_table(view, spine, job.time_column, job.plan.lag)
             bucket_ids = assign_buckets(keys_to_table(lookup_keys(view, keys)), job.buckets)
             keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(spine.num_rows)))
-            path = job.part_keys_path(view, part)
-            counts[view.key_columns] = write_partitioned(path, keys, bucket_ids, job.buckets)
-    return {view.role: counts[view.key_columns] for view in views}
+            counts[path] = write_partitioned(path, keys, bucket_ids, job.buckets)
+    return {view.role: counts[job.part_keys_path(view, part)] for view in views}
 
 
 def partition_events(job: JoinJob, task: EventChunk) -> list[int]:
@@ -315,9 +314,11 @@ def _find_duplicate_rows(
 
 
 def _without_ids(plan: ServicePlan) -> ServicePlan:
-    """Removes event ids from a plan, since they are not needed after deduplication."""
+    """Removes event ids from a plan, since only ``including_request()`` still needs them."""
     views = tuple(
-        replace(view, view=replace(view.view, source=replace(view.view.source, event_id=None)))
+        view
+        if view.request_aggregations
+        else replace(view, view=replace(view.view, source=replace(view.view.source, event_id=None)))
         for view in plan.views
     )
     return replace(plan, views=views)

@@ -24,11 +24,14 @@ from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import flatten, unflatten
 from tondo.features.language.derivation import time_dependent_features
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import join_local, pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.values.dtypes import from_arrow
+from tondo.features.values.frozen import FrozenMap
 
 SAMPLE_ROWS = 50_000
 HISTOGRAM_BINS = 20
@@ -125,11 +128,24 @@ def view_statistics(
     )
 
 
+def _without_request(plan: ViewPlan) -> ViewPlan:
+    """Drops ``including_request()``. Statistics are taken just after an event, so it counts."""
+    if not plan.request_aggregations:
+        return plan
+    features = {
+        name: replace(each, includes_request=False) if isinstance(each, Aggregation) else each
+        for name, each in flatten(plan.view.features, share=False).items()
+    }
+    view = replace(plan.view, features=unflatten(features))
+    return ViewPlan.from_view(plan.role, view, plan.key_columns, plan.features)
+
+
 def _compute_features(
     plan: ServicePlan, lake: Lake, sample: pa.Table, snapshots: Mapping[str, int], folder: Path
 ) -> Iterator[tuple[OutputFeature, pa.ChunkedArray]]:
     """Yields each output feature with its values for the sampled events."""
-    (view,) = plan.views
+    view = _without_request(plan.views[0])
+    plan = replace(plan, views=(view,), unread_fields=FrozenMap())
     after_path, before_path = folder / "after.parquet", folder / "before.parquet"
     join_local(
         plan,

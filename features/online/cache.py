@@ -8,8 +8,10 @@ from __future__ import annotations
 import threading
 import weakref
 from collections import OrderedDict
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from operator import attrgetter
+from typing import Any
 from zlib import crc32
 
 from tondo.features.algebra.finishing import ValueAndState
@@ -59,6 +61,8 @@ class CachedEntity:
         since: When the cells were originally read from the store.
         size: The estimated memory use in bytes, including the memo.
         read_number: Orders reads by their start, since they can finish in any order.
+        partials: What a request is added to: the query times for which it is valid, the partial
+            aggregates, and the newest event's columns.
         layout: The layout of the cells, if their version records one.
     """
 
@@ -71,6 +75,7 @@ class CachedEntity:
     memo: MemoizedValues | None = None
     size: int = 0
     read_number: int = 0
+    partials: tuple[int, int, list[Any], Mapping[str, Any]] | None = None
     layout: str = ""
     floor: int = field(init=False)
     since: int = field(init=False)

@@ -61,12 +61,17 @@ def mask_missed_windows(
     ]
 
 
+def snapshot_time(entry: CachedEntity) -> int:
+    """Returns the time (µs) as of which a snapshot's entry is read."""
+    return max(entry.floor + 1, entry.through)
+
+
 def snapshot_values(
     view: ViewReader, entry: CachedEntity, query_time: int
 ) -> Sequence[ValueAndState]:
     """Returns an entity's values as of the snapshot, applying TTL expiry as of ``query_time``."""
     try:
-        values_at_snapshot = view.values(entry, max(entry.floor + 1, entry.through))
+        values_at_snapshot = view.values(entry, snapshot_time(entry))
         values_at_query = view.values(entry, query_time)
     except DamagedData:
         return view.unknown

@@ -19,6 +19,7 @@ from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.computed_keys import KeyEvaluator, compile_key_rounds
 from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.outage import FallbackPolicy
+from tondo.features.online.request_events import create_view_reader
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
 from tondo.features.online.store import EntityCells, OnlineReads
 from tondo.features.online.views import (
@@ -84,7 +85,7 @@ class FeatureReader:
         self._mask: ErasureMask = {}
         self._key_names = [view.view.event_key_columns for view in plan.views]
         self._max_staleness = plan.max_staleness
-        self._views = [ViewReader(view) for view in plan.views]
+        self._views = [create_view_reader(view) for view in plan.views]
         indexes: dict[str, int] = {}
         for view in self._views:
             for name in view.names:
@@ -292,11 +293,10 @@ class FeatureReader:
         entry = None if key is None else self._cache.get_fresh((view_index, key), now, query_time)
         if entry is None or query_time - entry.through > self._freshness_limits[view_index]:
             return None
-        return (
-            self._view_values(view, entry, query_time),
-            entry.position,
-            ("L1", _entry_age_us(entry, now)),
-        )
+        values = self._view_values(view, entry, query_time)
+        if view.includes_request:
+            values = view.with_request(values, entry, row, query_time, query_time)
+        return values, entry.position, ("L1", _entry_age_us(entry, now))
 
     def _load_entries(
         self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
@@ -412,6 +412,8 @@ class FeatureReader:
         self, view: ViewReader, entry: CachedEntity, values: Sequence[ValueAndState]
     ) -> list[ValueAndState]:
         """Replaces an entity's values with errors if they contain a key that is being erased."""
+        if values is view.unknown:
+            return view.unknown
         mask = self._mask.get(view.id)
         if mask is None or not mask.reveals_key(view.names, values):
             return list(values)
@@ -505,8 +507,11 @@ class FeatureReader:
             has_null_key = origin is not _FAILED_KEY and view.key(row) is None
             return view.null if has_null_key else view.unknown
         if origin is TIER_SNAPSHOT:
-            return self._mask_values(view, entry, outage.snapshot_values(view, entry, query_time))
+            values = self._mask_values(view, entry, outage.snapshot_values(view, entry, query_time))
+            return view.with_request(values, entry, row, outage.snapshot_time(entry), query_time)
         values = self._view_values(view, entry, query_time)
+        if view.includes_request:
+            values = view.with_request(values, entry, row, query_time, query_time)
         if origin is TIER_EXPIRED_CACHE and self._max_staleness is None:
             return outage.mask_missed_windows(view, values, query_time - entry.since)
         return values

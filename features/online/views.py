@@ -59,6 +59,9 @@ class ViewReader:
         windows: How long before the query time each feature's most recent window starts, in µs.
     """
 
+    includes_request = False
+    entity: Callable[[Row], object]
+
     def __init__(self, plan: ViewPlan, layout: str = "") -> None:
         algebra = algebra_for_layout(plan.view, layout)
         self._plan, self._own_layouts = plan, ("", layout or layout_of(plan.view))
@@ -188,6 +191,17 @@ class ViewReader:
             else self._absent_values,
             query_time,
         )
+
+    def with_request(
+        self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
+    ) -> list[ValueAndState]:
+        """Adds a request at ``now`` to the values at ``as_of`` (µs), if ``includes_request``."""
+        return values
+
+    def _cache_partials(self, count: int) -> None:
+        """Allows for ``count`` decoded partials in the size of each cache entry."""
+        self._memo_bytes += _MEMO_BYTES * count
+        self._factor = max(self._factor, _DECODED_FACTOR)
 
     def with_time_dependent(
         self, base_values: list[ValueAndState], query_time: int

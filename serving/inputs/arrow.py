@@ -132,6 +132,8 @@ def _read_column(field: Field, table: pa.Table) -> list[object]:
     try:
         column = table[field.name]
     except KeyError:
+        if field.is_optional:
+            return [None for _ in range(table.num_rows)]
         raise BadInput(
             f"column {field.name!r} is missing", f"Add it with type {field.dtype}."
         ) from None

@@ -45,12 +45,13 @@ class Field:
     dtype: str
     kinds: frozenset[type]
     convert: ValueConverter | None
+    is_optional: bool = False
 
 
-def compile_field(name: str, dtype: str) -> Field:
+def compile_field(name: str, dtype: str, *, is_optional: bool = False) -> Field:
     """Builds the validator for a field. ``null`` is valid for every type."""
     kinds, convert = _type_rule(dtype)
-    return Field(name, dtype, frozenset({*kinds, type(None)}), convert)
+    return Field(name, dtype, frozenset({*kinds, type(None)}), convert, is_optional)
 
 
 def read_fields(
@@ -65,7 +66,9 @@ def read_fields(
         try:
             value = row[spec.name]
         except KeyError:
-            raise _missing_field_error(spec, row, label) from None
+            if not spec.is_optional:
+                raise _missing_field_error(spec, row, label) from None
+            value, row = None, {**row, spec.name: None}
         if type(value) not in spec.kinds:
             if value == value:
                 raise _wrong_type_error(spec, value, label)

@@ -87,10 +87,11 @@ def request_shape(plan: ServicePlan) -> RequestShape:
     """Compiles a service plan's request schema."""
     keys = plan.key_columns
     fields = {name: t for name, t in plan.request_columns.items() if name not in keys}
+    ids = (compile_field(n, t, is_optional=True) for n, t in plan.optional_columns.items())
     return RequestShape(
         service=plan.name,
         keys=_compile_fields(keys),
-        fields=_compile_fields(fields),
+        fields=(*_compile_fields(fields), *ids),
         outputs=tuple(output.column for output in plan.outputs),
         dtypes=tuple(output.dtype for output in plan.outputs),
         roles=tuple(output.view for output in plan.outputs),

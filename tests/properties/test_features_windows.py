@@ -48,26 +48,7 @@ SHIFTS = [
     (12_000, 9_000),
     (1_700, 1_000),
 ]
-KINDS = [
-    *engines.view().aggregations.values(),
-    f.last(X).by("s"),
-    f.first(X).where(N + 1 > 0),
-    f.last(N * 2).by("flag"),
-    f.mode(S),
-    f.slope(X, f.col("at")),
-    f.corr(X, N).by("flag"),
-    f.skew(X),
-    f.variance(X, ddof=0),
-    f.decayed_mean(X, half_life=f.milliseconds(3)),
-    f.decayed_sum(X, half_life=f.milliseconds(3)),
-    f.last(S, k=2, distinct=True),
-    f.first(N, k=2, distinct=True),
-    f.sum(f.col("flag")),
-    f.mean(X).by(N + 1),
-    f.count().by(f.col("at")),
-    f.median(X),
-    f.quantile(N, 0.9).by("s"),
-]
+KINDS = engines.every_aggregation()
 
 
 def with_windows(view, aggregations):

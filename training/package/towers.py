@@ -50,7 +50,14 @@ def prune_plan(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> ServicePla
     requests = tuple(request for request in subplan.requests if request.features)
     keys = tuple(key for view in subplan.views for key in plan.keys_of(view.role))
     unread = {n: dtype for key in keys for n, dtype in key.fields.items() if n in subplan.unread}
-    return replace(subplan, requests=requests, unread=FrozenMap(unread), computed_keys=keys)
+    return replace(
+        subplan,
+        requests=requests,
+        unread=FrozenMap(unread),
+        unread_fields=FrozenMap(),
+        unread_ids=FrozenMap(),
+        computed_keys=keys,
+    )
 
 
 def _build_tower_content(

@@ -272,7 +272,7 @@ def parse_request_row(
     """Parses entity keys and request fields from strings into the plan's types."""
     field_groups = (
         ("entity key", keys, plan.key_columns),
-        ("request field", fields, plan.request_columns),
+        ("request field", fields, plan.request_columns | plan.optional_columns),
     )
     row: dict[str, Any] = {}
     for kind, raw_values, dtypes in field_groups:
@@ -287,7 +287,9 @@ def validate_request_row(
     """Validates the Python values of entity keys and request fields against the plan's types."""
     return {
         **_validate_fields("entity key", keys, plan.key_columns, plan.name),
-        **_validate_fields("request field", fields, plan.request_columns, plan.name),
+        **_validate_fields(
+            "request field", fields, plan.request_columns | plan.optional_columns, plan.name
+        ),
     }
 
 

@@ -297,7 +297,10 @@ def read_online_features(
     reader = FeatureReader(read_plan, platform.online().reads, cache_us=0, clock=platform.clock)
     reader.set_mask(read_pending(platform.home).mask())
     shape = request_shape(plan)
-    full_row = {name: row.get(name) for name in (*plan.key_columns, *plan.request_columns)}
+    full_row = {
+        name: row.get(name)
+        for name in (*plan.key_columns, *plan.request_columns, *plan.optional_columns)
+    }
     (served_row,) = reader.read([full_row], [timestamp])
     if query_time is not None and (
         not _has_all_views(plan, served_row) or _is_superseded(platform, plan, query_time)

@@ -200,7 +200,7 @@ def _parse_spine(rows: pa.Table, plan: ServicePlan) -> pa.Table:
         name: _extract_column(
             [{**e, **r} for e, r in zip(entities, requests, strict=True)], name, dtype
         )
-        for name, dtype in plan.request_columns.items()
+        for name, dtype in (plan.request_columns | plan.optional_columns).items()
     }
     return pa.table({**columns, REQUEST_TIME_COLUMN: rows.column("at")})
 

@@ -7,6 +7,7 @@ from itertools import chain
 
 from tondo.app.erasure.service.lineage import KeyLineage
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.request_events import supporting_aggregations
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
 from tondo.features.language.aggregation_kinds import KINDS
@@ -54,7 +55,10 @@ def input_key_features(
 
 def cell_key_columns(lineage: KeyLineage, view: FeatureView) -> set[str]:
     """Returns the source columns that may put the key in other entities' online features."""
-    stored_columns = chain(*(_stored_columns(each) for each in view.aggregations.values()))
+    aggregations = [*view.aggregations.values()]
+    if not view.source.is_open:
+        aggregations += supporting_aggregations(view.source, aggregations).values()
+    stored_columns = chain(*map(_stored_columns, aggregations))
     return {*stored_columns}.intersection(_source_key_columns(lineage, view.source)) - {
         *view.event_key_columns
     }

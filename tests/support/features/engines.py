@@ -8,6 +8,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+import tondo.features as f
 from tests.support.features.history import same
 from tondo.features import (
     Entity,
@@ -135,6 +136,31 @@ def view(**options: Any) -> FeatureView:
         "clicks": first(col("clicks")), "clicks_w": last(col("clicks")).over(12_000).where(x > 0),
         "either": ref("vector").fill_null(ref("vector_w")),
     }, **options)  # fmt: skip
+
+
+def every_aggregation() -> list[f.Aggregation]:
+    """One or more aggregations of every kind, to combine with windows."""
+    x, n, s = col("x"), col("n"), col("s")
+    return [
+        *view().aggregations.values(),
+        f.last(x).by("s"),
+        f.first(x).where(n + 1 > 0),
+        f.last(n * 2).by("flag"),
+        f.mode(s),
+        f.slope(x, f.col("at")),
+        f.corr(x, n).by("flag"),
+        f.skew(x),
+        f.variance(x, ddof=0),
+        f.decayed_mean(x, half_life=f.milliseconds(3)),
+        f.decayed_sum(x, half_life=f.milliseconds(3)),
+        f.last(s, k=2, distinct=True),
+        f.first(n, k=2, distinct=True),
+        f.sum(f.col("flag")),
+        f.mean(x).by(n + 1),
+        f.count().by(f.col("at")),
+        f.median(x),
+        f.quantile(n, 0.9).by("s"),
+    ]
 
 
 def state_of(algebra: ViewAlgebra, rows: list[EventRow]) -> EntityState:

@@ -13,6 +13,7 @@ from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
 from tests.support.features.oracle_previous import compile_event, link_events
+from tests.support.features.oracle_requests import IS_REQUEST, with_request
 from tests.support.features.oracle_windows import in_time_window, newest_events
 from tondo.features.algebra.hyperloglog import register_and_rank
 from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
@@ -40,7 +41,7 @@ def joined(
     answers: dict[str, Answer] = {}
     for view in plan.views:
         key = [row[column] for column in view.key_columns]
-        found = answer(view, rows_of(view.view.source, sources), key, q, inclusive, plan.lag)
+        found = answer(view, rows_of(view.view.source, sources), key, q, inclusive, plan.lag, row)
         answers |= {f"{view.role}:{name}": value for name, value in found.items()}
     for request in plan.requests:
         for name, expr in request.derived:
@@ -88,6 +89,7 @@ def answer(
     q: int | None,
     inclusive: bool = False,
     lag: int = 0,
+    request: Row | None = None,
 ) -> dict[str, Answer]:
     """Every aggregation and derived feature of a plan; times are UTC µs, ``key`` in key order.
 
@@ -99,7 +101,10 @@ def answer(
     events = link_events(plan.view, events)
     seen = q - lag
     events = _without_cancelled(plan, [row for row in events if _known(plan, row, seen, inclusive)])
-    answers = {name: _aggregate(plan, a, events, seen) for name, a in plan.aggregations.items()}
+    answers = {
+        name: _aggregate(plan, a, with_request(plan, a, events, key, request or {}, seen), seen)
+        for name, a in plan.aggregations.items()
+    }
     for name, expr in plan.derived:
         answers[name] = _derived(plan, expr, answers, q)
     return answers
@@ -244,6 +249,7 @@ def _order(plan: ViewPlan, row: Row, value: Any) -> Any:
     source = plan.view.source
     sequence = None if source.sequence is None else row[source.sequence]
     known = (0, 0) if sequence is None else (1, sequence)
+    known = (2, 0) if IS_REQUEST in row else known
     return row[source.event_time], row[source.available_at], known, _rank(value)
 
 
