@@ -8,7 +8,6 @@ from typing import Any
 
 from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
-from tondo.app.catalog.feature_text import format_feature
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     FieldDifference,
@@ -22,6 +21,7 @@ from tondo.features.definitions.views import Definition, FeatureService, Feature
 from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
+from tondo.features.language.feature_text import format_feature
 
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "hop", "keep", "lag", "lateness", "max_staleness", "ttl"}

@@ -59,7 +59,7 @@ def sampled_plan(seed):
     """The plan of a view with an eighth of all kinds."""
     view = engines.view(
         sequence="seq" if seed % 7 < 3 else None,
-        ttl=1_500 if seed % 5 < 2 else None,
+        ttl=f.milliseconds(2) if seed % 5 < 2 else None,
         event_id=[None, "id", ("id", "a", "seq")][seed % 3],
     )
     return service_plan(including_request(view, KINDS[seed % 8 :: 8])).views[0]

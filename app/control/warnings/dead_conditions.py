@@ -7,9 +7,9 @@ import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from tondo.app.catalog.feature_text import format_feature
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr, Lit
+from tondo.features.language.feature_text import format_feature
 from tondo.features.values.frozen import structural_key
 
 CALENDAR_PARTS = {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tondo.app.catalog.feature_text import format_feature
 from tondo.app.discovery.results import ListedFeature
 from tondo.app.errors import TondoError
 from tondo.features.definitions.library import Library
@@ -10,6 +9,7 @@ from tondo.features.definitions.views import FeatureView, RequestView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Expr
+from tondo.features.language.feature_text import format_feature
 from tondo.features.values.windows import resolve_hop
 
 REQUEST_PLACEHOLDER = "(request)"

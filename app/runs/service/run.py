@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from tondo.app.catalog.feature_text import format_feature
 from tondo.app.catalog.production import production_version
 from tondo.app.catalog.run_status import (
     CANCELLED,
@@ -53,6 +52,7 @@ from tondo.app.runs.service.trainers import (
 from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.language.feature_text import format_feature
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.column_history import spine_history_remarks
 from tondo.features.offline.column_periods import column_period_remarks

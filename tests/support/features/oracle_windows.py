@@ -6,10 +6,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from tests.support.features.oracle_previous import compile_event
 from tondo.features import col
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.compile_row import compile_row
 from tondo.features.values.windows import resolve_hop
 
 Row = Mapping[str, Any]
@@ -43,7 +43,7 @@ def newest_events(
             return times, 3
         if spec.group is not None:
             expr = col(spec.group) if isinstance(spec.group, str) else spec.group
-            group = compile_row(expr, plan.view.source.view_columns)(row, 0)
+            group = compile_event(expr, plan.view.source.view_columns)(row, 0)
         return (times, 1, group) if value is None else (times, 2, order(plan, row, value), group)
 
     only_where = replace(Aggregation("count"), condition=spec.condition)

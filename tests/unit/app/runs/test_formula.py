@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.catalog.feature_text import duration, format_feature
 from tondo.features import col, count, hours, last, mean, query_time, ref
 from tondo.features.durations import days, milliseconds, minutes
+from tondo.features.language.feature_text import duration, format_feature
 
 
 @pytest.mark.parametrize(
