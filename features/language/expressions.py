@@ -113,6 +113,12 @@ class Operand(
         "NumPy's functions", "Use when(…).then(…).otherwise(…), or methods such as clip()."
     )
 
+    def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
+        """Shows the formula in a notebook."""
+        from tondo.features.language.feature_text import format_feature
+
+        printer.text(format_feature(self._as_expr()))
+
     def __hash__(self) -> int:
         return object.__hash__(self)
 

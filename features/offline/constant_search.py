@@ -12,6 +12,8 @@ import pyarrow.compute as pc
 from tondo.features.errors import TondoError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.expressions import Expr
+from tondo.features.language.segments import Segments
+from tondo.features.language.types import infer_dtype
 from tondo.features.offline.spelling import MATCHERS, find_similar_value
 from tondo.features.offline.value_origins import TableScanner, ValueOrigin
 from tondo.features.values.dtypes import DType, to_arrow
@@ -42,11 +44,16 @@ class ConstantSearch:
         """Looks for the missing constants in a batch of distinct values."""
         examples = dict.fromkeys([*self.examples, *values[:_MAX_EXAMPLES].to_pylist()])
         self.examples = [*examples][:_MAX_EXAMPLES]
+        origin = self.origins[0]
+        is_collection = self.op == "contains" and "<" in infer_dtype(
+            origin.expr, origin.table.dtypes if origin.table else {}
+        )
+        op = "eq" if is_collection else self.op
         for constant, close_match in [*self.missing.items()]:
-            if MATCHERS[self.op](values, constant).true_count:
+            if MATCHERS[op](values, constant).true_count:
                 del self.missing[constant]
             elif close_match is None and isinstance(constant, str):
-                self.missing[constant] = find_similar_value(self.op, constant, values)
+                self.missing[constant] = find_similar_value(op, constant, values)
 
 
 def run_searches(searches: Sequence[ConstantSearch]) -> None:
@@ -110,4 +117,7 @@ def _distinct_values(expr: Expr, dtypes: Mapping[str, DType], rows: pa.Table) ->
         rows = pa.table({names[0]: rows[names[0]].unique()})
     columns = {name: rows[name].combine_chunks() for name in names}
     result = compile_columns(expr, dtypes)(columns, pa.nulls(rows.num_rows, to_arrow("time")))
-    return result.values.unique().drop_null()
+    values = result.values
+    if pa.types.is_nested(values.type):  # contains() searches elements or keys
+        values = Segments.of(values.drop_null(), keys=True).elements
+    return values.unique().drop_null()

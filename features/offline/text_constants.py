@@ -177,8 +177,12 @@ def _find_comparisons(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]
     """Yields (operator, operand, constants) for each comparison with constants."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
         operands = [arg for arg in call.args if not isinstance(arg, Lit)]
-        op = "eq" if call.op in ("ne", "is_in") else call.op
-        if op in _OP_DESCRIPTIONS and len(operands) == 1:
+        op = "eq" if call.op in ("ne", "is_in", "position") else call.op
+        if (
+            op in _OP_DESCRIPTIONS
+            and len(operands) == 1
+            and (op == "eq" or operands[0] is call.args[0])
+        ):
             values = [a.value for a in call.args if type(a) is Lit and a.dtype in ("str", "int")]
             constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _SENTINELS)
             if constants:

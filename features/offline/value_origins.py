@@ -67,7 +67,7 @@ class NameScope:
         ]
         if not 0 < math.prod(map(len, args)) <= _MAX_ORIGINS:
             return []
-        if call.op in ("if", "fill_null"):
+        if call.op in ("if", "fill_null", "coalesce"):
             return [origin for arg in args for origin in arg if not _is_null(origin.expr)]
         is_row_expression = self.table is not None and {*call.names()} <= {*self.table.dtypes}
         is_row_expression &= not any(map(is_previous, walk(call)))

@@ -10,16 +10,9 @@ from typing import Any
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Expr, Lit
 from tondo.features.language.feature_text import format_feature
+from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.values.frozen import structural_key
 
-CALENDAR_PARTS = {
-    "weekday": range(7),
-    "month": range(1, 13),
-    "day": range(1, 32),
-    "hour": range(24),
-    "minute": range(60),
-    "second": range(60),
-}
 _ORDERING_OPS = ("lt", "le", "gt", "ge")
 _Constraint = tuple[Expr, bool]
 """A condition and its required truth value."""
@@ -46,7 +39,7 @@ def dead_condition_warnings(expr: Expr) -> Iterator[str]:
             "both conditions, use & instead of |."
         )
     elif expr.op in _ORDERING_OPS and not is_satisfiable([(expr, True)]):
-        for values in filter(None, map(_value_range, expr.args)):
+        for values in filter(None, map(value_range, expr.args)):
             yield (
                 f"has the condition {format_feature(expr)}, which is never true: the "
                 f"value ranges from {values[0]} to {values[-1]}."
@@ -120,7 +113,7 @@ def _has_solution(subject: Expr, constraints: Sequence[tuple[Call, bool]]) -> bo
         values = ["", *constants, *(f"{each}\0" for each in constants)]
     elif all(isinstance(each, int | float) and abs(each) < 2**53 for each in constants):
         next_values = (math.nextafter(each, math.inf) for each in constants)
-        values = _value_range(subject) or [-math.inf, *constants, *next_values]
+        values = value_range(subject) or [-math.inf, *constants, *next_values]
     else:
         return True
     return any(
@@ -139,5 +132,11 @@ def _evaluate(call: Call, value: Any) -> bool:
     )
 
 
-def _value_range(expr: Expr) -> range | None:
-    return CALENDAR_PARTS.get(expr.op) if isinstance(expr, Call) else None
+def value_range(expr: Expr) -> range | None:
+    """Returns the possible values of a calendar part or of ``bins``, and otherwise None."""
+    if not isinstance(expr, Call) or expr.op not in FUNCTIONS:
+        return None
+    if expr.op == "bins":
+        return range(len(expr.args))
+    part = FUNCTIONS[expr.op].calendar
+    return None if part is None else part.values

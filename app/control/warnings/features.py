@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_condition_warnings
+from tondo.app.control.warnings.dead_conditions import dead_condition_warnings, value_range
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
@@ -16,19 +16,32 @@ from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.language.functions.registry import FUNCTIONS
 
 _COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
-_BOOLEAN_OPS = _COMPARISON_OPS | {
-    "and",
-    "or",
-    "not",
-    "is_null",
-    "contains",
-    "starts_with",
-    "ends_with",
+_BOOLEAN_OPS = {
+    op
+    for op, function in FUNCTIONS.items()
+    if {overload.result for overload in function.overloads} == {"bool"}
 }
-_NULL_PROPAGATING_OPS = _COMPARISON_OPS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
-_PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
+_PATTERN_FUNCTIONS = {
+    **dict.fromkeys(("contains", "starts_with", "ends_with"), "matches(…)"),
+    "count_matches": "extract_all(…).length()",
+    "replace": "replace_all(…)",
+    "split": "extract_all(…) with a pattern for the parts",
+}
+"""The functions that take literal text, each with its counterpart for patterns."""
+_NULL_PROPAGATING_OPS = _COMPARISON_OPS | {
+    "add",
+    "sub",
+    "mul",
+    "div",
+    "floordiv",
+    "mod",
+    "pow",
+    "clip",
+}
+_PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$|\[\^?\w-\w|\][+*]")
 _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
@@ -173,20 +186,20 @@ def _node_problems(node: Expr) -> Iterator[str]:
         )
     if not isinstance(node, Call):
         return
-    if node.op in ("contains", "starts_with", "ends_with") and _PATTERN_SYNTAX.search(
-        str(node.params[0])
-    ):
-        yield (
-            f"matches {node.params[0]!r} literally: {node.op}() does not support patterns. "
-            "To match alternatives, combine several conditions with |."
-        )
     constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
+    if node.op in _PATTERN_FUNCTIONS and (node.op != "replace" or node.params[2]):
+        for text in (*node.params, *constants)[:1]:
+            if _PATTERN_SYNTAX.search(str(text)):
+                yield (
+                    f"matches {text!r} literally: {node.op}() does not support patterns. "
+                    f"For a regular expression, use {_PATTERN_FUNCTIONS[node.op]}."
+                )
     if node.op in _COMPARISON_OPS and any(
         isinstance(c, float) and math.isnan(c) for c in constants
     ):
         yield (
             "compares with NaN, which never equals any value. Use is_null() for missing values, "
-            "and x != x for NaN."
+            "and is_nan() for NaN."
         )
     if node.op in _NULL_PROPAGATING_OPS and None in constants:
         yield "operates on None, so the result is always null. To test for null, use is_null()."
@@ -198,11 +211,10 @@ def _node_problems(node: Expr) -> Iterator[str]:
         )
     operand = node.args[0]
     if (
-        node.op in ("eq", "ne", "is_in")
+        node.op in ("eq", "ne", "is_in", "position")
         and isinstance(operand, Call)
-        and operand.op in CALENDAR_PARTS
+        and (values := value_range(operand))
     ):
-        values = CALENDAR_PARTS[operand.op]
         for constant in (each for each in constants if each not in values):
             yield (
                 f"compares {operand.op}() with {constant!r}, but its values range from "
