@@ -127,7 +127,7 @@ CASES: Mapping[str, Case] = {
     ),
     "median_of_days": Case(
         lambda: f.median(_X).over(_WEEK),
-        _time_window("quantile_disc", "x", "0.5"),
+        _time_window("quantile_cont", "x", "0.5"),
         tolerance=0.0101,
     ),
     # DuckDB's mode() breaks ties differently.

@@ -16,6 +16,8 @@ _TIME_STRUCT = struct.Struct("<q")
 _TIME_PAIR_STRUCT = struct.Struct("<qq")
 _PLAIN_EVENT_STRUCT = struct.Struct("<qq2xd")
 """The most common event layout: two timestamps, no sequence number and a float value."""
+_COUNTED_FLOAT_STRUCT = struct.Struct("<xdB")
+"""A tagged float, followed by an integer that takes one byte."""
 INLINE_BIAS = 64
 """Integers from −64 to 127 take one byte."""
 SIZE_TAG_BASE = 192
@@ -239,6 +241,23 @@ class BinaryReader:
     def peek(self, size: int) -> bytes:
         """Returns up to ``size`` bytes without consuming them."""
         return self._data[self._offset : self._offset + size]
+
+    def value_counts(self, size: int) -> dict[Any, int]:
+        """Reads ``size`` pairs of a tagged value and its count."""
+        data, start = self._data, self._offset
+        # Floats or small integers with small counts have a fixed width, and are read all at once.
+        tag = data[start : start + 1]
+        width = _COUNTED_FLOAT_STRUCT.size if tag == b"f" else 3
+        block = data[start : start + width * size]
+        counts = block[width - 1 :: width]
+        if 0 < size == len(counts) and block[::width] == tag * size and max(counts) < SIZE_TAG_BASE:
+            if tag == b"f":
+                self._offset += len(block)
+                return {x: n - INLINE_BIAS for x, n in _COUNTED_FLOAT_STRUCT.iter_unpack(block)}
+            if tag == b"i" and max(numbers := block[1::3]) < SIZE_TAG_BASE:
+                self._offset += len(block)
+                return {x - INLINE_BIAS: counts[i] - INLINE_BIAS for i, x in enumerate(numbers)}
+        return {self.value(): self.integer() for _ in range(size)}
 
     def skip_if_next(self, data: bytes) -> bool:
         """Skips ``data`` if the input continues with it, and returns whether it did."""

@@ -34,7 +34,7 @@ def create_algebra(spec: Aggregation, dtype: DType) -> kinds.Algebra:
         case "histogram":
             return ValueHistogram(kinds.Count())
         case "mode":
-            return Mode(kinds.Count())
+            return Mode()
         case "approx_distinct":
             return HyperLogLog()
         case "approx_quantiles":

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from collections.abc import Iterable
 from itertools import accumulate
 from typing import Any
 
 import numpy as np
 
-from tondo.features.algebra.collections import BoundedMap, nan_to_none
+from tondo.features.algebra.bytes import BinaryReader
+from tondo.features.algebra.collections import OVERFLOW, BoundedMap, nan_to_none
 from tondo.features.algebra.exact import Floats
 from tondo.features.algebra.kinds import Count, EventOrder, FirstLast, Partial, event_sort_key
 from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
@@ -21,7 +23,26 @@ MAX_ROUNDED_VALUES = 2_100 << _KEPT_BITS
 """More than the number of floats with that many bits, so a quantile never overflows."""
 
 
-class Mode(BoundedMap):
+class ValueCounts(BoundedMap):
+    """Base class for aggregations whose partials map each value to its count."""
+
+    def __init__(self) -> None:
+        super().__init__(Count())
+
+    def count_entries(self, entries: Iterable[Any]) -> Partial:
+        """Returns the partial of these entries, without copying it for each one as ``add`` does."""
+        counts: dict[Any, int] = {}
+        for value in entries:
+            entry = value if value == value else None
+            counts[entry] = counts.get(entry, 0) + 1
+        return self._enforce_limit(counts)
+
+    def read(self, data: BinaryReader) -> Partial:
+        size = data.integer()
+        return OVERFLOW if size < 0 else data.value_counts(size)
+
+
+class Mode(ValueCounts):
     """The most frequent value, or the smallest of several. NaN is one value, and the lowest."""
 
     _bound, _entry_label = MAX_DISTINCT_VALUES, "distinct values"
@@ -36,13 +57,13 @@ class Mode(BoundedMap):
         return min([value for value, count in counts.items() if count == max_count])
 
 
-class Quantile(BoundedMap):
+class Quantile(ValueCounts):
     """A linearly interpolated quantile. Partials count each value, rounded unless ``is_exact``."""
 
     _bound, _entry_label = MAX_ROUNDED_VALUES, "distinct values"
 
     def __init__(self, share: float, *, is_exact: bool) -> None:
-        super().__init__(Count())
+        super().__init__()
         self.share = share
         self.is_exact = is_exact
 

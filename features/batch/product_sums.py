@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from tondo.features.algebra.moments import Product
 from tondo.features.batch.big_integers import BigIntegers, common_exponent
+from tondo.features.batch.digits import ScaledIntegers
 from tondo.features.batch.order import Ints, Mask, block_slices, run_starts
 from tondo.features.batch.queries import Intervals
 
@@ -34,7 +35,22 @@ def zero_non_finite(inputs: Inputs) -> tuple[Inputs, Mask]:
     return [np.where(mask, 0, column) for column in inputs] if mask.any() else inputs, mask
 
 
-def multiply_inputs(
+def scaled_products(
+    inputs: Inputs, products: Sequence[Product]
+) -> tuple[list[ScaledIntegers], Mask]:
+    """Returns each event's exact products, and the mask of ``zero_non_finite``."""
+    inputs, is_non_finite = zero_non_finite(inputs)
+    exponents = [*map(common_exponent, inputs)]
+    terms = [
+        ScaledIntegers(tuple(digits), None, sum(exponents[index] for index in product))
+        for product, digits in zip(
+            products, _multiply_inputs(inputs, exponents, products), strict=True
+        )
+    ]
+    return terms, is_non_finite
+
+
+def _multiply_inputs(
     inputs: Inputs, exponents: Sequence[int], products: Sequence[Product]
 ) -> list[Ints]:
     """Returns the 26-bit digits of each product. A product must come after its prefix."""
@@ -52,11 +68,13 @@ def sum_products(
     intervals: Intervals, inputs: Inputs, products: Sequence[Product]
 ) -> Iterator[SumBlock]:
     """Yields the sums of finite inputs in blocks. Queries without events may be skipped."""
+    used = np.flatnonzero(intervals.first < intervals.end)
+    intervals = intervals.chosen(used)
     for events in _independent_parts(intervals):
         first, end = intervals.first[events], intervals.end[events]
         start, stop = int(first.min()), int(end.max())
         # Each part has its own scale, so an outlier makes only its neighbors' numbers longer.
-        columns = [column[events] for column in inputs]
+        columns = [column[used[events]] for column in inputs]
         exponents = [*map(common_exponent, columns)]
         part = Intervals(first - start, end - start, stop - start)
         totals = _sum_digits(part, columns, exponents, products)
@@ -83,7 +101,7 @@ def _sum_digits(
     changes = [np.zeros((0, intervals.size + 1), dtype=np.int64) for _ in products]
     for block in block_slices(len(intervals.first), _BLOCK_ROWS):
         first, end = intervals.first[block], intervals.end[block]
-        terms = multiply_inputs([column[block] for column in inputs], exponents, products)
+        terms = _multiply_inputs([column[block] for column in inputs], exponents, products)
         for index, digits in enumerate(terms):
             if len(digits) > len(changes[index]):
                 longer = np.zeros((len(digits), intervals.size + 1), dtype=np.int64)

@@ -89,6 +89,8 @@ def distinct_ends(
 def _select_numbers(
     intervals: Intervals, numbers: Floats, entities: Ints, queries: Ints, ranks: Ints
 ) -> Floats:
+    used = np.flatnonzero(intervals.first < intervals.end)
+    intervals, numbers, entities = intervals.chosen(used), numbers[used], entities[used]
     keys = _small_keys(pa.array(numbers))
     return numbers[select_events(intervals, entities, keys, queries, ranks)]
 

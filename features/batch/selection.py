@@ -22,13 +22,12 @@ def select_events(
     """Returns, for each of ``queries``, an event that has the key with the given rank.
 
     Ranks start at 0, and are below the query's number of events. A query may occur several times.
+    No interval may be empty.
     """
     if not len(queries):
         return queries
-    events = np.flatnonzero(intervals.first < intervals.end)
-    intervals, entities = intervals.chosen(events), entities[events]
     # Keys are numbered within their entity, because each bit costs one step.
-    order, pairs = argsort_by_pair(entities, keys[events])
+    order, pairs = argsort_by_pair(entities, keys)
     starts = run_starts(entities[order])
     offsets, codes = np.empty_like(pairs), np.empty_like(pairs)
     offsets[order] = np.repeat(pairs[starts], np.diff(starts, append=len(pairs)))
@@ -39,7 +38,7 @@ def select_events(
     ended = cumulative_counts(intervals.end, intervals.size)[queries]
     selected_pairs = offsets[by_start][started - 1]
     selected_pairs += _select_codes(codes[by_start], codes[by_end], started, ended, ranks)
-    return events[order[run_starts(pairs)]][selected_pairs]
+    return order[run_starts(pairs)][selected_pairs]
 
 
 def _select_codes(

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -22,6 +22,7 @@ from tondo.features.algebra.compiled import (
     to_input_values,
     to_plain_list,
 )
+from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.algebra.exact import ALL_FINITE, NonFiniteCounts, ScaledInt, normalize
 from tondo.features.algebra.kinds import (
@@ -33,6 +34,9 @@ from tondo.features.algebra.kinds import (
     Partial,
     Variance,
 )
+from tondo.features.algebra.moments import Moments, ProductSums
+from tondo.features.algebra.pairs import input_dtypes, unpack_columns
+from tondo.features.algebra.ranking import Mode, Quantile, ValueCounts
 from tondo.features.algebra.state import EntityState, add_to_tiles
 from tondo.features.algebra.view import (
     EventRow,
@@ -42,6 +46,7 @@ from tondo.features.algebra.view import (
     to_micros_array,
     typed_columns,
 )
+from tondo.features.batch.decay import eras_and_weights
 from tondo.features.batch.digits import (
     DIGIT_BITS,
     ScaledIntegers,
@@ -50,6 +55,7 @@ from tondo.features.batch.digits import (
     square_exactly,
 )
 from tondo.features.batch.order import argsort_by_code_and_time, run_starts
+from tondo.features.batch.product_sums import Inputs, scaled_products
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.sources import Source
 from tondo.features.values.keys import key_bytes
@@ -126,6 +132,44 @@ def _variance_partials(runs: EventRuns) -> list[Partial]:
     sums, squares = _scaled_sums(runs, integers), _scaled_sums(runs, square_exactly(integers))
     non_finite_counts = _count_non_finite(runs, numbers, is_finite)
     return list(zip(_count_partials(runs), sums, squares, non_finite_counts, strict=True))
+
+
+def _statistic_partials(runs: EventRuns) -> list[Partial]:
+    assert isinstance(runs.slot.inner, Moments)
+    return _product_sums(runs, runs.slot.inner, _inputs(runs))
+
+
+def _decayed_partials(runs: EventRuns) -> list[Partial]:
+    algebra = runs.slot.inner
+    assert isinstance(algebra, Decayed)
+    eras, weights = eras_and_weights(runs.times, algebra.half_life)
+    starts = np.union1d(runs.starts, run_starts(eras))
+    sums = _product_sums(replace(runs, starts=starts), algebra.sums, [*_inputs(runs), weights])
+    partials = [(entry,) for entry in zip(eras[starts].tolist(), sums, strict=True)]
+    return _merge_runs(runs, partials, np.searchsorted(starts, runs.starts))
+
+
+def _inputs(runs: EventRuns) -> Inputs:
+    assert runs.values is not None, "all aggregations except count require values"
+    return unpack_columns(runs.values.take(runs.rows), input_dtypes(runs.slot.dtype))
+
+
+def _product_sums(runs: EventRuns, sums: ProductSums, inputs: Inputs) -> list[Partial]:
+    products, is_non_finite = scaled_products(inputs, sums.products)
+    totals = [_scaled_sums(runs, product) for product in products]
+    non_finite_counts = runs.sum_per_run(is_non_finite.astype(np.int64))
+    return list(zip(_count_partials(runs), non_finite_counts, *totals, strict=True))
+
+
+def _value_count_partials(runs: EventRuns) -> list[Partial]:
+    algebra = runs.slot.inner
+    assert isinstance(algebra, ValueCounts)
+    if isinstance(algebra, Quantile):
+        values = algebra.to_entries(runs.numbers()).tolist()
+    else:
+        values = _python_values(runs, runs.rows)
+    bounds = zip(runs.starts.tolist(), runs.ends.tolist(), strict=True)
+    return [algebra.count_entries(values[start:end]) for start, end in bounds]
 
 
 def _min_max_partials(runs: EventRuns) -> list[Partial]:
@@ -213,6 +257,10 @@ VECTORIZED_AGGREGATORS: Mapping[type, Callable[[EventRuns], list[Partial]]] = {
     IntSum: _int_sum_partials,
     FloatSum: _float_sum_partials,
     Variance: _variance_partials,
+    Moments: _statistic_partials,
+    Decayed: _decayed_partials,
+    Mode: _value_count_partials,
+    Quantile: _value_count_partials,
     MinMax: _min_max_partials,
     FirstLast: _first_last_partials,
 }

@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import math
+import random
 from dataclasses import replace
 from functools import cache
 from typing import Any
 
 import pyarrow as pa
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 import tondo.features as f
-from tests.support.features import engines
+from tests.support.features import engines, stream_scripts
 from tests.support.features.history import plain, same
+from tests.support.features.native_merging import random_event
 from tests.support.features.oracle import answer
+from tests.support.features.staged_tail import reference_cells
+from tondo.features.algebra.cell_merging import CellMerger
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.values import Value
+from tondo.features.algebra.view import ViewAlgebra, valid_events
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
+from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
+from tondo.features.compiled import native
 from tondo.features.definitions.plan import ViewPlan
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.tail_cells import tail_cells
 from tondo.features.values.dtypes import to_arrow
 
 X, N, S, FLAG, AT = map(f.col, ("x", "n", "s", "flag", "at"))
@@ -87,3 +100,64 @@ def test_kernel_matches_the_oracle(
                 name
             )
             assert same(plain(column)[index], value), (name, index)
+
+
+@given(rows=EVENTS, rotation=ROTATIONS, cut=TIMES, rng=st.randoms(use_true_random=True))
+def test_order_and_splitting_do_not_change_the_bytes(
+    rows: list[Row], rotation: int, cut: int, rng: random.Random
+) -> None:
+    """Cells are the same from single events, from columns, and from blocks with a checkpoint."""
+    view = statistics_view(rotation)
+    rows = [row if row["x"] == row["x"] else row | {"x": math.nan} for row in rows]
+    rows = [row | {"known": row["at"]} if rng.random() < 0.9 else row for row in rows]
+    events = valid_events(events_table(view.source, rows), view.source)
+    expected, algebra = reference_cells(view, events, cut), ViewAlgebra(view)
+    assert list(tail_cells(view, events, cut)) == expected
+    states = {key: EntityState(algebra.slots) for key, _ in expected}
+    for block in (events[len(events) // 3 :], events[: len(events) // 3]):
+        tile_updates(algebra, block).apply_to(states)
+        states = {key: EntityState.load(algebra.slots, s.dump()) for key, s in states.items()}
+    for key, cell in expected:
+        states[key].settle(cut)
+        assert states[key].pack() == cell
+
+
+@pytest.mark.parametrize("rotation", range(len(VARIANTS)))
+@pytest.mark.parametrize("count", [8, None], ids=["in C", "in Python"])
+def test_merged_cells_equal_the_cell_of_all_events(rotation: int, count: int | None) -> None:
+    """Incremental materialization relies on this."""
+    view, rng = statistics_view(rotation, count), random.Random(rotation)
+    rows = stretch([random_event(rng, 0) | {"a": "p"} for _ in range(20)])
+    old, new, both = (
+        reference_cells(view, events_table(view.source, part), 1)[0][1]
+        for part in (rows[:10], rows[10:], rows)
+    )
+    merger = CellMerger(ViewAlgebra(view).slots, 1)
+    assert (merger._merge_in_c if count and native else merger.merge)(old, new) == both
+
+
+@given(rows=EVENTS, rotation=ROTATIONS, ttl=st.sampled_from([None, 15_000]), data=st.data())
+def test_stream_and_online_reader_match_the_oracle(
+    rows: list[Row], rotation: int, ttl: int | None, data: st.DataObject
+) -> None:
+    """A tail and a head are read at several times through a cache, which must not stop decay."""
+    view = statistics_view(rotation, ttl=ttl)
+    source = replace(view.source, stream="src", partitions=1, event_id=("id", "seq"))
+    view = replace(view, source=source)
+    service = f.resolve(f.Library.from_definitions([view]), "v:*")
+    with stream_scripts.world(stream_scripts.source(1, None, None), []) as world:
+        world.source, world.views = source, (view,)
+        rows = [r | {"at": (r["at"] or 0) + stream_scripts.START, "known": None} for r in rows]
+        for index, step in enumerate([("publish", 0, 0, True), ("restart",), ("land",)]):
+            world.do(("append", 0, rows[index::3], data.draw(st.sampled_from([150_000, 1]))))
+            world.clock.advance(1)
+            world.do(("step", 100, True))
+            world.do(step)
+        world.finish()
+        reader = FeatureReader(service, world.store, cache_us=f.hours(1), clock=world.clock)
+        for delay in (1, 700, 200_000, f.days(9_000)):
+            time = world.clock.now() + int(delay)
+            (served,) = reader.read([{"a": "p", "b": 0}], [time])
+            expected = answer(service.views[0], world.landed(source.table), ("p", 0), time)
+            for output, *actual in zip(service.outputs, served.values, served.states, strict=True):
+                assert engines.agrees(Value(*actual), expected[output.feature], True), output.ref

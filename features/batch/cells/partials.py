@@ -18,8 +18,12 @@ import pyarrow.compute as pc
 from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.collections import Distinct, ValueHistogram
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_input_values
+from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax, Variance
 from tondo.features.algebra.lists import to_sortable_array
+from tondo.features.algebra.moments import Moments, ProductSums
+from tondo.features.algebra.pairs import unpack_columns
+from tondo.features.algebra.ranking import MAX_ROUNDED_VALUES, Mode, Quantile
 from tondo.features.algebra.view import event_sort_keys, to_micros_array
 from tondo.features.batch.cells.encoding import (
     Encoded,
@@ -31,8 +35,10 @@ from tondo.features.batch.cells.encoding import (
     encode_values,
 )
 from tondo.features.batch.cells.suffixes import Suffixes, encode_entries
+from tondo.features.batch.decay import eras_and_weights
 from tondo.features.batch.digits import scale_floats, scale_integers, square_exactly
-from tondo.features.batch.order import Ints, Mask, argsort_by_pair, sort_tied_runs
+from tondo.features.batch.order import Ints, Mask, argsort_by_pair, run_starts, sort_tied_runs
+from tondo.features.batch.product_sums import Inputs, scaled_products
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,
@@ -159,6 +165,40 @@ def _encode_moments(events: _Selection, suffixes: Suffixes, *, with_squares: boo
     return concatenate(*fields)
 
 
+def _encode_statistic(events: _Selection, suffixes: Suffixes) -> Encoded:
+    algebra = events.slot.inner
+    assert isinstance(algebra, Moments)
+    return _encode_product_sums(algebra, unpack_columns(events.values(), algebra.dtypes), suffixes)
+
+
+def _encode_product_sums(sums: ProductSums, inputs: Inputs, ranges: Suffixes) -> Encoded:
+    products, is_non_finite = scaled_products(inputs, sums.products)
+    return concatenate(
+        encode_integers(ranges.sizes),
+        encode_integers(ranges.sum(is_non_finite)),
+        *(encode_big_integers([*map(ranges.sum, p.digits())], p.exponent) for p in products),
+    )
+
+
+def _encode_decayed(events: _Selection, suffixes: Suffixes) -> Encoded:
+    algebra = events.slot.inner
+    assert isinstance(algebra, Decayed)
+    if not len(events.rows):
+        return encode_integers(suffixes.sizes)
+    eras, weights = eras_and_weights(events.times(events.source.event_time), algebra.half_life)
+    inputs = [*unpack_columns(events.values(), [events.slot.dtype]), weights]
+    era_starts, ends, newest_eras = run_starts(eras), suffixes.ends, eras[suffixes.ends - 1]
+    era_counts, fields = np.zeros_like(ends), []
+    for era in (newest_eras, newest_eras - 1):
+        has_era = (ends > suffixes.starts) & (eras[ends - 1] == era)
+        starts = np.clip(era_starts[np.searchsorted(era_starts, ends) - 1], suffixes.starts, ends)
+        if has_era.any():
+            sums = _encode_product_sums(algebra.sums, inputs, Suffixes(starts, ends))
+            fields.append(choose(has_era, concatenate(encode_integers(era), sums), b""))
+        era_counts, ends = era_counts + has_era, starts
+    return concatenate(encode_integers(era_counts), *fields)
+
+
 def _encode_min_max(events: _Selection, suffixes: Suffixes) -> Encoded:
     values, size = events.values(), len(events.rows)
     ranks = _rank(values)
@@ -226,6 +266,8 @@ def _encode_groups(events: _Selection, suffixes: Suffixes) -> Encoded:
 
 def _encode_value_counts(events: _Selection, suffixes: Suffixes, *, limit: int) -> Encoded:
     values = events.values()
+    if isinstance(events.slot.inner, Quantile):
+        values = pa.array(events.slot.inner.to_entries(values))
     keys = pc.if_else(values.is_null(nan_is_null=True), pa.scalar(None, values.type), values)
     return _encode_map(events, suffixes, keys, _encode_count, limit)
 
@@ -277,6 +319,10 @@ _ENCODERS: Mapping[type, _Encoder] = {
     IntSum: _encode_int_sum,
     FloatSum: partial(_encode_moments, with_squares=False),
     Variance: partial(_encode_moments, with_squares=True),
+    Moments: _encode_statistic,
+    Decayed: _encode_decayed,
+    Mode: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),
+    Quantile: partial(_encode_value_counts, limit=MAX_ROUNDED_VALUES),
     MinMax: _encode_min_max,
     FirstLast: _encode_first_last,
     Distinct: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),
