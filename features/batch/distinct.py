@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.compiled import to_plain_list
@@ -134,6 +135,12 @@ def _count_changes(changes: Ints, start: int, end: int) -> Ints:
 
 def encode_as_strings(values: pa.Array) -> tuple[Ints, pa.Array]:
     """Dictionary-encodes values as strings. Returns the codes and the sorted dictionary."""
+    if not pa.types.is_floating(values.type):  # Arrow formats only floats differently
+        plain_values = values.cast(pa.int64()) if pa.types.is_timestamp(values.type) else values
+        encoded = plain_values.dictionary_encode()
+        labels = encoded.dictionary.cast(pa.string())
+        order = pc.sort_indices(labels)
+        return np.argsort(np.asarray(order))[np.asarray(encoded.indices)], labels.take(order)
     unique_values = values.unique()
     strings = [
         format_map_key(None if v != v else v)

@@ -15,6 +15,7 @@ from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
 from tondo.features.batch.latest import LatestValues, Timeline, has_only_latest_values
+from tondo.features.batch.map_reductions import Reductions, extract_reductions
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import (
     Ints,
@@ -92,7 +93,8 @@ def features_as_of(
         requests = RequestEvents(
             plan, events, spine, history, lag, timings.entered if inclusive else None
         )
-        results = _compute_aggregations(plan, events, history, requests, spine.num_rows)
+        plan, reductions = extract_reductions(plan)
+        results = _compute_aggregations(plan, events, history, requests, reductions, spine.num_rows)
     del spine_codes, event_codes, timings  # frees their memory before the results are computed
     return _finish_features(plan, results, times, has_query, lag)
 
@@ -234,7 +236,12 @@ def _latest_values(
 
 
 def _compute_aggregations(
-    plan: ViewPlan, events: pa.Table, history: EventHistory, requests: RequestEvents, row_count: int
+    plan: ViewPlan,
+    events: pa.Table,
+    history: EventHistory,
+    requests: RequestEvents,
+    reductions: Mapping[str, Reductions],
+    row_count: int,
 ) -> Iterator[tuple[str, AggregateResult]]:
     """Yields results in spine order, reusing work for the same expression and window."""
     algebra, queries = ViewAlgebra(plan.view, plan.aggregations), history.questions
@@ -243,19 +250,21 @@ def _compute_aggregations(
         inputs = slots_by_window[0][0].take(columns, events.num_rows)
         for slots in slots_by_window:
             ttl = algebra.view.ttl if slots[0].window is None else None
-            results: Iterable[AggregateResult]
+            results: Iterable[tuple[str, AggregateResult]]
             if slots[0].spec.includes_request:
-                results = requests.aggregate(slots, inputs, ttl)
+                names = [slot.name for slot in slots]
+                results = zip(names, requests.aggregate(slots, inputs, ttl), strict=True)
             else:
                 visible_events = window_events(slots[0], inputs, history)
-                results = map(WindowSeries(visible_events, inputs, history, ttl).answer, slots)
-            for slot, result in zip(slots, results, strict=True):
+                series = WindowSeries(visible_events, inputs, history, ttl)
+                results = series.answers(slots, reductions)
+            for name, result in results:
                 errors = (
                     None
                     if result.errors is None
                     else queries.scatter_mask(result.errors, row_count)
                 )
-                yield slot.name, AggregateResult(queries.scatter(result.values, row_count), errors)
+                yield name, AggregateResult(queries.scatter(result.values, row_count), errors)
 
 
 def _group_by_expression(

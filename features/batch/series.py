@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 
 import numpy as np
@@ -14,6 +14,7 @@ from tondo.features.batch import covering, groups, picks
 from tondo.features.batch.aggregators import aggregate_values
 from tondo.features.batch.event_windows import input_sort_keys, keep_newest
 from tondo.features.batch.history import EventHistory, VisibleEvents
+from tondo.features.batch.map_reductions import Reductions, reduce_groups
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import AggregateResult, SumAggregator, count_events
@@ -47,6 +48,17 @@ class WindowSeries:
         result = self._aggregate_by_group(slot) if is_grouped else self._aggregate(slot)
         return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
 
+    def answers(
+        self, slots: Sequence[CompiledAggregation], reductions: Mapping[str, Reductions]
+    ) -> Iterator[tuple[str, AggregateResult]]:
+        """Yields each aggregation by name, or in its place the given reductions of its map."""
+        for slot in slots:
+            if (calls := reductions.get(slot.name)) is None:
+                yield slot.name, self.answer(slot)
+                continue
+            for name, result in reduce_groups(self._grouped(slot), calls, is_count=slot.is_count):
+                yield name, _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
+
     def _aggregate(self, slot: CompiledAggregation) -> AggregateResult:
         if self._inputs.values is None:
             return count_events(
@@ -55,6 +67,11 @@ class WindowSeries:
         return aggregate_values(slot, self._values)
 
     def _aggregate_by_group(self, slot: CompiledAggregation) -> AggregateResult:
+        return groups.aggregate_by_group(
+            self._grouped(slot), is_count=slot.is_count, uses_query_time=slot.decay is not None
+        )
+
+    def _grouped(self, slot: CompiledAggregation) -> groups.GroupedEvents:
         assert self._inputs.groups is not None
         visible_events = self._events
         names = self._inputs.groups.take(pa.array(visible_events.rows))
@@ -68,9 +85,7 @@ class WindowSeries:
             return aggregate_values(slot, self._select_values(group_events), queries)
 
         entities = self._history.codes[visible_events.events]
-        return groups.aggregate_by_group(
-            visible_events.intervals, names, entities, aggregate_group, slot.is_count
-        )
+        return groups.GroupedEvents(visible_events.intervals, names, entities, aggregate_group)
 
     @cached_property
     def _values(self) -> EventValues:

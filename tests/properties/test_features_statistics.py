@@ -23,7 +23,9 @@ from tondo.features.algebra.cell_merging import CellMerger
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.values import Value
 from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tondo.features.batch import groups
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
+from tondo.features.batch.map_reductions import extract_reductions
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.batch.view_test import events_table
 from tondo.features.compiled import native
@@ -47,6 +49,8 @@ VARIANTS = [
     lambda each: each.over(240 * MS),
     lambda each: each.where(S != "u").by((N + 1) % 2),
     lambda each: each.over(480 * MS).by(AT),
+    lambda each: each.over(300 * MS, ending=50 * MS),
+    lambda each: each.over(f.events(5)),
 ]
 STRETCH = 23
 """Spreads the generated times over several eras of the shortest half-life."""
@@ -71,6 +75,7 @@ def stretch(rows: list[Row]) -> list[Row]:
     return [row | {n: row[n] and row[n] * STRETCH for n in ("at", "known")} for row in rows]
 
 
+DENSE_SPINE = [(key, 0, time) for key in "pq" for time in range(0, 520_000, 47_000)]
 ROTATIONS = st.integers(0, len(VARIANTS) - 1)
 EVENTS = engines.events().map(stretch)
 TIMES = engines.TIMES.map(lambda time: time * STRETCH)
@@ -87,7 +92,58 @@ def test_kernel_matches_the_oracle(
     rows: list[Row], spine: list[Any], rotation: int, options: Row, inclusive: bool
 ) -> None:
     """Every value and every error, to the last bit."""
-    view, spine = statistics_view(rotation, **options), [*spine, ("p", 0, 420_000)]
+    assert_kernel_matches(statistics_view(rotation, **options), rows, spine, inclusive)
+
+
+@pytest.mark.parametrize("seed", range(len(VARIANTS)))
+def test_dense_histories_match_the_oracle(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every variant has enough events for a value, and maps are built in several batches."""
+    monkeypatch.setattr(groups, "_CELLS", 1)
+    view, rows = statistics_view(seed), dense_events(seed)
+    assert_kernel_matches(view, rows, DENSE_SPINE)
+    events = events_table(view.source, rows)
+    assert list(tail_cells(view, events, 420_000)) == reference_cells(view, events, 420_000)
+
+
+@pytest.mark.parametrize(
+    "grouped",
+    [
+        f.sum(X).over(100 * MS).by("s"),
+        f.count(X).over(30 * MS).by(N % 3),
+        f.max(N * 2**61).over(100 * MS).by("s"),
+        f.sum(N * 2**61).over(100 * MS).by("s"),
+        f.decayed_mean(X, MS).by("flag"),
+        f.last(N * 2**62).over(f.events(3)).by("s"),
+    ],
+    ids=lambda each: each.kind,
+)
+def test_reductions_without_maps_match_the_oracle(grouped: f.Aggregation) -> None:
+    """Including empty and expired maps, and overflows in events, groups and reductions."""
+    names = ("sum", "mean", "min", "max", "median", "length", "stddev", "n_unique")
+    features = {name: getattr(grouped.values(), name)() for name in names}
+    features["share"] = grouped.count_matches(1) / grouped.length()
+    view = replace(engines.view(ttl=40_000), features=features)
+    assert extract_reductions(ViewPlan.from_view("v", view, ("a", "b"), tuple(features)))[1]
+    for rows in ([], dense_events(0), dense_events(1)):
+        assert_kernel_matches(view, rows, DENSE_SPINE)
+
+
+def dense_events(seed: int) -> list[Row]:
+    """Events of two entities, with ties and delays. Odd seeds add NaN and extreme floats."""
+    rng, rows = random.Random(seed), []
+    for index in range(60):
+        row = random_event(rng, 0, seed % 2 == 1 and index < 4)
+        time = rng.randrange(40) * 10_001
+        row |= {"a": rng.choice("pq"), "n": rng.choice([None, 0, 1, 1, -2, 3]), "at": time}
+        rows.append(row | {"known": time + rng.choice([0, 0, 25_000])})
+    return rows
+
+
+def assert_kernel_matches(
+    view: f.FeatureView, rows: list[Row], spine: list[Any], inclusive: bool = False
+) -> None:
+    """Compares a join of (key, key, time) rows with the oracle."""
+    spine = [*spine, ("p", 0, 420_000)]
     plan = ViewPlan.from_view("v", view, ("a", "b"), tuple(view.features))
     schema = pa.schema({"a": pa.string(), "b": pa.int64(), AS_OF_COLUMN: to_arrow("time")})
     keys = pa.table([*map(list, zip(*spine, strict=True))], schema=schema)

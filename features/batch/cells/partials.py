@@ -185,6 +185,7 @@ def _encode_decayed(events: _Selection, suffixes: Suffixes) -> Encoded:
     assert isinstance(algebra, Decayed)
     if not len(events.rows):
         return encode_integers(suffixes.sizes)
+    events, suffixes = _oldest_first(events, suffixes)
     eras, weights = eras_and_weights(events.times(events.source.event_time), algebra.half_life)
     inputs = [*unpack_columns(events.values(), [events.slot.dtype]), weights]
     era_starts, ends, newest_eras = run_starts(eras), suffixes.ends, eras[suffixes.ends - 1]
@@ -216,11 +217,16 @@ def _encode_min_max(events: _Selection, suffixes: Suffixes) -> Encoded:
     return encode_values(extremes)
 
 
-def _encode_first_last(events: _Selection, suffixes: Suffixes) -> Encoded:
-    spec, source = events.slot.spec, events.source
+def _oldest_first(events: _Selection, suffixes: Suffixes) -> tuple[_Selection, Suffixes]:
     if events.is_newest_first:
         size, events = len(events.rows), replace(events, rows=events.rows[::-1])
         suffixes = Suffixes(size - suffixes.ends, size - suffixes.starts)
+    return events, suffixes
+
+
+def _encode_first_last(events: _Selection, suffixes: Suffixes) -> Encoded:
+    spec, source = events.slot.spec, events.source
+    events, suffixes = _oldest_first(events, suffixes)
     events = _break_time_ties(events, suffixes)
 
     def encode(owners: Ints, indexes: Ints) -> Encoded:
