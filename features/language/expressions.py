@@ -27,6 +27,7 @@ from tondo.features.language.functions.choices import (
 )
 from tondo.features.language.functions.choices import when as when
 from tondo.features.language.functions.conditions import ConditionMethods
+from tondo.features.language.functions.gathering import GatherMethods
 from tondo.features.language.functions.lists import ListMethods
 from tondo.features.language.functions.numbers import NumberMethods
 from tondo.features.language.functions.numbers import geo_distance as geo_distance
@@ -73,6 +74,7 @@ class Operand(
     CastMethods,
     ChoiceMethods,
     ConditionMethods,
+    GatherMethods,
     ListMethods,
     NumberMethods,
     ReductionMethods,
