@@ -13,7 +13,7 @@ from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
-from tondo.features.language.expressions import Col, Expr
+from tondo.features.language.expressions import Call, Col, Expr, walk
 
 KeyBearingColumns = dict[str, bool]
 """Maps each column or feature that may contain the key to whether numeric matches count.
@@ -21,6 +21,11 @@ KeyBearingColumns = dict[str, bool]
 If False, only strings are matched, because numbers such as histogram counts would equal the key
 only by coincidence.
 """
+_SELECTING_OPS = frozenset(
+    {"cast", "coalesce", "fill_null", "greatest", "if", "least", "max", "min", "mode"}
+    | {"concat_list", "drop_nulls", "gather", "get", "reverse", "slice", "sort", "unique", "values"}
+)
+"""The functions that can return one of their input values unchanged."""
 
 
 def plan_key_features(lineage: KeyLineage, plan: ServicePlan) -> KeyBearingColumns:
@@ -116,11 +121,14 @@ def _output_key_features(
         f"{role}:{name}": is_number
         for role, view in roles
         for name, is_number in view_key_features(lineage, view).items()
+        if name in view.features
     }
     for _ in request_views if refs else ():  # request views can read each other, in any order
         for view in request_views:
             features = _add_derived_features(refs, view.features)
-            refs |= {f"{view.name}:{name}": False for name in view.features if name in features}
+            refs |= {
+                f"{view.name}:{name}": features[name] for name in view.features if name in features
+            }
     return {ref.replace(":", "__"): is_number for ref, is_number in refs.items()}
 
 
@@ -129,12 +137,25 @@ def _add_derived_features(
 ) -> KeyBearingColumns:
     """Returns ``features`` plus all features derived from them."""
     new_features = {
-        name: False
+        name: is_number
         for name, expr in derived_features.items()
-        if name not in features and not features.keys().isdisjoint(feature_references(expr))
+        if not features.keys().isdisjoint(feature_references(expr))
+        and features.get(name) != (is_number := _returns_numeric_key(expr, features))
     }
     return (
         _add_derived_features(features | new_features, derived_features)
         if new_features
         else features
     )
+
+
+def _returns_numeric_key(expr: Expr, features: KeyBearingColumns) -> bool:
+    """Whether a number that an expression returns can be the key, as in ``last(id, k=3)[0]``."""
+    if not isinstance(expr, Call):
+        return any(features.get(name) for name in feature_references(expr))
+    if expr.op == "cast":  # the keys of a map are strings, whatever it was grouped by
+        inner = (node for node in walk(expr) if isinstance(node, Call) and node.op == "keys")
+        if any(name in features for node in inner for name in feature_references(node)):
+            return True
+    args = {"if": expr.args[1:], "get": expr.args[:1]}.get(expr.op, expr.args)
+    return expr.op in _SELECTING_OPS and any(_returns_numeric_key(arg, features) for arg in args)
