@@ -14,6 +14,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr, col, to_epoch_micros
+from tondo.features.language.functions.gathering import MAX_GATHERED_KEYS
 from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
@@ -43,7 +44,7 @@ SPOT_LABEL = "tondo-spot"
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY_PATTERN = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LIST_SETTINGS = ("baselines", "without")
-_FIT_SETTINGS = ("half_life", "refit")
+_FIT_SETTINGS = ("half_life", "refit", "map_keys")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -244,6 +245,8 @@ class CanvasModel:
         half_life: The age over which a training row's weight halves, such as ``days(90)``.
         refit: Whether to retrain on the training and validation rows together, for the best
             number of rounds.
+        map_keys: How many of a map's most frequent keys become inputs, up to 1,000. If not set,
+            only the maps in ``columns`` are read, with 32 keys each.
     """
 
     family: str
@@ -276,6 +279,7 @@ class CanvasModel:
     without: tuple[str, ...] = ()
     half_life: int = 0
     refit: bool = False
+    map_keys: int = 0
 
     def __post_init__(self) -> None:
         if (duration := as_duration(self.expires_after)) is not self.expires_after:
@@ -311,6 +315,11 @@ class CanvasModel:
                 raise DefinitionError(
                     f"{self.family} has no step {name!r}", did_you_mean(name, STEPS, "steps")
                 )
+        if isinstance(self.map_keys, bool) or not 0 <= self.map_keys <= MAX_GATHERED_KEYS:
+            raise DefinitionError(
+                f"{self.family}: map_keys must be a number from 0 to {MAX_GATHERED_KEYS:,}",
+                "For example, map_keys=32 reads the 32 most frequent keys of each map.",
+            )
         self._check_output_type()
         self._check_refit_settings()
         if not self.metric:

@@ -187,7 +187,9 @@ def _select_columns(
         columns = token_columns(plan, expressions, tokenizer, settings["max_tokens"])
     else:
         max_categories = MAX_EMBEDDING_KEYS if model.framework == "torch" else MAX_CATEGORIES
-        columns = matrix_columns(plan, expressions, rows, train_rows, max_categories)
+        columns = matrix_columns(
+            plan, expressions, rows, train_rows, max_categories, model.map_keys
+        )
     included_columns = tuple(column for column in columns if column.name not in model.left_out)
     if not included_columns:
         raise BadInput(

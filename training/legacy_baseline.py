@@ -16,6 +16,9 @@ from tondo.training.package import Package, load_package
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import input_values, string_output_categories
 from tondo.training.package.digest import tree_digest
+from tondo.training.package.map_inputs import (
+    with_maps_as_lists,
+)
 from tondo.training.package.package import BASELINE_FILE
 
 
@@ -34,8 +37,9 @@ def _reload_package(path: Path) -> Package:
 def _build_baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
     baseline, text_columns = package.baseline(), string_output_categories(package.manifest.columns)
     features = {}
+    train_rows = with_maps_as_lists(package.plan, package.manifest.columns, dataset.train.table)
     for name in baseline.features:
-        values = input_values(dataset.train.table, name, text_columns.get(name))
+        values = input_values(train_rows, name, text_columns.get(name))
         features[name] = _build_histogram(values, is_text=name in text_columns)
     rows, histogram = dataset.for_package(package).validate, next(iter(baseline.scores.values()))
     covers_all = sum(histogram.counts) + histogram.missing == len(rows.label)

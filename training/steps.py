@@ -28,6 +28,10 @@ from tondo.training.package.columns import (
     numeric_outputs,
     string_output_categories,
 )
+from tondo.training.package.map_inputs import (
+    map_entry_names,
+    with_maps_as_lists,
+)
 from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
@@ -194,9 +198,9 @@ def _drop_unseen_classes(split: Split) -> Split:
 
 
 def _drift_baseline(dataset: Dataset, time_column: str) -> dict[str, Bins]:
-    """Returns drift histograms for numeric features, list elements and string inputs."""
-    rows = dataset.train.table
-    names = input_names(numeric_outputs(dataset.plan, rows))
+    """Returns drift histograms for numeric features, list and map entries, and string inputs."""
+    rows = with_maps_as_lists(dataset.plan, dataset.columns, dataset.train.table)
+    names = input_names(numeric_outputs(dataset.plan, rows)) + map_entry_names(dataset.columns)
     vocabularies = string_output_categories(dataset.columns)
     time_order: Any = slice(None)
     if time_column in rows.column_names:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.output_definitions import (
+    gathered_keys,
+)
 
 
 def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[str]:
@@ -17,5 +20,7 @@ def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> 
 
 
 def _is_compatible(old: MatrixColumn, new: MatrixColumn) -> bool:
+    if gathered_keys(old.expr) != gathered_keys(new.expr):
+        return False
     category_pairs = zip(old.categories or (), new.categories or (), strict=False)
     return old.expr.names() == new.expr.names() and all(a == b for a, b in category_pairs)

@@ -20,6 +20,9 @@ from tondo.serving.monitoring.drift import Histogram, new_code_mask
 from tondo.training.package.answer import Answer
 from tondo.training.package.baseline import Baseline, Bins
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.output_definitions import (
+    gathered_output,
+)
 from tondo.training.package.unknown import is_unknown
 
 Matrix = NDArray[np.float32]
@@ -161,6 +164,7 @@ def reference_histogram(bins: Bins) -> Histogram:
 def _feature_names(column: MatrixColumn) -> list[str]:
     """Returns the feature name for each matrix index that a column occupies, or ""."""
     name = column.expr.name if isinstance(column.expr, Col) and not column.tokenizer else ""
+    name = name or gathered_output(column.expr)
     if column.length is None:
         return [name]
     return [f"{name}[{index}]" for index in range(column.length)]

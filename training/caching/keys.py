@@ -95,6 +95,8 @@ def serialize_definition(model: CanvasModel) -> dict[str, Any]:
     data = {name: writer.data(getattr(model, name)) for name in names}
     if model.gates.significance is None:  # keeps the digests that earlier releases recorded
         del data["gates"]["fields"]["significance"]
+    if not model.map_keys:  # likewise
+        del data["map_keys"]
     pretrained_model = str(model.parameters.get("pretrained", ""))
     if pretrained_model and (folder := Path(pretrained_model).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)

@@ -3,7 +3,8 @@
 Each model column is a serializable expression over the service's outputs. A scalar fills one matrix
 column, and a list fills one column per item. Nulls and ``error`` values become NaN, and booleans
 become 0 or 1. Strings are ordinal-encoded using the training categories, with NaN for unknown
-categories. Numbers are clipped to the float32 range.
+categories. Numbers are clipped to the float32 range. A map becomes a list with one item for each of
+its most frequent keys in the training rows.
 """
 
 from __future__ import annotations
@@ -31,12 +32,16 @@ from tondo.features.errors import (
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Call, Col, Expr, QueryTime, Ref, walk
+from tondo.features.language.segments import Segments
 from tondo.features.language.types import infer_dtype
 from tondo.features.system.extras import install_hint
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.conversions import Conversion
+from tondo.training.package.output_definitions import (
+    OutputDefinitions,
+)
 from tondo.training.package.reasons import summarize_error
 from tondo.training.package.unknown import UNKNOWN_CATEGORY
 
@@ -47,7 +52,10 @@ Tokenize = Callable[[str | None], list[int] | None]
 TextEncoder = Callable[[Sequence[str | None]], Matrix]
 NUMERIC_DTYPES = ("bool", "int", "float")
 LIST_DTYPES = tuple(f"list<{dtype}>" for dtype in NUMERIC_DTYPES)
+MAP_DTYPES = tuple(f"map<str,{dtype}>" for dtype in NUMERIC_DTYPES)
 STRING_DTYPE = "str"
+DEFAULT_MAP_KEYS = 32
+"""The number of keys that a model reads from a declared map, unless it sets ``map_keys``."""
 MAX_CATEGORIES = 1_000
 """The maximum number of categories per column. Less frequent values are treated as missing."""
 MAX_EMBEDDING_KEYS = 100_000
@@ -85,21 +93,26 @@ def matrix_columns(
     rows: pa.Table | None = None,
     train: pa.Table | None = None,
     max_categories: int = MAX_CATEGORIES,
+    map_keys: int = 0,
 ) -> tuple[MatrixColumn, ...]:
     """Returns a model's input columns, defaulting to all service outputs with a supported type.
 
     ``rows`` determines the length of unbounded lists; lists that are always empty are omitted.
     ``train`` determines the categories of string columns. Mostly unique strings, such as names and
-    IDs, are omitted unless declared. Raises DefinitionError if a column has an unsupported type or
-    reads an unknown output.
+    IDs, are omitted unless declared. So are maps, unless ``map_keys`` says how many keys to read.
+    Raises DefinitionError if a column has an unsupported type or reads an unknown output.
     """
     train = rows if train is None else train
     expressions = _supported_outputs(plan, train, max_categories) if columns is None else columns
-    input_columns = _build_columns(plan, expressions, rows, train, max_categories)
+    if columns is None and map_keys:
+        maps = {each.column: Col(each.column) for each in plan.outputs if each.dtype in MAP_DTYPES}
+        expressions = {**expressions, **maps}
+    input_columns = _build_columns(plan, expressions, rows, train, max_categories, map_keys)
     if not input_columns:
         raise DefinitionError(
             f"service {plan.name!r} has no outputs that can be used as model inputs",
-            "Compute columns from its outputs, e.g. {'is_ua': ref('leg:carrier') == 'UA'}.",
+            "Compute columns from its outputs, e.g. {'is_ua': ref('leg:carrier') == 'UA'}. "
+            "To read maps, set map_keys=32.",
         )
     return input_columns
 
@@ -267,12 +280,17 @@ def _build_columns(
     rows: pa.Table | None,
     train_rows: pa.Table | None,
     max_categories: int = MAX_CATEGORIES,
+    map_keys: int = 0,
 ) -> tuple[MatrixColumn, ...]:
     schema, input_columns = output_types(plan), []
     for name, declared_expr in columns.items():
         expr = convert_output_units(plan, _resolve_refs(declared_expr))
         dtype = _validate_column(name, expr, schema, plan.name)
-        length = _max_list_length(plan, expr.names()[0], rows) if dtype in LIST_DTYPES else None
+        if dtype in MAP_DTYPES:
+            if column := _map_column(plan, name, expr, train_rows, map_keys or DEFAULT_MAP_KEYS):
+                input_columns.append(column)
+            continue
+        length = _max_list_length(plan, expr, rows) if dtype in LIST_DTYPES else None
         categories = None
         if dtype == STRING_DTYPE:
             strings = None if train_rows is None else compute_column(expr, schema, train_rows)
@@ -297,16 +315,31 @@ def frequent_strings(values: pa.Array, limit: int) -> tuple[str, ...]:
     return tuple(text for _, text in ranking[:limit])
 
 
-def _max_list_length(plan: ServicePlan, output: str, rows: pa.Table | None) -> int:
+def _max_list_length(plan: ServicePlan, expr: Expr, rows: pa.Table | None) -> int:
     """Returns a list's maximum length from its definition, falling back to ``rows``."""
-    for view in plan.views:
-        for feature, aggregation in view.aggregations.items():
-            max_length = aggregation.k or len(aggregation.quantiles)
-            if max_length and output == f"{view.role}__{feature}":
-                return max_length
-    if rows is None:
-        return 0
-    return pc.max(pc.list_value_length(_get_chunks(rows, output))).as_py() or 0
+    if (length := OutputDefinitions(plan).max_length(expr)) or rows is None:
+        return length
+    if isinstance(expr, Col):
+        lists = _get_chunks(rows, expr.name)
+    else:
+        lists = compute_column(expr, output_types(plan), rows)
+    return pc.max(pc.list_value_length(lists)).as_py() or 0
+
+
+def _map_column(
+    plan: ServicePlan, name: str, expr: Expr, train_rows: pa.Table | None, max_keys: int
+) -> MatrixColumn | None:
+    """Builds a column of the keys that most training rows have. None if no key is repeated."""
+    if train_rows is None:
+        raise DefinitionError(
+            f"column {name!r} is a map, but the keys that the model was trained on are unknown",
+            "List them in the model's order, as in ref('view:feature').gather(['a', 'b']).",
+        )
+    maps = compute_column(expr, output_types(plan), train_rows)
+    if not (keys := frequent_strings(Segments.of(maps, keys=True).elements, max_keys)):
+        return None
+    entries = expr.gather(keys, fill_zero=OutputDefinitions(plan).has_counts(expr))
+    return MatrixColumn(name, entries, len(keys))
 
 
 def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service: str) -> DType:
@@ -322,12 +355,11 @@ def _validate_column(name: str, expr: Expr, schema: Mapping[str, DType], service
                 did_you_mean(output, schema, "outputs"),
             )
     dtype = infer_dtype(expr, schema)
-    if dtype not in (*NUMERIC_DTYPES, STRING_DTYPE) and not (
-        dtype in LIST_DTYPES and isinstance(expr, Col)
-    ):
+    if dtype not in (*NUMERIC_DTYPES, STRING_DTYPE, *LIST_DTYPES, *MAP_DTYPES):
         raise DefinitionError(
             f"{subject} has type {dtype}, which a model cannot read",
-            "Convert the value to a number with a comparison, hash_bucket(), length() or cast().",
+            "Convert the value to a number with a comparison, hash_bucket(), length() or cast(). "
+            "From a list or a map, take single values with get().",
         )
     return dtype
 

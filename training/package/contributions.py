@@ -19,6 +19,9 @@ import numpy as np
 from tondo.features.language.expressions import Col
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import category_sizes
+from tondo.training.package.output_definitions import (
+    gathered_output,
+)
 from tondo.training.package.package import Package
 from tondo.training.package.runtimes import FILES, Runtime
 from tondo.training.package.runtimes.xgboost_trees import OBJECTIVE_TRANSFORMS
@@ -103,7 +106,9 @@ def feature_names(package: Package) -> list[str]:
     """Returns the model's column names, using ``view:feature`` for unmodified features."""
     refs = {output.column: output.ref for output in package.plan.outputs}
     return [
-        refs[name] if isinstance(expr, Col) and expr.name == name else name
+        refs[name]
+        if name == (expr.name if isinstance(expr, Col) else gathered_output(expr) or None)
+        else name
         for name, expr in ((column.name, column.expr) for column in package.manifest.columns)
     ]
 

@@ -16,12 +16,15 @@ from tondo.features.language.zones import TZDATA_VERSION, uses_zones, warn_on_tz
 from tondo.training.package.answer import Answer, parse_answer
 from tondo.training.package.columns import OTHER_CATEGORY, MatrixColumn
 from tondo.training.package.conversions import Conversion
+from tondo.training.package.output_definitions import (
+    gathered_keys,
+)
 
-SUPPORTED_FORMATS = (1, 2, 3)
+SUPPORTED_FORMATS = (1, 2, 3, 4)
 """The supported manifest formats.
 
 Format 2 adds multi-value outputs, categories and text, which earlier releases would misread. Format
-3 adds custom code and the catch-all category.
+3 adds custom code and the catch-all category. Format 4 adds columns that read the keys of a map.
 """
 
 
@@ -73,8 +76,9 @@ class Manifest:
         )
         is_v1 = self.answer.is_single and not self.answer.names and is_numeric_only
         output_fields = {} if is_v1 else {"names": self.answer.names, "width": self.answer.width}
+        reads_maps = any(gathered_keys(column.expr) for column in self.columns)
         data = {  # the digest depends on the key order
-            "format": 3 if self._needs_format_3 else 1 if is_v1 else 2,
+            "format": 4 if reads_maps else 3 if self._needs_format_3 else 1 if is_v1 else 2,
             **{name: getattr(self, name) for name in _STRING_FIELDS},
             "output": self.answer.kind,
             **output_fields,

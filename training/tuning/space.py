@@ -18,7 +18,9 @@ _RANGE_PATTERN = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
 _SYNTAX_HINT = "Use a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
 JOB_SETTINGS = ("rounds", "early_stopping", "report_every", "seed")
 """Training settings that are not framework parameters."""
-_UNSEARCHABLE_SETTINGS = frozenset({"baselines", "train_until", "validate_until", "test_until"})
+_UNSEARCHABLE_SETTINGS = frozenset(
+    {"baselines", "map_keys", "train_until", "validate_until", "test_until"}
+)
 
 
 @dataclass(frozen=True, slots=True)

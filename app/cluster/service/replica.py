@@ -51,11 +51,14 @@ from tondo.serving.replica import Replica
 from tondo.serving.web.access import FileKeyValidator, OpenAccess
 from tondo.serving.web.shell import EventSink, FastPathApp, PredictionApp
 from tondo.serving.web.tier_path import TierRouter
-from tondo.training.package import input_names, load_package, preload_runtime
+from tondo.training.package import load_package, preload_runtime
 from tondo.training.package.columns import category_codes, text_encoders
 from tondo.training.package.devices import CPU, GPU, GpuRefused
 from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import parse_stored_plan
+from tondo.training.package.map_inputs import (
+    client_input_names,
+)
 from tondo.training.package.memory import release_memory
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
 
@@ -133,7 +136,7 @@ class ReplicaLoader:
             features.reader,
             package.prepare,
             with_batching(package, runtime, sample, self.batch_ms, device),
-            input_names(manifest.columns),
+            client_input_names(manifest.columns),
             manifest.answer,
             category_codes(manifest.columns),
             text_encoders(manifest.columns),

@@ -95,5 +95,5 @@ def _output_index(output_spec: Answer, scores: Any, output_name: str) -> int:
 def _input_value(package: Package, row: pa.Table, index: int) -> Any:
     """Returns a model column's input value, or a name-to-value dict for multiple inputs."""
     outputs = list(dict.fromkeys(package.manifest.columns[index].expr.names()))
-    values = {name: row.column(name)[0].as_py() for name in outputs}
+    values = {name: row.column(name)[0].as_py(maps_as_pydicts="strict") for name in outputs}
     return values[outputs[0]] if len(outputs) == 1 else values

@@ -32,6 +32,9 @@ from tondo.serving.monitoring.input_counts import reference_histogram
 from tondo.training.package import Package
 from tondo.training.package.baseline import values_for_binning
 from tondo.training.package.columns import string_output_categories
+from tondo.training.package.map_inputs import (
+    with_maps_as_lists,
+)
 
 if TYPE_CHECKING:
     from tondo.features.offline.maintenance import MaintainedLake
@@ -101,6 +104,7 @@ def _find_drift(
     rows = _read_online_features(online_store, clock, plan, spine)
     if rows is None:
         return []
+    rows = with_maps_as_lists(plan, package.manifest.columns, rows)
     text_columns, time_dependent_columns = (
         string_output_categories(package.manifest.columns),
         _time_dependent_outputs(plan),

@@ -11,10 +11,13 @@ from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.scope import ErasureScope
 from tondo.app.errors import DamagedData
 from tondo.training.package import Package
+from tondo.training.package.output_definitions import (
+    gathered_keys,
+)
 
 
 def packages_with_key(scope: ErasureScope) -> Iterator[str]:
-    """Yields a message for each model version whose sample rows or categories contain the key."""
+    """Yields a message for each version whose sample rows, categories or map keys have the key."""
     platform = scope.platform
     with platform.gallery() as registry:
         for family in registry.families():
@@ -42,6 +45,7 @@ def _has_key(scope: ErasureScope, family: str, package: Package) -> bool:
     if pc.any(subject.row_mask(package.samples())).as_py():
         return True
     return any(
-        subject.is_in({name.replace(":", "__"): column.categories for name in column.expr.names()})
+        subject.is_in({name.replace(":", "__"): strings for name in column.expr.names()})
         for column in package.manifest.columns
+        for strings in (column.categories, gathered_keys(column.expr))
     )

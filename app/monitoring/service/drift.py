@@ -66,6 +66,9 @@ from tondo.serving.monitoring.input_counts import (
 from tondo.training.package import Package, load_package
 from tondo.training.package.baseline import values_for_binning
 from tondo.training.package.columns import string_output_categories
+from tondo.training.package.map_inputs import (
+    with_maps_as_lists,
+)
 from tondo.training.package.scoring import score_table
 
 _MAX_LISTED_NAMES = 10
@@ -323,6 +326,7 @@ def compare_rows(
         failure = f"the model fails for some rows{cause[0] if cause else ''}"
         return replace(report, score_failure=failure)
     categories = string_output_categories(package.manifest.columns)
+    rows = with_maps_as_lists(package.plan, package.manifest.columns, rows)
     window_histograms = {
         name: bins.count(
             scores[name]
@@ -335,7 +339,7 @@ def compare_rows(
         return compare(reference, window_histograms, _drift_policy(spec))
     columns = [name for name in reference if not _is_score(name)]
     baselines, windows = segment_histograms(
-        train_rows,
+        with_maps_as_lists(package.plan, package.manifest.columns, train_rows),
         rows,
         _column_name(spec.segment),
         {name: (categories[name], edges[name]) if name in categories else None for name in columns},

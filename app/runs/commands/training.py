@@ -163,5 +163,5 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
 
 def format_omitted_features(features: Sequence[str]) -> str:
     """Formats the features that a model omits, with the reason."""
-    omitted_types = "timestamps, maps, and high-cardinality or all-null strings"
+    omitted_types = "timestamps, maps, and high-cardinality or all-null strings; see map_keys="
     return f"{', '.join(features)} ({omitted_types})"
