@@ -209,7 +209,7 @@ class ChoiceMethods:
         Other values give ``default``, which can be an expression. Null stays null.
         """
         example = "lookup({'a': 1, 'b': 2}, default=0)"
-        if not hasattr(table, "items"):
+        if isinstance(table, type) or not hasattr(table, "items"):
             raise DefinitionError(
                 "lookup() requires a dict", f"For example: {example}. To read a map, use get(key)."
             )

@@ -82,7 +82,8 @@ def _product(function: Callable[[FloatArray, FloatArray], float | None]) -> Over
 
 
 def _as_vector(value: Any) -> Any:
-    return concat_list(*value) if isinstance(value, list | tuple | np.ndarray) else value
+    value = value.tolist() if isinstance(value, np.ndarray) else value
+    return concat_list(*value) if isinstance(value, list | tuple) else value
 
 
 @define(_product(_dot), unit=Unit.DOT, hint=_HINT, examples={"dot(xs, [1, 0, 0.5, 0])": 5.0})
