@@ -95,7 +95,9 @@ class WindowSeries:
         assert self._inputs.values is not None
         non_null_events = self._drop_nulls(visible_events)
         signs = _select_signs(self._inputs.signs, non_null_events)
-        return EventValues(non_null_events, self._history, self._inputs.values, signs)
+        return EventValues(
+            non_null_events, self._history, self._inputs.values, signs, self._inputs.groups
+        )
 
     def _drop_nulls(self, visible_events: VisibleEvents) -> VisibleEvents:
         """Filters out events whose value is null."""
@@ -174,12 +176,14 @@ class EventValues:
         history: EventHistory,
         values: pa.Array,
         signs: Ints | None,
+        groups: pa.Array | None = None,
     ) -> None:
         self.intervals = visible_events.intervals
         self.signs = signs
         self._visible_events = visible_events
         self._history = history
         self._values_by_row = values
+        self._groups_by_row = groups
 
     @cached_property
     def column(self) -> pa.Array:
@@ -209,7 +213,9 @@ class EventValues:
 
     def in_order(self) -> EventValues:
         """Returns the events in the order of ``first`` and ``last``."""
-        return EventValues(self._sorted_events, self._history, self._values_by_row, None)
+        return EventValues(
+            self._sorted_events, self._history, self._values_by_row, None, self._groups_by_row
+        )
 
     def ends(self, kind: str, k: int | None) -> AggregateResult:
         """Returns the first or last value per query, or a list of ``k`` values."""
@@ -233,6 +239,9 @@ class EventValues:
         is_tied = self._history.ties(self._visible_events)
         if not is_tied.any():
             return self._visible_events
+        if self._groups_by_row is not None:  # each group's events must stay together
+            names = self._groups_by_row.take(self._visible_events.rows)
+            is_tied &= np.asarray(pc.equal(names[1:], names[:-1]))
         order = np.arange(len(self._visible_events.rows))
         sort_tied_runs(order, is_tied, self._value_sort_keys)
         return self._visible_events.chosen(order)
