@@ -174,6 +174,7 @@ class Grouped(BoundedMap):
 
     def __init__(self, inner: Algebra, is_count: bool) -> None:
         super().__init__(inner)
+        self.inner = inner
         self._is_count = is_count
 
     def add(self, partial: Partial, value: tuple[Any, Any], order: EventOrder) -> Partial:

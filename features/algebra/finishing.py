@@ -15,11 +15,13 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any
+from functools import reduce
+from typing import Any, cast
 
 from tondo.features.algebra import exact
 from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
+from tondo.features.algebra.folding import fold_values
 from tondo.features.algebra.kinds import (
     Algebra,
     Count,
@@ -28,6 +30,7 @@ from tondo.features.algebra.kinds import (
     IntSum,
     MinMax,
 )
+from tondo.features.algebra.newest_events import NewestEvents, read_floats
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
@@ -336,11 +339,18 @@ class EventWindowReader(GroupReader):
         super().__init__(slots, slots.places[members[0]][0], [0] * len(members))
         self.members = list(members)
         self._owner = slots[slots.owners[members[0]]].algebra
-        self._algebras = [slots[index].algebra for index in members]
+        self._algebras = [cast(NewestEvents, slots[index].algebra) for index in members]
         self._empty_values = self._finish_all([], [])
 
     def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
-        entries = self._owner.empty()
-        for data, offset in zip(buffers, offsets, strict=True):
-            entries = self._owner.merge(entries, self._owner.read(BinaryReader(data, offset)))
-        return [finish_partial(algebra, entries) for algebra in self._algebras]
+        values, entries = read_floats(map(BinaryReader, buffers, offsets)), None
+        results: list[ValueAndState] = []
+        for algebra in self._algebras:
+            if values and (partial := fold_values(algebra.inner, values[: algebra.count])):
+                results.append(finish_partial(algebra.inner, partial))
+                continue
+            if entries is None:
+                partials = map(self._owner.read, map(BinaryReader, buffers, offsets))
+                entries = reduce(self._owner.merge, partials, ())
+            results.append(finish_partial(algebra, entries))
+        return results

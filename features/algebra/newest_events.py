@@ -5,14 +5,15 @@ A partial has the order and the encoding of ``last(k=n)``, so the C extension ca
 
 from __future__ import annotations
 
-import math
 import struct
-from collections.abc import Callable, Mapping
+from bisect import bisect_left
+from collections.abc import Iterable
+from functools import lru_cache
+from operator import itemgetter
 from typing import Any
 
-from tondo.features.algebra import kinds
 from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
-from tondo.features.algebra.exact import ALL_FINITE, normalize
+from tondo.features.algebra.folding import fold_events
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, value_sort_key
 from tondo.features.errors import ValueStateError
 
@@ -34,7 +35,6 @@ class NewestEvents(Algebra):
 
     def __init__(self, inner: Algebra, count: int) -> None:
         self.inner, self.count = inner, count
-        self._fold_values = _BULK_FOLDS.get(type(inner))
 
     def empty(self) -> tuple[Entry, ...]:
         return ()
@@ -47,7 +47,14 @@ class NewestEvents(Algebra):
     def merge(self, a: Partial, b: Partial) -> Partial:
         if not a or not b or b[-1][0] > a[0][0]:
             return (b + a)[: self.count]
-        return tuple(sorted(a + b, key=_entry_sort_key, reverse=True)[: self.count])
+        if len(b) == 1:
+            key = _entry_sort_key(b[0])
+            index = bisect_left(a, True, key=lambda entry: _entry_sort_key(entry) < key)
+            return (a[:index] + b + a[index:])[: self.count]
+        entries = sorted(a + b, key=itemgetter(0), reverse=True)
+        if len({entry[0] for entry in entries}) < len(entries):
+            entries.sort(key=_entry_sort_key, reverse=True)
+        return tuple(entries[: self.count])
 
     def finish(self, partial: Partial) -> Any:
         return self.inner.finish(self.fold(partial))
@@ -58,13 +65,9 @@ class NewestEvents(Algebra):
         values = [entry[3] for entry in entries if entry[3] is not None]
         if FAILED in values:
             raise ValueStateError(f"{values.count(FAILED)} values could not be computed")
-        if values and self._fold_values and (folded := self._fold_values(values)) is not None:
-            return folded
-        folded, add = self.inner.empty(), self.inner.add
-        for entry in entries:
-            if entry[3] is not None:
-                folded = add(folded, entry[3], entry[:3])
-        return folded
+        if len(values) < len(entries):
+            entries = [entry for entry in entries if entry[3] is not None]
+        return fold_events(self.inner, entries, values)
 
     def write(self, partial: Partial, out: BinaryWriter) -> None:
         out.integer(len(partial))
@@ -74,16 +77,42 @@ class NewestEvents(Algebra):
             out.value([] if value is FAILED else value)
 
     def read(self, data: BinaryReader) -> Partial:
-        count, size = data.integer(), _PLAIN_ENTRY.size
-        block = data.peek(count * size)
-        if (
-            len(block) == count * size
-            and block[16::size].count(b"n") == block[17::size].count(b"f") == count
-        ):
+        count = data.integer()
+        if (block := _peek_plain_entries(data, count)) is not None:
             data.skip_if_next(block)
             fields = _PLAIN_ENTRY.iter_unpack(block)
             return tuple([(time, known, None, value) for time, known, value in fields])
         return tuple([_read_entry(data) for _ in range(count)])
+
+
+def read_floats(partials: Iterable[BinaryReader]) -> list[float] | None:
+    """Returns the values of encoded partials, newest first, without decoding their entries.
+
+    Returns None unless all entries are plain, and each partial is newer than the one before.
+    """
+    values: list[float] = []
+    newest_time = None
+    for data in partials:
+        count = data.integer()
+        if not (block := _peek_plain_entries(data, count)):
+            return None
+        if values and _PLAIN_ENTRY.unpack_from(block, -_PLAIN_ENTRY.size)[0] <= newest_time:
+            return None
+        newest_time = _PLAIN_ENTRY.unpack_from(block)[0]
+        values[:0] = _values_struct(count).unpack(block)
+    return values
+
+
+@lru_cache(256)
+def _values_struct(count: int) -> struct.Struct:
+    return struct.Struct("<" + "18xd" * count)
+
+
+def _peek_plain_entries(data: BinaryReader, count: int) -> bytes | None:
+    size = _PLAIN_ENTRY.size
+    block = data.peek(count * size)
+    has_plain_tags = block[16::size].count(b"n") == block[17::size].count(b"f") == count
+    return block if has_plain_tags and len(block) == count * size else None
 
 
 def _read_entry(data: BinaryReader) -> Entry:
@@ -98,35 +127,3 @@ def _entry_sort_key(entry: Entry) -> tuple[Any, ...]:
     value_key = (0,) if value is None else (2,) if value is FAILED else (1, value_sort_key(value))
     has_sequence, has_group = sequence is not None, group is not None
     return event_time, available_at, has_sequence, sequence, value_key, has_group, group
-
-
-def _to_integers(values: list[Any]) -> tuple[list[int], int]:
-    """Returns finite numbers as multiples of one power of two, and its exponent."""
-    ratios = [value.as_integer_ratio() for value in values]
-    common = max([denominator for _, denominator in ratios])
-    integers = [numerator * (common // denominator) for numerator, denominator in ratios]
-    return integers, 1 - common.bit_length()
-
-
-def _fold_float_sum(values: list[Any]) -> Partial:
-    if not math.isfinite(sum(values)):
-        return None
-    integers, exponent = _to_integers(values)
-    return len(values), normalize(sum(integers), exponent), ALL_FINITE
-
-
-def _fold_variance(values: list[Any]) -> Partial:
-    if not math.isfinite(sum(values)):
-        return None
-    integers, exponent = _to_integers(values)
-    squares = normalize(sum([integer * integer for integer in integers]), 2 * exponent)
-    return len(values), normalize(sum(integers), exponent), squares, ALL_FINITE
-
-
-_BULK_FOLDS: Mapping[type, Callable[[list[Any]], Partial]] = {
-    kinds.Count: len,
-    kinds.IntSum: lambda values: (len(values), sum(values)),
-    kinds.FloatSum: _fold_float_sum,
-    kinds.Variance: _fold_variance,
-}
-"""Faster equivalents of adding values one by one. They return None for unusual values."""

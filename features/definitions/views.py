@@ -134,7 +134,7 @@ class FeatureView(Computed, SuggestsAttributes):
         if isinstance(feature, Aggregation):
             with error_context(f"{self.name}:{name}"):
                 check_aggregation_inputs(feature)
-                check_window(feature, self.source, self.hop)
+                check_window(feature, self.source)
                 check_request_event(feature, self.source)
                 check_previous(self, feature)
             return

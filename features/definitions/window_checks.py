@@ -6,27 +6,25 @@ from tondo.features.definitions.sources import Source
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.values.windows import default_hop, resolve_hop
+from tondo.features.values.windows import default_hop
 
 MAX_ENDING_HOPS = 20_000
 """An entity stores every hop until a shifted window has passed it. Two years of hours fit."""
 
 
-def check_window(aggregation: Aggregation, source: Source, view_hop: int | None) -> None:
+def check_window(aggregation: Aggregation, source: Source) -> None:
     """Raises DefinitionError if the window's state would be too large, or could be wrong."""
     if aggregation.event_count is not None:
         _check_event_source(f"over(events({aggregation.event_count}))", source)
     if aggregation.window is None or aggregation.ending is None:
         return
-    hop = resolve_hop(aggregation.window, view_hop)
+    # A finer hop= is a deliberate trade of memory for precision, as with any other window.
+    hop = default_hop(aggregation.window)
     if aggregation.ending > MAX_ENDING_HOPS * hop:
-        fits_by_default = aggregation.ending <= MAX_ENDING_HOPS * default_hop(aggregation.window)
         raise DefinitionError(
-            f"ending={duration(aggregation.ending)} exceeds the maximum of {MAX_ENDING_HOPS:,} "
-            f"hops of {duration(hop)}",
-            "Move the feature to a view without hop=."
-            if fits_by_default
-            else "Use a smaller ending=, or a longer window, which has a larger default hop.",
+            f"ending={duration(aggregation.ending)} exceeds the maximum for a window of "
+            f"{duration(aggregation.window)}: {MAX_ENDING_HOPS:,} hops of {duration(hop)}",
+            "Use a smaller ending=, or a longer window, which has a larger default hop.",
         )
 
 

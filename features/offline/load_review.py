@@ -146,7 +146,11 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
 
     Each feature breaks ties by its own value, so the results may come from different rows.
     """
-    aggregations = (each for each in view.aggregations.values() if each.kind in ("first", "last"))
+    aggregations = [
+        each
+        for each in view.aggregations.values()
+        if each.kind in ("first", "last") or each.event_count
+    ]
     columns = {
         name
         for each in aggregations
@@ -168,10 +172,12 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
 
     conflicts = find_conflicts(read_valid, source, names, value_columns)
     if len(conflicts.columns) > 1:
+        has_event_window = any(each.event_count for each in aggregations)
+        features = "first(), last() and events()" if has_event_window else "first() and last()"
         key_prefix = f"{', '.join(view.key_inputs)} and " if view.key_inputs else ""
         yield (
             f"rows with the same {key_prefix}{source.event_time} differ in "
-            f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so first() and last() in "
+            f"{', '.join(conflicts.columns[:_MAX_COLUMNS_SHOWN])}, so {features} in "
             f"{view.name} may take their values from different rows. "
             "To break ties, set sequence= in the source"
         )

@@ -30,11 +30,13 @@ from tondo.features import (
     first,
     last,
     mean,
+    milliseconds,
     query_time,
     ref,
     resolve,
     stddev,
 )
+from tondo.features import events as newest
 from tondo.features import max as greatest
 from tondo.features import sum as total
 from tondo.features.batch.join import join_in_memory
@@ -112,6 +114,8 @@ def service_plan(options: dict[str, Any]) -> ServicePlan:
     })  # fmt: skip
     single = FeatureView("single", entity=Entity("b", key="b", type=int), source=plain, features={
         "count_w": count().over(6_000), "dev": stddev(x).over(24_000), "last_s": last(s),
+        "earlier": count().over(6_000, ending=milliseconds(24)),
+        "newest": total(x).over(newest(2)),
     })  # fmt: skip
     again = FeatureView("again", entity=Entity("b", key="b", type=int), source=source, features={
         "count": count(), "last_s": last(s),

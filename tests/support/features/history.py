@@ -26,11 +26,13 @@ from tondo.features import (
     histogram,
     last,
     mean,
+    milliseconds,
     query_time,
     ref,
     top_k,
     variance,
 )
+from tondo.features import events as newest
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
@@ -105,6 +107,8 @@ def views(source: Source) -> tuple[FeatureView, FeatureView, FeatureView]:
     narrow = FeatureView("narrow", entity=Entity("a", key="a"), source=source, hop=70, features={
         "by_s": mean(x).over(24_000).by("s"), "var": variance(x).over(12_000),
         "kinds": distinct(n).over(6_000), "count": count(), "about": approx_distinct(x).over(9_000),
+        "earlier": count().over(12_000, ending=milliseconds(18)),
+        "newest": mean(x).over(newest(2)),
     })  # fmt: skip
     table = Source("tab", table="lake.tab", event_time="at", available_at="known", schema=SCHEMA)
     plain = FeatureView("plain", entity=Entity("b", key="b", type=int), source=table, features={
