@@ -18,7 +18,6 @@ from tondo.features.language.previous import (
 from tondo.features.language.types import infer_dtype
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
-from tondo.features.values.windows import resolve_hop
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
@@ -77,10 +76,10 @@ def check_previous(view: FeatureView, aggregation: Aggregation) -> None:
 
 
 def _check_retention(view: FeatureView, aggregation: Aggregation, within: int | None) -> None:
-    keep, window, lookback = view.source.keep, aggregation.window, aggregation.lookback
-    if keep is None or window is None or lookback is None:
+    keep, max_age = view.source.keep, aggregation.max_event_age(view.hop)
+    if keep is None or max_age is None:
         return  # the view rejects keep= without a window
-    spare = keep - lookback - resolve_hop(window, view.hop)
+    spare = keep - max_age
     if within is None or within > spare:
         raise DefinitionError(
             f"the previous event may be older than source {view.source.name!r} retains",

@@ -16,6 +16,7 @@ from tondo.features.algebra.fact_rows import fact_id_columns
 from tondo.features.algebra.view import late_event_mask, on_time_events, typed_columns, valid_events
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.key_mappings import key_expressions
+from tondo.features.definitions.previous_columns import PreviousColumns
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
@@ -146,6 +147,7 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
 
     Each feature breaks ties by its own value, so the results may come from different rows.
     """
+    yield from _previous_tie_remarks(read, source, view)
     aggregations = [
         each
         for each in view.aggregations.values()
@@ -181,6 +183,29 @@ def tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator
             f"{view.name} may take their values from different rows. "
             "To break ties, set sequence= in the source"
         )
+
+
+def _previous_tie_remarks(read: LoadReader, source: Source, view: FeatureView) -> Iterator[str]:
+    """Warns if previous() cannot order events, which is common if times are only dates."""
+    order_columns = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+
+    def read_valid(columns: Sequence[str]) -> Iterator[pa.Table]:
+        names = [*dict.fromkeys([*columns, *source.id_columns, *order_columns])]
+        return (valid_events(rows, source) for rows in read(names))
+
+    for by in () if source.has_facts else PreviousColumns.from_view(view).groupings:
+        names = [*dict.fromkeys((*view.key_inputs, *by, *order_columns))]
+        others = [name for name in source.given_columns if name not in names]
+        if not (others and {*names} <= source.columns.keys()):
+            continue
+        if find_conflicts(read_valid, source, names, others).ids:
+            shared_columns = dict.fromkeys((*view.key_inputs, *by, source.event_time))
+            yield (
+                f"several rows have the same {' and '.join(shared_columns)}, so previous() in "
+                f"{view.name} gives them all the same earlier event. To make them follow each "
+                "other, set sequence= in the source to a column that orders them"
+            )
+            return
 
 
 def _count_replaced_facts(read: LoadReader, view: FeatureView) -> int:

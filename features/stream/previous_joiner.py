@@ -12,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.bytes import BinaryReader
-from tondo.features.algebra.view import to_micros_array
+from tondo.features.algebra.view import Times, to_micros_array
 from tondo.features.definitions.previous_columns import PreviousColumns
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
@@ -116,7 +116,7 @@ class PreviousJoiner:
         rows = self._inner(rows.take(order)).take(np.argsort(order))
         return rows[: events.num_rows], rows[events.num_rows :]
 
-    def _times(self, events: pa.Table) -> np.typing.NDArray[np.int64]:
+    def _times(self, events: pa.Table) -> Times:
         return to_micros_array(events.column(self._view.source.available_at))
 
     def _waiting_keys(self, events: pa.Table) -> Iterator[bytes]:

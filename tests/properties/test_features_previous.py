@@ -38,9 +38,12 @@ FEATURES = {
     "by": f.last(f.previous(X, by="s"), k=30).where(f.col("flag")).over(24_000),
     "firsts": f.count().where(f.previous(AT, by=["s", "flag"]).is_null()).over(24_000),
     "recent": f.count(f.previous(AT, within=f.milliseconds(3))).over(24_000),
+    "moves": f.count().by(f.previous(S) + S).over(24_000),
+    "slope": f.slope(X, f.previous(X)).over(24_000),
+    "earlier": f.sum(f.previous(X)).over(12_000, ending=f.milliseconds(3)),
     "hours": f.histogram(f.previous(AT).in_zone("Europe/Berlin").hour()).over(24_000),
 }
-UNWINDOWED = {"last": f.last(f.previous(X)), "most": f.max(f.previous(S))}
+UNWINDOWED = {"last": f.last(f.previous(X)), "most": f.max(f.previous(S)).over(f.events(2))}
 ENTITIES: dict[str, dict[str, Any]] = {
     "column": {"entity": f.Entity("a", key="a")},
     "computed": {"entity": f.Entity("a", key="a"), "key": {"a": f.col("a").fill_null("q")}},

@@ -17,6 +17,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.language.functions.registry import FUNCTIONS
+from tondo.features.language.previous import uses_previous
 
 _COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
 _BOOLEAN_OPS = {
@@ -97,6 +98,15 @@ def _option_problems(definition: object) -> Iterator[str]:
             yield (
                 f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features. "
                 "Shorten the windows, or remove ttl=."
+            )
+    if isinstance(definition, FeatureView) and uses_previous(*definition.aggregations.values()):
+        source = definition.source
+        is_by_entity = not source.event_id and source.bucket_by in definition.event_key_columns
+        if source.stream and source.partitions > 1 and not (is_by_entity or source.topic):
+            yield (
+                "previous() follows the order in which events become known, and the partitions of "
+                f"{source.name} can reorder an entity's events within one push. Push them "
+                "separately, or use one partition."
             )
     if isinstance(definition, Source) and isinstance(expectations := definition.expect, Expect):
         if expectations.keep and expectations.keep != 1:

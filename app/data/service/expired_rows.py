@@ -15,6 +15,7 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
+from tondo.features.language.previous import node_within, previous_nodes, previous_reach
 from tondo.features.offline.empty_features import format_names_with_verb
 from tondo.features.offline.load_review import format_row_count
 from tondo.features.offline.maintenance import EXPIRED
@@ -103,7 +104,10 @@ def _earliest_complete_times(view: FeatureView, cutoff: int, lag: int = 0) -> di
         start = _NEVER  # possible once keep= has been removed from the source
         if (window := aggregation.window) is not None:
             hop = resolve_hop(window, view.hop)
-            start = -(-cutoff // hop) * hop + window + (aggregation.ending or 0) + lag
+            first_complete = cutoff + previous_reach(aggregation)
+            start = -(-first_complete // hop) * hop + window + (aggregation.ending or 0) + lag
+        if any(node_within(node) is None for node in previous_nodes(aggregation)):
+            start = _NEVER
         ref = f"{view.name}:{name}"
         earliest_times[ref] = max(start, earliest_times.get(ref, start))
     return earliest_times

@@ -14,6 +14,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Call, Col, Expr, walk
+from tondo.features.language.previous import previous_nodes, without_previous
 
 KeyBearingColumns = dict[str, bool]
 """Maps each column or feature that may contain the key to whether numeric matches count.
@@ -73,7 +74,9 @@ def _stored_columns(aggregation: Aggregation) -> list[str]:
     kind = KINDS[aggregation.kind]
     # A window of events keeps their inputs, whatever it computes from them.
     has_values = kind.returns_values or kind.counts_values or aggregation.event_count is not None
-    return _input_columns(aggregation, with_values=has_values)
+    # Checkpoints keep what previous() reads.
+    previous_columns = [name for node in previous_nodes(aggregation) for name in node.names()]
+    return _input_columns(aggregation, with_values=has_values) + previous_columns
 
 
 def _returned_columns(aggregation: Aggregation) -> list[str]:
@@ -102,7 +105,8 @@ def _source_key_columns(lineage: KeyLineage, source: Source) -> KeyBearingColumn
 def view_key_features(lineage: KeyLineage, view: FeatureView) -> KeyBearingColumns:
     """Returns the features of a view that may contain the key."""
     columns, features = _source_key_columns(lineage, view.source), KeyBearingColumns()
-    for name, aggregation in view.aggregations.items():
+    for name, feature in view.aggregations.items():
+        aggregation = without_previous(feature)
         if (
             KINDS[aggregation.kind].returns_values
             and isinstance(aggregation.of, Col)

@@ -11,6 +11,7 @@ from tests.support.features.oracle_previous import compile_event
 from tondo.features.algebra.decay import weight_at
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.previous import without_previous
 from tondo.features.language.types import infer_dtype
 
 
@@ -130,7 +131,7 @@ def compile_input(spec: Aggregation, schema: Any) -> Callable[[Any, int], Any] |
     inputs = [compile_event(expr, schema) for expr in (spec.of, spec.against) if expr is not None]
     if spec.against is None:
         return inputs[0] if inputs else None
-    is_time = infer_dtype(spec.against, schema) == "time"
+    is_time = infer_dtype(without_previous(spec).against, schema) == "time"
 
     def compute_pair(row: Any, q: int) -> Any:
         y, x = (compute(row, q) for compute in inputs)
