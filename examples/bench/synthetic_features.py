@@ -18,6 +18,7 @@ from tondo.examples.demo.stage import PROJECT_DIR, SERVICE
 from tondo.features import Aggregation, FeatureService, FeatureView, Source, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -106,7 +107,7 @@ def _random_keys(rng: np.random.Generator, name: str, size: int) -> list[str]:
 def head_cells(view: FeatureView, events: pa.Table) -> Iterator[Cell]:
     """Yields the head cells that result from streaming ``events``."""
     algebra = ViewAlgebra(view)
-    partials = tile_updates(algebra, events)
+    partials = tile_updates(algebra, with_previous(view, events, view.aggregations.values()))
     states = {key: EntityState(algebra.slots) for key in sorted(partials.affected_keys)}
     partials.apply_to(states)
     for key, state in states.items():

@@ -15,6 +15,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
+from tondo.features.language.previous import uses_previous
 from tondo.features.offline.known_rows import (
     Mask,
     NumberSet,
@@ -61,6 +62,7 @@ class _LastValueFields:
         self._features = {
             name: compile_aggregation(name, spec, source.columns, None)
             for name, spec in view.aggregations.items()
+            if not uses_previous(spec)  # its value does not come from the loaded row
             if _is_last_value(spec) and {*view.key_inputs, *spec.columns()} <= {*source.columns}
         }
 

@@ -25,6 +25,8 @@ buying = f.FeatureView("buying", entity=customer, source=orders, features={
 selling = f.FeatureView("selling", entity=shop, source=orders, features={
     "old": f.last(f.previous(x)), "returns": f.count(f.previous(x, by="customer")),
 })
+tiers = f.Source("tiers", table="lake.tiers", schema={"shop": str, "x": int})
+tier = f.FeatureView("tier", entity=shop, source=tiers, features={"old": f.last(f.previous(x))})
 """
 LEAVER = "the leaving customer"
 
@@ -50,6 +52,15 @@ def test_events_without_a_clear_order_are_reported(project):
     assert "the same earlier event" in str(dict(result))
 
 
+def test_the_previous_fact_is_the_one_that_won_the_last_load(project):
+    store = tondo.open()
+    store.apply(project)
+    for x, expected in ((1, None), (2, 1)):
+        store.ingest("tiers", [{"shop": "s1", "x": x}, {"shop": "s1", "x": -x}])
+        store.materialize("tier")
+        assert store.get("tier:*", {"shop": "s1"})["values"] == {"tier__old": expected}
+
+
 def test_an_erased_event_is_nobodys_previous_event(project):
     store = tondo.open()
     store.apply(project)
@@ -57,7 +68,7 @@ def test_an_erased_event_is_nobodys_previous_event(project):
     store.materialize("buying")
     store.materialize("selling")
     platform = open_platform(None)
-    views = list(platform.library().views())
+    views = [view for view in platform.library().views() if view.source.stream]
 
     def push(event):
         EventIntake(platform).push("orders", orjson.dumps(event), False)

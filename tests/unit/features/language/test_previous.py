@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from tondo import features as f
-from tondo.features.language.feature_text import format_feature
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.durations import DAY
+from tondo.features.language.feature_text import format_feature
 
 START = 20_000 * DAY
 X, AT = f.col("x"), f.col("at")
@@ -61,7 +61,7 @@ def test_options_are_stored_and_shown() -> None:
     feature = f.sum(f.previous(X, by="shop", within=f.days(2))).over(f.days(7))
     view = define(feature, keep=f.days(10))
     assert from_data(to_data(view)) == view
-    assert "previous(x, by=['shop'], within=2" in format_feature(feature)
+    assert "previous(x, by=[shop], within=2" in format_feature(feature)
 
 
 @pytest.mark.parametrize(
