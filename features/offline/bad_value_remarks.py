@@ -92,9 +92,9 @@ def _plan_causes(plan: ServicePlan) -> ErrorCauses:
         for view in plan.views
         for ref, feature_causes in view_error_causes(view).items()
     }
-    for view in (view for view in plan.views if plan.keys_of(view.role)):
-        for name in view.features:
-            causes[f"{view.role}:{name}"] += (f"an error in the key of {view.role}",)
+    for view_plan in plan.views:
+        for name in view_plan.features if plan.keys_of(view_plan.role) else ():
+            causes[f"{view_plan.role}:{name}"] += (f"an error in the key of {view_plan.role}",)
     for request in plan.requests:
         view = request.view.name
         for name, expr in request.derived:

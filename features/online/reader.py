@@ -166,7 +166,9 @@ class FeatureReader:
                 lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
                 for i, evaluator in itertools.product(pending_rows, evaluators):
                     index, row = evaluator.view_index, keyed_rows[i]
-                    is_valid = self._set_key(evaluator, row, entries[i], times[i])
+                    is_valid = not evaluator.parts or self._set_key(
+                        evaluator, row, entries[i], times[i]
+                    )
                     key = self._views[index].key(row)
                     if key is None:
                         entries[i][index] = None, TIER_NONE if is_valid else _FAILED_KEY

@@ -164,6 +164,15 @@ def test_a_key_is_logged_always_or_never(replica: Any) -> None:
     assert 0.2 < kept.count(2) / len(kept) < 0.3
 
 
+def test_requests_without_keys_are_sampled_by_id(replica: Any) -> None:
+    """Sampling by key would log all of them or none."""
+    log, entry = BufferedLog(replica.sink, rate=0.25), _entry(replica, "c")
+    plan = replace(entry.plan, keys=())
+    for number in range(400):
+        log.record(replace(entry, request_id=f"r{number}", plan=plan))
+    assert 70 < log.counts().waiting < 130
+
+
 def _entry(replica: Any, carrier: str) -> PredictionEntry:
     model = replica.predictor.model("late")
     row = {"carrier": carrier, "distance": 1.0, "hour": 1, "dest": "x"}

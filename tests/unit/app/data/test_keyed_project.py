@@ -1,10 +1,14 @@
 """A project with computed keys, from applying it to erasing an entity."""
 
+import pickle
+
 import pyarrow.parquet as pq
 import pytest
 
 from tondo import open as open_store
 from tondo.app.catalog.definitions import service_view_names
+from tondo.app.data.service.online import read_online_features
+from tondo.app.data.service.served_log import load_version_plan
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import open_platform
@@ -108,3 +112,33 @@ def test_erasure_cleans_computed_keys_or_reports_what_remains(store):
     assert "view cities computes the key" in str(erase_entity("city", city="rome")["left"])
     with pytest.raises(BadInput, match="has no key"):
         erase_entity("everyone")
+
+
+MODEL = """
+from tondo.training import CanvasModel, RandomSplit, Spine
+
+MODEL = CanvasModel(family="shop.risk", service="risk", split=RandomSplit(by="id"), rounds=3,
+                    spine=Spine("lake.labels", time="t", label="bad"))
+"""
+LABELS = """
+labels = f.Source("labels", table="lake.labels", event_time="t",
+                  schema={"id": int, "user": str, "t": "time", "bad": bool})
+"""
+
+
+@pytest.mark.usefixtures("no_plots")
+def test_a_model_package_carries_its_computed_keys(store, tmp_path):
+    project = tmp_path / "shop"
+    (project / "models" / "risk").mkdir(parents=True)
+    (project / "models" / "risk" / "model.py").write_text(MODEL)
+    (project / "definitions.py").write_text(DEFINITIONS + LABELS)
+    store.apply(project)
+    users = enumerate(["annika", "bob"] * 100)
+    store.ingest("labels", [{"id": i, "user": u, "t": DAY_2, "bad": u == "bob"} for i, u in users])
+    store.train("shop.risk", project=project, local=True)
+    platform = open_platform(None)
+    with platform.gallery() as gallery:
+        plan = load_version_plan(platform.artifacts(), gallery, ("shop.risk", 1))
+    plan = pickle.loads(pickle.dumps(plan))  # as for a Ray task
+    result = read_online_features(platform, plan, {"user": "annika"}, None, explain=True)
+    assert result["values"]["home__n"] == 2
