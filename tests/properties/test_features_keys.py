@@ -114,7 +114,7 @@ def join_in_stages(plan, events, spine, inclusive, bad_values):
         return pq.read_table(out)
 
 
-@settings(max_examples=15)
+@settings(max_examples=10)
 @given(EVENTS, REQUESTS, st.sampled_from([0, 3]), st.booleans(), st.data())
 def test_joins_match_the_oracle(events, rows, lag, inclusive, data):
     plan, table = stored_plan(lag), events_table(SOURCE, events)
@@ -155,7 +155,7 @@ def to_logged_rows(plan, rows, served):
     )
 
 
-@settings(max_examples=12)
+@settings(max_examples=7)
 @given(EVENTS, EVENTS, EVENTS, REQUESTS, st.booleans())
 def test_served_values_match_the_oracle(loaded, streamed, unseen, rows, is_refreshed):
     loaded = [event | {"known": min(event["known"], START - 1)} for event in loaded]

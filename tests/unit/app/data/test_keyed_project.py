@@ -1,10 +1,12 @@
 """A project with computed keys, from applying it to erasing an entity."""
 
 import pickle
+from dataclasses import replace
 
 import pyarrow.parquet as pq
 import pytest
 
+import tondo.features as f
 from tondo import open as open_store
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.data.service.online import read_online_features
@@ -142,3 +144,16 @@ def test_a_model_package_carries_its_computed_keys(store, tmp_path):
     plan = pickle.loads(pickle.dumps(plan))  # as for a Ray task
     result = read_online_features(platform, plan, {"user": "annika"}, None, explain=True)
     assert result["values"]["home__n"] == 2
+
+
+def test_unapplied_views_count_the_request_under_a_computed_key(store):
+    cities = open_platform(None).library().any_view("cities")
+    features = {"n": f.count().over(f.days(7)).including_request()}
+    draft = replace(cities, name="draft", features=features)
+    everyone = replace(draft, name="all", entity=f.Entity("everyone"), key={})
+    views = [draft.as_("home", key={"city": f.ref("profile:city")}), everyone]
+    result = store.join([{"user": user, "event_time": DAY_2} for user in ("annika", "bob")], views)
+    assert result.select(["home__n", "all__n"]).to_pydict() == {
+        "home__n": [3, None],
+        "all__n": [4, 4],
+    }

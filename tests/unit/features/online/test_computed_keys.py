@@ -1,5 +1,7 @@
 """Online reads with a key from another feature: rounds, failures and staleness."""
 
+from dataclasses import replace
+
 import pytest
 
 import tondo.features as f
@@ -72,3 +74,12 @@ def test_keys_are_recomputed_if_a_later_round_advances_the_query_time(world):
     role = OTHER.as_("peer", key={"k": f.when(f.ref("spent:age") > 3_600.5, "late", "1")})
     served = world.ask(world.reader(role))
     assert (served.at, served.values) == (later + 1, [1])
+
+
+def test_a_keyless_view_that_counts_the_request_can_provide_a_key(world):
+    features = {"n": f.count().including_request()}
+    total = replace(OTHER, name="total", entity=f.Entity("everyone"), features=features)
+    world.publish(Version(view_id(total), 1, CUT, 1), [])
+    role = OTHER.as_("peer", key={"k": f.ref("total:n").cast(str)})
+    reader = world.reader(role, total, cache_us=LIFE)
+    assert [world.ask(reader).values for _ in range(2)] == [[2, 1]] * 2
