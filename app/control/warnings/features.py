@@ -92,6 +92,12 @@ def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
 def _option_problems(definition: object) -> Iterator[str]:
     for option, prerequisite in _ignored_options(definition):
         yield f"{option} has no effect without {prerequisite}. Set both, or remove {option}."
+    if isinstance(definition, FeatureView) and _may_count_requests_twice(definition):
+        yield (
+            "including_request() counts an event twice if it is streamed before its request "
+            f"arrives. Set event_id= on source {definition.source.name}, and send that column "
+            "with each request."
+        )
     if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
         windows = [each.window or 0 for each in definition.aggregations.values()]
         if windows and all(windows) and ttl < max(windows):
@@ -116,6 +122,11 @@ def _option_problems(definition: object) -> Iterator[str]:
             )
         for name, rule in expectations.rows.items():
             yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
+
+
+def _may_count_requests_twice(view: FeatureView) -> bool:
+    includes_request = any(each.includes_request for each in view.aggregations.values())
+    return includes_request and view.source.stream is not None and not view.source.event_id
 
 
 def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
