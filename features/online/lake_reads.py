@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from tondo.features.algebra.layouts import layout_of
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.offline.lake import Lake
@@ -29,7 +30,9 @@ class LakeReads:
 
     def versions(self, view: str) -> tuple[Version, ...]:
         """Returns a view's only version."""
-        return (Version(view, 1, self._cut, 0, self._snapshots[self._views[view].source.table]),)
+        definition = self._views[view]
+        snapshot = self._snapshots[definition.source.table]
+        return (Version(view, 1, self._cut, 0, snapshot, layout_of(definition)),)
 
     def read(self, entities: Sequence[EntityKey], at: int) -> list[EntityCells]:
         """Returns the cells for each (view, key), in order."""

@@ -77,6 +77,15 @@ def test_a_reorder_waits_until_the_stored_order_is_known(
     assert read_values(tondo) == [("v__b", 2), ("v__a", 1)]
 
 
+def test_materializing_repairs_a_view_that_an_earlier_release_reordered(tondo: Tondo) -> None:
+    load_as_earlier_release(tondo)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tondo.app.projects.service.applying.check_applied_order", lambda *_: None)
+        assert apply(tondo, "ba").code == 0
+    assert "earlier release" in tondo("features", "materialize", "v").err
+    assert read_values(tondo) == [("v__b", 2), ("v__a", 1)]
+
+
 def test_a_model_with_another_order_waits_too(tondo: Tondo) -> None:
     load_as_earlier_release(tondo)
     platform = open_platform()
