@@ -50,6 +50,7 @@ FEATURES: dict[str, Any] = {
     "mean_of_two": f.mean(A).over(f.events(2)),
     "max_of_two": f.max(A).over(f.events(2)),
     "decayed": f.decayed_sum(B, half_life=f.hours(1)),
+    "with_request": f.sum(A).over(f.events(3)).including_request(),
     "ratio": f.sum(A) / f.min(B),
     "spread": f.max(B) - f.min(B),
     "age": f.query_time() - f.last(f.col("at")),
@@ -125,9 +126,9 @@ def test_values_do_not_depend_on_any_order(
             pipeline.stream(build_view(stream_order))
             for delay in (0, 1, 90 * MINUTE):  # computed, memoized, and partly recomputed
                 time = pipeline.clock.now() + delay
-                expected = view.test(pipeline.rows, time)
+                expected = view.test(pipeline.rows, time, request={"a": 7.0})
                 for names, reader in readers:
-                    (served,) = reader.read([{"k": "x"}], [time])
+                    (served,) = reader.read([{"k": "x", "a": 7.0}], [time])
                     assert list(served.values) == [expected[name] for name in names]
 
 
@@ -154,6 +155,20 @@ def test_a_joined_view_can_be_reordered(tmp_path: Path, new_order: list[str]) ->
     pipeline.stream(new_view)
     (served,) = pipeline.reader(new_view, "w:*").read([{"k": "x"}], [pipeline.clock.now()])
     assert list(served.values) == [3, 300]
+
+
+def test_previous_events_survive_a_reorder(tmp_path: Path) -> None:
+    def changes(order: str) -> f.FeatureView:
+        features = {name: f.sum(f.col(name) - f.previous(f.col(name))) for name in order}
+        return replace(build_view("a"), features=features)
+
+    pipeline = Pipeline(tmp_path)
+    pipeline.stream(changes("ab"))
+    pipeline.load(changes("ab"))
+    pipeline.stream(changes("ab"))
+    pipeline.stream(changes("ba"))
+    (served,) = pipeline.reader(changes("ba"), "v:*").read([{"k": "x"}], [pipeline.clock.now()])
+    assert list(served.values) == [200, 2]
 
 
 def test_the_spelling_of_a_duration_does_not_change_the_cells() -> None:
