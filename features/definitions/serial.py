@@ -49,6 +49,8 @@ _BASIC_AGGREGATION_FIELDS = ("kind", "of", "k", "window", "condition", "group", 
 _EXTENDED_AGGREGATION = "extended_aggregation"
 """The stored name of an aggregation with other fields, which earlier releases would ignore."""
 _PLAN_MAP_FIELDS = ("defaults", "unread", "unread_fields", "unread_ids")
+_EXTENDED_KINDS = ("kurtosis", "median", "mode", "quantile", "skew")
+"""Kinds without other fields, for which earlier releases would infer a wrong type."""
 _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
@@ -62,7 +64,9 @@ def to_data(obj: Any) -> Any:
     form = _FORMS_BY_TYPE.get(type(obj))
     if form is None:
         return int(obj) if type(obj) is BareNumber else obj
-    if isinstance(obj, Aggregation) and (options := _aggregation_options(obj)):
+    if isinstance(obj, Aggregation) and (
+        (options := _aggregation_options(obj)) or obj.kind in _EXTENDED_KINDS
+    ):
         form = replace(form, name=_EXTENDED_AGGREGATION, fields={**form.fields, **options})
     if (keyed_form := _KEYED_FORMS.get(type(obj))) and getattr(obj, _KEY_FIELDS[type(obj)]):
         form = keyed_form

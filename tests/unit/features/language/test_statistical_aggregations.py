@@ -1,0 +1,167 @@
+"""Statistical aggregations against pandas and textbook formulas, with their limits and errors."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from decimal import Decimal
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import tondo.features as f
+from tondo.features.algebra.bytes import BinaryWriter
+from tondo.features.algebra.decay import Decayed, weight_at
+from tondo.features.algebra.ranking import Mode
+from tondo.features.algebra.values import finish_partial
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.durations import DAY, SECOND
+from tondo.features.offline.bad_value_remarks import view_error_causes
+
+SCHEMA = {"k": str, "x": float, "n": int, "at": "time", "due": "time"}
+SOURCE = f.Source("s", table="lake.s", event_time="at", schema=SCHEMA)
+X, N, AT = f.col("x"), f.col("n"), f.col("at")
+NOW = 20_000 * DAY + 12_345
+WAIT = AT - f.col("due")
+
+
+def view_of(feature: Any) -> f.FeatureView:
+    """A view with one feature."""
+    return f.FeatureView("v", entity=f.Entity("k", key="k"), source=SOURCE, features={"a": feature})
+
+
+def compute(feature: Any, **columns: Any) -> Any:
+    """The feature's value now. By default there is one event on each of the last days."""
+    size = len(next(iter(columns.values())))
+    columns.setdefault("at", [NOW - (size - index) * DAY for index in range(size)])
+    return view_of(feature).test(pd.DataFrame({"k": "a", **columns}).to_dict("records"), NOW)["a"]
+
+
+def test_statistics_match_pandas() -> None:
+    """A slope against time is per day, and only the quantile without events(n) is approximate."""
+    rng = np.random.default_rng(0)
+    x, n = pd.Series(rng.gamma(2, 20, 50)), pd.Series(rng.integers(0, 9, 50))
+    scores = (x - x.mean()) / x.std(ddof=0)
+    for feature, expected in [
+        (f.median(X).over(f.events(30)), x.tail(30).median()),
+        (f.quantile(X, 0.9).over(f.events(30)), x.tail(30).quantile(0.9)),
+        (f.quantile(N, 0.35), n.quantile(0.35)),
+        (f.mode(N), n.mode()[0]),
+        (f.slope(X, N), np.polyfit(n, x, 1)[0]),
+        (f.slope(X, AT), np.polyfit(x.index, x, 1)[0]),
+        (f.corr(X, N), x.corr(n)),
+        (f.cov(X, N), x.cov(n)),
+        (f.stddev(X, ddof=0), x.std(ddof=0)),
+        (f.skew(X), (scores**3).mean()),
+        (f.skew(X, bias=False), x.skew()),
+        (f.kurtosis(X), (scores**4).mean() - 3),
+        (f.kurtosis(X, bias=False), x.kurt()),
+        (f.decayed_mean(X, f.days(7)), x.ewm(halflife=7).mean().iloc[-1]),
+        (f.sum(N > 4), (n > 4).sum()),
+        (f.last(N, k=4, distinct=True), [*n[::-1].unique()[:4]]),
+    ]:
+        assert compute(feature, x=x, n=n) == pytest.approx(expected, rel=1e-12), feature.kind
+    assert compute(f.median(X), x=x) == pytest.approx(x.median(), rel=0.008)
+
+
+def test_weights_are_powers_of_two() -> None:
+    """The oracle shares ``weight_at`` with the engines."""
+    for time in range(-1_009, 1_009, 3):
+        factor, exponent = weight_at(time, 1_009)
+        expected = float(2 ** (Decimal(time) / 1_009))
+        assert factor * 2.0**exponent == pytest.approx(expected, rel=5e-16, abs=0)
+
+
+def test_whole_half_lives_halve_exactly() -> None:
+    """The rounding of the weights cancels out."""
+    assert compute(f.decayed_sum(X, f.days(1)), x=[12.0, 10.0]) == 8.0
+    assert compute(f.decayed_mean(X, f.hours(7)), x=[0.1] * 9) == 0.1
+
+
+def test_decay_over_decades_is_small_and_accurate() -> None:
+    """Fifty years with a half-life of three seconds."""
+    rng, algebra = random.Random(0), Decayed("decayed_sum", 3 * SECOND)
+    times = [NOW - 1 - rng.randrange(span) for span in [NOW, 900 * SECOND] * 300]
+    values, partial, out = [rng.uniform(0, 1e4) for _ in times], algebra.empty(), BinaryWriter()
+    for time, value in zip(times, values, strict=True):
+        partial = algebra.add(partial, value, (time, time, None))
+    algebra.write(partial, out)
+    assert len(out.done()) < 100
+    result = algebra.decay(algebra.finish(partial), NOW)
+    weights = [0.5 ** ((NOW - time) / (3 * SECOND)) for time in times]
+    assert result == pytest.approx(np.dot(values, weights), rel=1e-13)
+    assert compute(f.decayed_sum(X, f.seconds(3)), x=values, at=times) == result
+
+
+@pytest.mark.parametrize("excess", [0, 1])
+def test_values_above_a_limit_are_errors(excess: int) -> None:
+    """An error stays null after fill_null, and its cause names the limit."""
+    reduction = f.count().by(N // 1).values().min() - 1
+    for feature, limit in [(f.mode(N), 10_000), (reduction, 1_000)]:
+        assert compute(feature.fill_null(7), n=range(limit + excess)) == (None if excess else 0)
+        causes = view_error_causes(ViewPlan.from_view("v", view_of(feature), ("k",), ("a",)))
+        assert f"more than {limit:,}" in str(causes["v:a"])
+    state = finish_partial(Mode(), Mode().count_entries(range(10_000 + excess))).state
+    assert state == ("error" if excess else "value")
+
+
+def test_groups_by_local_day_follow_daylight_saving_time() -> None:
+    """The keys are times, which ``get`` finds."""
+    times = pd.date_range("2023-11-04", periods=52, freq="h", tz="America/New_York")
+    day = AT.in_zone("America/New_York").truncate("day")
+    assert compute(f.count().by(day).values(), at=times) == [24, 25, 3]
+    assert compute(f.count().by(day).get(f.last(day)), at=times) == 3
+
+
+def test_results_keep_their_units() -> None:
+    """The waits are one, two and three days, on consecutive days."""
+    columns = {"due": [NOW - 4 * DAY] * 3, "n": [2, 4, 6]}
+    for feature, expected in [
+        (f.median(WAIT) / f.days(1), 2),
+        (f.mode(WAIT) / f.days(1), 1),
+        (f.decayed_sum(WAIT, f.days(1)) / f.days(1), 2.125),
+        (f.slope(WAIT, N) / f.days(1), 0.5),
+        (f.slope(WAIT, AT) / f.hours(1), 24),
+        (f.cov(N, WAIT) / f.days(1), 2),
+        (f.slope(N, WAIT) * f.days(1), 2),
+        (f.slope(N, AT) * f.days(7), 14),
+        (f.slope(N, AT) * 7, 14),
+    ]:
+        assert compute(feature, **columns) == pytest.approx(expected, rel=0.008)
+
+
+@pytest.mark.parametrize(
+    "feature",
+    [f.quantile(X, 0), f.mode(N), f.slope(X, AT), f.stddev(X, ddof=0), f.decayed_sum(1, f.days(1))],
+    ids=lambda feature: feature.kind,
+)
+def test_earlier_releases_cannot_misread_a_stored_definition(feature: f.Aggregation) -> None:
+    """They know only the name ``aggregation``."""
+    assert to_data(feature)["is"] == "extended_aggregation"
+    assert from_data(to_data(feature)) == feature
+
+
+@pytest.mark.parametrize(
+    ("define", "message"),
+    [
+        (lambda: f.quantile(X, 90), "a number from 0 to 1"),
+        (lambda: f.quantile(X, [0.5]), "a number from 0 to 1"),
+        (lambda: f.median(AT), "does not support type time"),
+        (lambda: f.slope(AT, X), "a time as its first input"),
+        (lambda: f.slope(X, "at"), "not a string"),
+        (lambda: f.cov(X, f.col("k")), "does not support type str"),
+        (lambda: f.decayed_mean(X, 7), "is not a duration"),
+        (lambda: f.decayed_mean(X, f.days(0)), "half_life"),
+        (lambda: f.variance(X, ddof=2), "must be 0 or 1"),
+        (lambda: f.last(X, distinct=True), "requires k"),
+        (lambda: f.count().by(X / 2), "an expression of type float"),
+        (lambda: f.count().by(f.query_time().hour()), "cannot be used inside"),
+    ],
+)
+def test_mistakes_are_refused_when_defined(define: Callable[[], Any], message: str) -> None:
+    """Each error says what is wrong."""
+    with pytest.raises(f.DefinitionError, match=message):
+        view_of(define())
