@@ -13,6 +13,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.batch import covering
+from tondo.features.batch.big_integers import BigIntegers
 from tondo.features.batch.digits import (
     DIGIT_BITS,
     ScaledIntegers,
@@ -165,14 +166,16 @@ def _scale_and_divide(totals: Sequence[Ints], exponent: int, divisors: Sequence[
     if fits_in_float and abs(exponent) < _MAX_SAFE_EXPONENT and len(divisors) <= 1:
         floats: Floats = sums.astype(np.float64)
         return np.ldexp(floats / divisors[0] if divisors else floats, exponent)
-    return map_blocks(
-        len(sums),
-        lambda block: divide_and_round(
-            resolve_carries(_slice_columns(totals, block)),
-            exponent,
-            _slice_columns(divisors, block),
-        ),
-    )
+
+    def round_block(block: slice) -> Floats:
+        columns = _slice_columns(totals, block)
+        if not divisors and abs(exponent) < _MAX_SAFE_EXPONENT:
+            number = BigIntegers(np.stack(columns)).carry()
+            if len(number.digits) <= 4:  # the sum of two floats, which one addition rounds
+                return np.ldexp(number.estimate.high, number.estimate.exponent + exponent)
+        return divide_and_round(resolve_carries(columns), exponent, _slice_columns(divisors, block))
+
+    return map_blocks(len(sums), round_block)
 
 
 def _slice_columns(columns: Sequence[Ints], block: slice) -> list[Ints]:

@@ -69,9 +69,9 @@ def snapshot_time(entry: CachedEntity) -> int:
 def snapshot_values(
     view: ViewReader, entry: CachedEntity, query_time: int
 ) -> Sequence[ValueAndState]:
-    """Returns an entity's values as of the snapshot, applying TTL expiry as of ``query_time``."""
+    """Returns an entity's values as of the snapshot, with TTL and decay as of ``query_time``."""
     try:
-        values_at_snapshot = view.values(entry, snapshot_time(entry))
+        values_at_snapshot = view.values(entry, snapshot_time(entry), decay_time=query_time)
         values_at_query = view.values(entry, query_time)
     except DamagedData:
         return view.unknown

@@ -180,16 +180,19 @@ class ViewReader:
         )  # one assignment, because threads share a reader
         return freshness
 
-    def values(self, entry: CachedEntity, query_time: int) -> list[ValueAndState]:
+    def values(
+        self, entry: CachedEntity, query_time: int, decay_time: int | None = None
+    ) -> list[ValueAndState]:
         """Returns the entity's values as of ``query_time`` (µs).
 
-        Raises DamagedData for corrupt cells.
+        Sums decay until ``decay_time``, if it is given. Raises DamagedData for corrupt cells.
         """
         return self.with_time_dependent(
             self._time_independent_values(entry, query_time)
             if entry.cells
             else self._absent_values,
             query_time,
+            decay_time,
         )
 
     def with_request(
@@ -204,7 +207,7 @@ class ViewReader:
         self._factor = max(self._factor, _DECODED_FACTOR)
 
     def with_time_dependent(
-        self, base_values: list[ValueAndState], query_time: int
+        self, base_values: list[ValueAndState], query_time: int, decay_time: int | None = None
     ) -> list[ValueAndState]:
         """Returns the time-independent values followed by the values derived at ``query_time``."""
         if not (self._time_dependent_features or self._decays):
@@ -212,7 +215,7 @@ class ViewReader:
         values = list(base_values)
         for index, decay in self._decays:
             total, state = values[index]
-            values[index] = decay(total, query_time), state
+            values[index] = decay(total, query_time if decay_time is None else decay_time), state
         append_derived_values(values, self._time_dependent_features, _EMPTY_ROW, query_time)
         return values
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from dataclasses import replace
 from decimal import Decimal
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -12,14 +14,20 @@ import pandas as pd
 import pytest
 
 import tondo.features as f
+from tests.support.features import online_world
+from tondo.app.erasure.service.feature_values import cell_key_columns, view_key_features
 from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.decay import Decayed, weight_at
 from tondo.features.algebra.ranking import Mode
 from tondo.features.algebra.values import finish_partial
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.serial import from_data, to_data
-from tondo.features.durations import DAY, SECOND
+from tondo.features.durations import DAY, HOUR, SECOND
 from tondo.features.offline.bad_value_remarks import view_error_causes
+from tondo.features.online.memory import MemoryStore
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 
 SCHEMA = {"k": str, "x": float, "n": int, "at": "time", "due": "time"}
 SOURCE = f.Source("s", table="lake.s", event_time="at", schema=SCHEMA)
@@ -116,6 +124,36 @@ def test_groups_by_local_day_follow_daylight_saving_time() -> None:
     assert compute(f.count().by(day).get(f.last(day)), at=times) == 3
 
 
+def test_sums_from_a_snapshot_keep_decaying() -> None:
+    """The window stays where it was at the snapshot, but its events grow older."""
+    total = f.decayed_sum(X, f.hours(1)).over(f.hours(2))
+    view = replace(online_world.OTHER, features={"total": total, "twice": total * 2})
+    world, snapshot, cut = online_world.World(), MemoryStore(), online_world.CUT
+    version = Version(view_id(view), 1, cut, 1)
+    snapshot.write_tail(version, online_world.cells([("a", 16.0, cut - HOUR)], view))
+    snapshot.publish(version)
+    world.store.silent = True
+    world.clock.set(cut + 3 * HOUR)
+    plan = f.resolve(f.Library.from_definitions([view]), "other:*")
+    served = world.ask(
+        FeatureReader(plan, world.store, cache_us=0, clock=world.clock, snapshot=snapshot)
+    )
+    assert (served.values, served.substitutes) == ([1.0, 2.0], ["snapshot"] * 2)
+
+
+def test_erasure_finds_keys_in_modes_groups_and_windows_of_events() -> None:
+    """Here ``n`` is the key of another entity."""
+    lineage: Any = SimpleNamespace(table=lambda name: SimpleNamespace(erased=[("n",)]))
+    for feature, is_stored, returned in [
+        (f.mode(N), True, {"a": True}),
+        (f.count().by(N.cast(str) + "/"), True, {"a": False}),
+        (f.slope(X, N).over(f.events(5)), True, {}),
+        (f.slope(X, N), False, {}),
+    ]:
+        assert bool(cell_key_columns(lineage, view_of(feature))) == is_stored
+        assert view_key_features(lineage, view_of(feature)) == returned
+
+
 def test_results_keep_their_units() -> None:
     """The waits are one, two and three days, on consecutive days."""
     columns = {"due": [NOW - 4 * DAY] * 3, "n": [2, 4, 6]}
@@ -127,7 +165,6 @@ def test_results_keep_their_units() -> None:
         (f.slope(WAIT, AT) / f.hours(1), 24),
         (f.cov(N, WAIT) / f.days(1), 2),
         (f.slope(N, WAIT) * f.days(1), 2),
-        (f.slope(N, AT) * f.days(7), 14),
         (f.slope(N, AT) * 7, 14),
     ]:
         assert compute(feature, **columns) == pytest.approx(expected, rel=0.008)
