@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from itertools import islice, product
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -21,12 +22,13 @@ from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND, from_timedelta, to_plain_number
-from tondo.features.errors import BadInput, ValueStateError
+from tondo.features.errors import BadInput, DefinitionError, ValueStateError
 from tondo.features.frames.columns import FrameColumn
 from tondo.features.frames.frame import Frame, is_table, read_frame, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
+from tondo.features.language.expressions import Expr
 from tondo.features.language.types import NULL, infer_dtype
 from tondo.features.language.units import Units, quantity_of_test_value
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, RequestView
 
 _log = logging.getLogger("tondo")
+_MAX_TYPE_GUESSES = 10_000
 _LOSSLESS_CASTS = frozenset(
     {("bool", "bool"), ("text", "str"), ("uuid", "str")}
     | {(kind, dtype) for kind in ("int", "float", "decimal") for dtype in ("int", "float")}
@@ -133,6 +136,8 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
         expr, column = features[name], f"@{name}"
+        for ref, dtype in _guess_empty_dtypes(expr, schema, row).items():
+            schema[ref], values[ref] = dtype, _coerce_value(ref, row[ref[1:]], dtype)
         schema[column], values[column] = infer_dtype(expr, schema), None
         try:
             if failed_columns.isdisjoint(expr.names()):
@@ -143,6 +148,25 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         failed_columns.add(column)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _first_value(column) for name, column in columns.items()}
+
+
+def _guess_empty_dtypes(
+    expr: Expr, schema: Mapping[str, DType], row: Mapping[str, Any]
+) -> dict[str, DType]:
+    """Finds types that fit an expression for referenced values that have none: None, [] and {}."""
+    maps = [f"map<str,{dtype}>" for dtype in ("float", "int", "str", "time")]
+    lists = [f"list<{element_dtype(dtype)}>" for dtype in maps]  # Arrow gives [] for a map, too
+    candidates = {
+        f"@{name}": [schema[f"@{name}"], *maps, *([] if row[name] == {} else lists)]
+        for name in feature_references(expr)
+        if ":" in name and row[name] in (None, [], {})
+    }
+    for dtypes in islice(product(*candidates.values()), _MAX_TYPE_GUESSES):
+        guess = dict(zip(candidates, dtypes, strict=True))
+        with suppress(DefinitionError):
+            infer_dtype(expr, {**schema, **guess})
+            return guess
+    return {}
 
 
 def _check_columns(view: FeatureView, frame: Frame) -> None:

@@ -171,3 +171,21 @@ def test_a_draft_gets_warnings_under_its_public_names(store, tmp_path):
     assert "differs from the applied source of lake.payments in event_id=" in remarks
     assert "draft:share compares card with 'A'" in remarks
     assert "#" not in remarks
+
+
+def test_a_draft_without_a_schema_gives_the_same_values_in_a_join_and_in_a_test(store):
+    draft = view(
+        step=f.mean(AMOUNT - f.previous(AMOUNT)),
+        newest=f.sum(AMOUNT).over(f.events(1)),
+        earlier=f.sum(AMOUNT).over(f.hours(2), ending=f.hours(1)),
+        with_request=f.sum(AMOUNT).over(f.days(1)).including_request(),
+        hourly=f.sum(AMOUNT).by(f.col("paid_at").hour()).values().mean(),
+        idle=(f.query_time() - f.max(f.col("paid_at"))) / f.minutes(1),
+    )
+    expected = {"step": 2, "newest": 3, "earlier": 1, "with_request": 14, "hourly": 2, "idle": 30}
+    everyone = replace(view("all"), entity=f.Entity("everyone", key=()))
+    (row,) = store.join([{**SPINE[0], "amount": 10.0}], [draft, everyone]).to_pylist()
+    assert {name: row[f"draft__{name}"] for name in expected} == expected
+    assert row["all__total"] == 11
+    frame = pa.Table.from_pylist(payments())
+    assert draft.test(frame, NOON, key="a", request={"amount": 10.0}) == expected

@@ -68,6 +68,9 @@ def test_the_default_key_may_be_computed_or_empty():
 def test_a_request_view_is_tested_with_a_map(shops):
     view = f.RequestView("basket", {}, {"shops": f.ref("buying:shops")})
     assert view.test({"buying:shops": shops}, NOW) == {"shops": {"7": 2.0, "8": 1.5}}
+    view = f.RequestView("basket", {"shop": int}, {"n": f.ref("buying:shops").get(f.col("shop"))})
+    for value, expected in ((shops, 2), ({}, None), ([], None), (None, None)):
+        assert view.test({"buying:shops": value, "shop": 7}, NOW) == {"n": expected}
 
 
 @pytest.mark.parametrize(
