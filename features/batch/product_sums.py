@@ -90,7 +90,9 @@ def _independent_parts(intervals: Intervals) -> Iterator[slice]:
     later_starts = np.minimum.accumulate(intervals.first[::-1])[::-1]
     is_gap = np.maximum.accumulate(intervals.end)[:-1] <= later_starts[1:]
     cuts = np.flatnonzero(np.append(True, is_gap))
-    cuts = cuts[run_starts(cuts // (_BLOCK_ROWS * 3 // 4))]
+    # A part should nearly fill a block of queries, unless that takes many blocks of events.
+    progress = later_starts[cuts] + cuts // 16
+    cuts = cuts[run_starts(progress // (_BLOCK_ROWS * 7 // 8))]
     for start, stop in pairwise([*cuts.tolist(), len(intervals.first)]):
         yield slice(start, stop)
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tondo.features.batch.order import Ints, argsort_by_pair
+from tondo.features.batch.order import Ints, argsort_by_pair, run_starts
 from tondo.features.batch.queries import Intervals
 
 
@@ -37,21 +37,25 @@ def split_into_segments(intervals: Intervals, entities: Ints, groups: Ints) -> S
     events = np.flatnonzero(intervals.first < intervals.end)
     order, pairs = argsort_by_pair(entities[events], groups[events])
     events, query_bits = events[order], intervals.size.bit_length()
-    shifts = pairs << query_bits
-    edges = np.concatenate([intervals.first[events] + shifts, intervals.end[events] + shifts])
-    edge_order = np.argsort(edges, kind="stable")  # usually a merge of two sorted runs
+    first, end = intervals.first[events], intervals.end[events]
+    # With few queries, long runs of events have the same interval.
+    runs = run_starts(pairs, first, end)
+    sizes, shifts = np.diff(runs, append=len(events)), pairs[runs] << query_bits
+    edges = np.concatenate([first[runs] + shifts, end[runs] + shifts])
+    edge_order = np.argsort(edges, kind="stable")  # usually a merge of two sorted halves
     edges = edges[edge_order]
-    counts = np.cumsum(np.where(edge_order < len(events), 1, -1))
+    counts = np.cumsum(np.concatenate([sizes, -sizes])[edge_order])
     is_start = counts > 0
     is_start[:-1] &= edges[:-1] != edges[1:]
     starts = np.flatnonzero(is_start)
     positions = np.empty_like(edges)
     positions[edge_order] = np.cumsum(is_start) - is_start
+    first, end = np.repeat(positions.reshape(2, len(runs)), sizes, axis=1)
     edges &= (1 << query_bits) - 1
     return Segments(
         events,
-        Intervals(positions[: len(events)], positions[len(events) :], len(starts)),
+        Intervals(first, end, len(starts)),
         Intervals(edges[starts], edges[starts + 1], intervals.size),
         counts[starts],
-        events[starts >> 1],  # each group has two edges per event
+        events[runs[starts >> 1]],  # each group has two edges per run
     )
