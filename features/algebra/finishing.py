@@ -30,7 +30,7 @@ from tondo.features.algebra.kinds import (
     IntSum,
     MinMax,
 )
-from tondo.features.algebra.newest_events import NewestEvents, read_floats
+from tondo.features.algebra.newest_events import NewestEvents, read_numbers
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
@@ -343,10 +343,11 @@ class EventWindowReader(GroupReader):
         self._empty_values = self._finish_all([], [])
 
     def _finish_all(self, buffers: list[bytes], offsets: list[int]) -> list[ValueAndState]:
-        values, entries = read_floats(map(BinaryReader, buffers, offsets)), None
+        numbers, entries = read_numbers(buffers, offsets) or [], None
         results: list[ValueAndState] = []
         for algebra in self._algebras:
-            if values and (partial := fold_values(algebra.inner, values[: algebra.count])):
+            values = [number for number in numbers[: algebra.count] if number is not None]
+            if values and (partial := fold_values(algebra.inner, values)):
                 results.append(finish_partial(algebra.inner, partial))
                 continue
             if entries is None:

@@ -5,14 +5,15 @@ A partial has the order and the encoding of ``last(k=n)``, so the C extension ca
 
 from __future__ import annotations
 
+import re
 import struct
 from bisect import bisect_left
-from collections.abc import Iterable
 from functools import lru_cache
+from itertools import islice
 from operator import itemgetter
 from typing import Any
 
-from tondo.features.algebra.bytes import BinaryReader, BinaryWriter
+from tondo.features.algebra.bytes import SIZE_TAG_BASE, BinaryReader, BinaryWriter
 from tondo.features.algebra.folding import fold_events
 from tondo.features.algebra.kinds import Algebra, EventOrder, Partial, value_sort_key
 from tondo.features.errors import ValueStateError
@@ -25,6 +26,10 @@ Entry = tuple[int, int, Any, Any]
 """An event's time, available time, sequence and input: None, FAILED, a value or (group, value)."""
 _PLAIN_ENTRY = struct.Struct("<qq2xd")
 """The most common entry, which has a float and no sequence."""
+_LONG_INTEGERS = b"|".join(b"%c.{%d}" % (SIZE_TAG_BASE + size, size) for size in range(1, 9))
+_NUMBER = b"[nTF]|f.{8}|i(?:[^%c-\xff]|%b)" % (SIZE_TAG_BASE, _LONG_INTEGERS)
+_NUMERIC_ENTRY = re.compile(b".{16}(?:%b)(%b)|" % (_NUMBER, _NUMBER), re.DOTALL)
+"""Captures the value of an entry without strings or lists. At any other, it captures nothing."""
 
 
 class NewestEvents(Algebra):
@@ -85,22 +90,36 @@ class NewestEvents(Algebra):
         return tuple([_read_entry(data) for _ in range(count)])
 
 
-def read_floats(partials: Iterable[BinaryReader]) -> list[float] | None:
+def read_numbers(buffers: list[bytes], offsets: list[int]) -> list[Any] | None:
     """Returns the values of encoded partials, newest first, without decoding their entries.
 
-    Returns None unless all entries are plain, and each partial is newer than the one before.
+    Returns None unless all values are numbers or null, and each partial is newer than the last.
     """
-    values: list[float] = []
+    values: list[Any] = []
     newest_time = None
-    for data in partials:
-        count = data.integer()
-        if not (block := _peek_plain_entries(data, count)):
+    for buffer, offset in zip(buffers, offsets, strict=True):
+        data = BinaryReader(buffer, offset)
+        if (count := data.integer()) <= 0:
             return None
-        if values and _PLAIN_ENTRY.unpack_from(block, -_PLAIN_ENTRY.size)[0] <= newest_time:
+        if block := _peek_plain_entries(data, count):
+            values[:0] = _values_struct(count).unpack(block)
+            oldest_offset = data.offset + len(block) - _PLAIN_ENTRY.size
+        else:
+            matches = [*islice(_NUMERIC_ENTRY.finditer(buffer, data.offset), count)]
+            encoded_values = [*map(itemgetter(1), matches)]
+            if not all(encoded_values):
+                return None
+            values[:0] = map(_decode_value, encoded_values)
+            oldest_offset = matches[-1].start()
+        if newest_time is not None and BinaryReader(buffer, oldest_offset).time() <= newest_time:
             return None
-        newest_time = _PLAIN_ENTRY.unpack_from(block)[0]
-        values[:0] = _values_struct(count).unpack(block)
+        newest_time = data.time()
     return values
+
+
+@lru_cache(4_096)
+def _decode_value(encoded: bytes) -> Any:
+    return BinaryReader(encoded).value()
 
 
 @lru_cache(256)

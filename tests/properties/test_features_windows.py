@@ -132,17 +132,21 @@ def test_simultaneous_and_late_events_match_oracle(seed):
     check_reader(view, ViewReader(plan_of(view)), entry, rows, ("p", 0), queries)
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_shortcuts_for_plain_floats_match_oracle(seed):
+@pytest.mark.parametrize("seed", range(6))
+def test_shortcuts_for_numbers_match_oracle(seed):
     rng, kinds = random.Random(seed), (f.sum, f.mean, f.stddev, f.min, f.median, f.mode, f.first)
-    features = {f"f{i}": kind(X).over(f.events(9 - i)) for i, kind in enumerate(kinds)}
-    view = replace(engines.view(), features=features)
+    features = {
+        f"f{i}": kind(N if seed > 3 else X).over(f.events(9 - i)) for i, kind in enumerate(kinds)
+    }
+    view = replace(engines.view(sequence="seq" if seed in (2, 4) else None), features=features)
     algebra, reader = ViewAlgebra(view), ViewReader(plan_of(view))
     floats = [0.0, 0.1, -0.1, 3.0, 1e-20, *[1.7e308, -1.7e308, 5e-324] * (seed % 2)]
     for _ in range(10):
         times = [now - rng.choice([0, 0, 1, 3]) for now in range(12)]
-        event = random_event(rng, 12) | {"a": "p"}
-        rows = [event | {"at": time, "x": rng.choice(floats)} for time in times]
+        rows = [
+            random_event(rng, 12) | {"a": "p", "at": time, "x": rng.choice(floats)}
+            for time in times
+        ]
         event_rows, cut = [*algebra.rows(events_table(view.source, rows))], rng.randrange(13)
         states = state_of(algebra, event_rows[:cut]), state_of(algebra, event_rows[cut:])
         cells = tuple(OpenCell(algebra.slots, state.pack()) for state in states)
