@@ -93,7 +93,8 @@ def finish_partial(algebra: Algebra, partial: Partial) -> Value:
     """Finalizes a partial into a value and its state."""
     try:
         if type(algebra) is NewestEvents:  # a window that has only nulls is empty
-            algebra, partial = algebra.inner, algebra.fold(partial)
+            partial = algebra.fold(partial)
+            algebra = algebra.inner
         value = algebra.finish(partial)
     except ValueStateError:
         return Value(None, "error")

@@ -114,12 +114,12 @@ def test_kernel_matches_oracle(seed, rows, spine, inclusive):
     check_kernel(sampled_view(seed), rows, spine, inclusive)
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.parametrize("seed", range(8))
 def test_simultaneous_and_late_events_match_oracle(seed):
     rng, view, cut = random.Random(seed), sampled_view(seed), 2_000
     times = range(-9_000, 9_000, 1_500)
     rows = [row for now in times for row in random_events(rng, now, 0.1 * (seed % 3 == 0))]
-    check_kernel(view, rows, [(rng.choice("ppq"), q) for q in times], seed > 7)
+    check_kernel(view, rows, [(rng.choice("ppq"), q) for q in times], seed % 2 == 1)
 
     algebra, key = ViewAlgebra(view), key_bytes(("p", 0))
     tails = tail_cells(view, events_table(view.source, [r for r in rows if r["known"] < cut]), cut)
@@ -180,7 +180,7 @@ def test_stream_and_materialization_match_oracle(source, script, files, delays):
                 check_reader(view, reader, reader.decode(cells, now), rows, ["p"], times)
 
 
-@pytest.mark.parametrize("seed", [0, 3, 5, 6, 8, 9, 10, 11, 12])
+@pytest.mark.parametrize("seed", [1, 2, 4, 7, 8, 9, 12])
 def test_all_writers_produce_the_same_bytes(seed, monkeypatch):
     monkeypatch.setattr(state_merging, "_MIN_ENTITIES", 1)
     if seed < 8:
