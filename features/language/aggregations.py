@@ -51,7 +51,7 @@ class EventCount:
     count: int
 
 
-def events(count: int) -> EventCount:
+def events(count: int | np.integer[Any]) -> EventCount:
     """A window of an entity's newest events, as in ``mean(col("price")).over(events(30))``.
 
     Args:
@@ -182,7 +182,7 @@ class Aggregation(Operand):
     def __hash__(self) -> int:
         return hash(structural_key(self))
 
-    def __bool__(self) -> bool:
+    def __bool__(self) -> bool:  # type: ignore[override]
         # Raising would break `if aggregation:`, which is a valid test for None.
         warnings.warn(
             f"{self.kind}() is always true in Python, so `or`, `and` and `if` ignore its "
@@ -249,4 +249,4 @@ class _Equality(Call):
                 "Use & | ~, is_in([…]) or when(…).",
                 stacklevel=2,
             )
-        return (structural_key(left) == structural_key(right)) == (self.op == "eq")
+        return bool(structural_key(left) == structural_key(right)) == (self.op == "eq")
