@@ -172,7 +172,8 @@ def _scale_and_divide(totals: Sequence[Ints], exponent: int, divisors: Sequence[
         if not divisors and abs(exponent) < _MAX_SAFE_EXPONENT:
             number = BigIntegers(np.stack(columns)).carry()
             if len(number.digits) <= 4:  # the sum of two floats, which one addition rounds
-                return np.ldexp(number.estimate.high, number.estimate.exponent + exponent)
+                high, _, shift = number.estimate
+                return np.asarray(np.ldexp(high, shift + exponent))
         return divide_and_round(resolve_carries(columns), exponent, _slice_columns(divisors, block))
 
     return map_blocks(len(sums), round_block)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import timedelta
-from numbers import Real
 from typing import Any
+
+import numpy as np
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
@@ -205,7 +206,7 @@ def quantile(value: Any, quantile: float) -> Aggregation:
         value: A numeric expression.
         quantile: A number from 0 to 1, such as 0.9.
     """
-    is_number = isinstance(quantile, Real) and not isinstance(quantile, bool)
+    is_number = isinstance(quantile, int | float | np.number) and not isinstance(quantile, bool)
     if not is_number or not 0 <= quantile <= 1:
         raise DefinitionError(
             f"quantile(…, {quantile!r}) requires a number from 0 to 1",
