@@ -11,14 +11,18 @@ from typing import Any, NamedTuple
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-import pyarrow.compute as pc
 
+from tondo.features.system.lazy_module import LazyModule
 from tondo.features.values.dtypes import DType, to_arrow
+
+pc = LazyModule("pyarrow.compute")  # slow to import, and defining features does not need it
 
 Array = npt.NDArray[Any]
 Mask = npt.NDArray[np.bool_]
 Values = Any
 """A NumPy array for one of ``NUMPY_DTYPES``, and otherwise an Arrow array."""
+FEW_ROWS = 64
+"""Up to this size, which streams often have, the fixed cost of Arrow's kernels dominates."""
 NUMPY_DTYPES: dict[DType, Any] = {
     "bool": np.bool_,
     "float": np.float64,
@@ -77,7 +81,7 @@ def as_arrow(values: Values, nulls: Mask | None = None) -> pa.Array:
     """Converts values to Arrow, with null in the masked rows."""
     if isinstance(values, np.ndarray):
         return pa.array(values, mask=nulls)
-    if nulls is None or not (nulls & ~null_mask(values)).any():
+    if nulls is None or not nulls.any() or not (nulls & ~null_mask(values)).any():
         return values
     return values.take(pa.array(np.arange(len(values)), mask=nulls))
 
@@ -86,7 +90,7 @@ def to_python(values: Values) -> list[Any]:
     """Converts values to the objects that row implementations take."""
     if isinstance(values, np.ndarray):
         return list(values.tolist())
-    if pa.types.is_string(values.type):
+    if pa.types.is_string(values.type) and len(values) > FEW_ROWS:
         return list(values.to_numpy(zero_copy_only=False).tolist())
     return list(values.to_pylist(maps_as_pydicts="lossy"))
 

@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from tondo.features.errors import ValueStateError
 from tondo.features.language.columns import (
+    FEW_ROWS,
     NUMPY_DTYPES,
     Mask,
     MaskedColumn,
@@ -166,9 +167,13 @@ def _map_rows(row: Callable[..., Any], dtype: DType, *args: MaskedColumn) -> Mas
     rows = np.flatnonzero(is_valid)
     if not len(rows):
         return replace(from_array(pa.nulls(len(nulls), storage_type(dtype)), dtype), errors=errors)
+    is_string = len(args) == 1 and isinstance(args[0].values, pa.StringArray)
+    use_dictionary = is_string and len(rows) > FEW_ROWS
+    if len(rows) == len(nulls) and not use_dictionary:
+        return _call_for_each(row, dtype, [arg.values for arg in args])
     inputs = [arg.values.take(rows) for arg in args]
     positions = np.zeros(len(nulls), dtype=np.int64)
-    if len(inputs) == 1 and isinstance(inputs[0], pa.StringArray):
+    if use_dictionary:
         encoded = inputs[0].dictionary_encode()
         inputs, positions[rows] = [encoded.dictionary], to_numpy(encoded.indices)
     else:

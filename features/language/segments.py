@@ -8,9 +8,8 @@ from functools import cached_property
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from tondo.features.language.columns import Array, Mask, Values, as_arrow, null_mask, to_numpy
+from tondo.features.language.columns import Array, Mask, Values, as_arrow, null_mask, pc, to_numpy
 from tondo.features.values.integers import INT_MAX, INT_MIN
 
 _BLOCK_SIZE = 1 << 15

@@ -194,10 +194,13 @@ def _map_zones(
     function: Callable[[ZoneInfo, Times], Times], times: Times, zones: pa.StringArray
 ) -> Result:
     """Applies a function to the times of each zone. An unknown zone is an error."""
-    encoded = zones.dictionary_encode()
-    zone_codes = to_numpy(encoded.indices)
+    if len(zones) and zones[1:].equals(zones[:-1]):  # usually a constant
+        names, zone_codes = [zones[0].as_py()], np.zeros(len(zones), np.int32)
+    else:
+        encoded = zones.dictionary_encode()
+        names, zone_codes = encoded.dictionary.to_pylist(), to_numpy(encoded.indices)
     results, errors = np.zeros(len(times), np.int64), np.zeros(len(times), bool)
-    for code, name in enumerate(encoded.dictionary.to_pylist()):
+    for code, name in enumerate(names):
         rows = np.flatnonzero(zone_codes == code)
         if name in zone_names():
             results[rows] = function(_load_zone(name), times[rows])

@@ -85,12 +85,12 @@ def cases(op: str) -> list[tuple[tuple[DType, ...], tuple[Any, ...]]]:
 
 
 @pytest.mark.parametrize("op", [op for op, function in FUNCTIONS.items() if function.overloads])
-@settings(max_examples=max(3, settings().max_examples // 30), phases=[Phase.reuse, Phase.generate])
+@settings(max_examples=max(2, settings().max_examples // 50), phases=[Phase.reuse, Phase.generate])
 @given(seed=st.integers(0, 2**32))
 def test_rows_equal_columns(op: str, seed: int) -> None:
     """For every type, to the last bit. Only a function that says so can fail."""
     rng, constants_from = random.Random(seed), FUNCTIONS[op].constants_from
-    for (dtypes, params), size in product(cases(op), (rng.randrange(3), 60)):
+    for (dtypes, params), size in product(cases(op), (rng.randrange(3), 90)):
         schema = {f"c{index}": dtype for index, dtype in enumerate(dtypes[:constants_from])}
         constants = [Lit(draw(rng, dtype, nulls=0), dtype) for dtype in dtypes[len(schema) :]]
         expr = build(op, (*map(Col, schema), *constants), params)

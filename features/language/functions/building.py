@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import reprlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -11,21 +10,14 @@ import numpy as np
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.functions.registry import FUNCTIONS
+from tondo.features.system.lazy_module import LazyModule
 
 if TYPE_CHECKING:
     from tondo.features.language import expressions as nodes
     from tondo.features.language.expressions import Expr, Lit, Scalar
 else:
-
-    class _Nodes:
-        """Imports ``expressions`` on first use, since its classes inherit from the families."""
-
-        def __getattr__(self, name):
-            value = getattr(importlib.import_module("tondo.features.language.expressions"), name)
-            setattr(self, name, value)
-            return value
-
-    nodes = _Nodes()
+    # Its classes inherit from the families, so it is imported after them.
+    nodes = LazyModule("tondo.features.language.expressions")
 
 __all__ = [
     "call",

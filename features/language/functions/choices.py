@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, overload
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.attributes import SuggestsMethods, raising_method
@@ -24,6 +23,7 @@ from tondo.features.language.columns import (
     any_of,
     as_arrow,
     null_mask,
+    pc,
     select,
     to_numpy,
 )

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.columns import (
     MaskedColumn,
     Values,
+    pc,
 )
 from tondo.features.language.functions.building import (
     call,

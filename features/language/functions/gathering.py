@@ -8,10 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.errors import DefinitionError
-from tondo.features.language.columns import null_mask, to_numpy
+from tondo.features.language.columns import null_mask, pc, to_numpy
 from tondo.features.language.functions.building import (
     call,
     require_choice,

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.columns import (
@@ -21,6 +20,7 @@ from tondo.features.language.columns import (
     any_of,
     as_arrow,
     null_mask,
+    pc,
     to_numpy,
 )
 from tondo.features.language.functions.building import (

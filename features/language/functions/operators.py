@@ -8,12 +8,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
-import pyarrow.compute as pc
 
 from tondo.features.language.columns import (
     Array,
     Mask,
     Result,
+    pc,
 )
 from tondo.features.language.functions.building import (
     call,

@@ -12,6 +12,7 @@ from fractions import Fraction
 from typing import Any
 
 from tests.support.features import oracle_statistics as statistics
+from tests.support.features.oracle_functions import compile_row
 from tests.support.features.oracle_previous import compile_event, link_events
 from tests.support.features.oracle_requests import IS_REQUEST, with_request
 from tests.support.features.oracle_windows import in_time_window, newest_events
@@ -20,7 +21,6 @@ from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
 from tondo.features.definitions.sources import Source
 from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
-from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references
 
 Row = Mapping[str, Any]

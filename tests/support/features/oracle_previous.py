@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from typing import Any
 
+from tests.support.features.oracle_functions import compile_row
 from tondo.features.definitions.views import FeatureView
-from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Call, Col, Expr, walk
 from tondo.features.language.types import infer_dtype
 
