@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from fractions import Fraction
 
 import numpy as np
 
@@ -18,6 +17,8 @@ from tondo.features.language.segments import Segments
 _MIN_MAGNITUDE, _MAX_MAGNITUDE = 2.0**-700, 2.0**900
 """Between these, no intermediate result underflows or overflows."""
 _MAX_LENGTH = 2**26
+_DENOMINATOR = 1 << 1_074
+"""The common denominator of all floats."""
 
 
 def exact_sum(values: Sequence[float]) -> float:
@@ -44,9 +45,10 @@ def exact_mean(values: Sequence[float]) -> float:
 def _divide_sum(values: Sequence[float], divisor: int) -> float:
     if non_finite := [value for value in values if not math.isfinite(value)]:
         return math.nan if math.isnan(sum(non_finite)) else non_finite[0]
-    total = sum(map(Fraction, values), Fraction())
+    ratios = (value.as_integer_ratio() for value in values)
+    total = sum(numerator * (_DENOMINATOR // denominator) for numerator, denominator in ratios)
     try:
-        return float(total / divisor)
+        return total / (divisor * _DENOMINATOR)
     except OverflowError:
         return math.inf if total > 0 else -math.inf
 

@@ -92,12 +92,18 @@ class Segments:
 
     def matches(self, values: Values) -> Mask:
         """Marks the elements that equal their row's value."""
-        values, masks, start = as_arrow(values), [], 0
-        for block in self.blocks():
-            rows = block.spread(np.arange(start, start + len(block.starts)))
-            masks.append(to_numpy(pc.equal(block.elements, values.take(rows))))
-            start += len(block.starts)
-        return np.concatenate(masks)
+        if isinstance(values, np.ndarray):
+            is_equal: Mask = to_numpy(self.elements) == self.spread(values)
+            return is_equal & ~null_mask(self.elements)
+        # Copying a row's string for each element is slow, and one byte rules out most of them.
+        is_equal = _last_bytes(self.elements) == self.spread(_last_bytes(values))
+        candidates = np.flatnonzero(is_equal)
+        rows = np.repeat(np.arange(len(values)), np.diff(np.searchsorted(candidates, self.offsets)))
+        for start in range(0, len(rows), _BLOCK_SIZE):
+            block = slice(start, start + _BLOCK_SIZE)
+            pair = self.elements.take(candidates[block]), values.take(rows[block])
+            is_equal[candidates[block]] = to_numpy(pc.equal(*pair))
+        return is_equal
 
     def sort_keys(self) -> Array:
         """Returns integers with the order of the non-null elements. NaN is lowest."""
@@ -132,6 +138,21 @@ class Segments:
         is_first[order[1:]] = np.diff(keys[order]) != 0
         is_first[order[self.starts[self.lengths > 0]]] = True
         return is_first
+
+
+def _last_bytes(strings: pa.StringArray) -> Array:
+    """Returns the last byte of each string, or 0 for an empty one."""
+    _, offset_buffer, data = strings.buffers()
+    last_bytes = np.zeros(len(strings), np.uint8)
+    if len(strings) and data is not None and data.size:
+        offsets = np.frombuffer(offset_buffer, np.int32, len(strings) + 1, 4 * strings.offset)
+        characters = np.frombuffer(data, np.uint8)
+        for start in range(0, len(strings), _BLOCK_SIZE):
+            block = offsets[start : start + _BLOCK_SIZE + 1]
+            last_bytes[start : start + _BLOCK_SIZE] = characters.take(block[1:] - 1) * (
+                block[1:] > block[:-1]
+            )
+    return last_bytes
 
 
 def to_offsets(lengths: Array) -> Array:

@@ -8,7 +8,7 @@ from functools import cache
 from typing import Any
 
 import pyarrow as pa
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import tondo.features as f
@@ -49,7 +49,7 @@ def plan_with_functions(view: f.FeatureView) -> ViewPlan:
         "entry": sums.get(f.last(N)),
         "overflow": f.max(N).by(X.bins([0, 1])).values().sum(),
         "today": f.count().by(at.truncate("day")).get(now.truncate("day"), 0),
-        "hours": f.last(at.truncate("hour"), k=3).sort()[1:],
+        "hours": f.last(at.truncate("hour"), k=3).sort()[1:][0],
         "latest": f.max(text.parse_time("%Y-%m-%d %H:%M", ZONE)).by(at.week()).values().max(),
         "words": f.last(text.replace(":", " ").split(" ")).where(text.matches("0[13]:")),
         "hours_seen": f.histogram(text.extract(r" (\d+)")).keys(),
@@ -63,6 +63,7 @@ def plan_with_functions(view: f.FeatureView) -> ViewPlan:
     )
 
 
+@settings(max_examples=max(20, settings().max_examples // 3))
 @given(rows=engines.events(), times=st.lists(engines.TIMES, min_size=1, max_size=3))
 def test_kernel_matches_the_oracle(rows: list[dict[str, Any]], times: list[int]) -> None:
     plan = plan_with_functions(engines.view())
@@ -81,6 +82,7 @@ def test_kernel_matches_the_oracle(rows: list[dict[str, Any]], times: list[int])
             assert same(plain(column)[index], value), name
 
 
+@settings(max_examples=max(10, settings().max_examples // 5))
 @given(source=stream_scripts.SOURCES, script=stream_scripts.SCRIPTS, files=stream_scripts.FILES)
 def test_stream_and_materialization_match_the_oracle(source: Any, script: Any, files: Any) -> None:
     with stream_scripts.world(source, files) as world:

@@ -24,6 +24,7 @@ only by coincidence.
 """
 _SELECTING_OPS = frozenset(
     {"cast", "coalesce", "fill_null", "greatest", "if", "least", "max", "min", "mode"}
+    | {"lookup"}  # its default
     | {"concat_list", "drop_nulls", "gather", "get", "reverse", "slice", "sort", "unique", "values"}
 )
 """The functions that can return one of their input values unchanged."""
