@@ -202,13 +202,19 @@ def test_a_numpy_scalar_on_the_left_is_a_plain_number(name: str, number: Any) ->
 
 
 @pytest.mark.parametrize(
-    "write",
-    [np.log, np.isnan, lambda x: np.maximum(x, 0), lambda x: np.array([1, 2]) * x],
+    ("write", "hint"),
+    [
+        (np.log, "col('x').log()"),
+        (np.isnan, "is_nan()"),
+        (lambda x: np.maximum(x, 0), "greatest(a, b)"),
+        (lambda x: np.array([1, 2]) * x, "Use operators"),
+    ],
 )
-def test_numpy_functions_are_refused_with_a_hint(write: Any) -> None:
+def test_numpy_functions_are_refused_with_a_hint(write: Any, hint: str) -> None:
     """NumPy's own TypeError does not say what to write instead."""
-    with pytest.raises(DefinitionError, match=r"col\('x'\).log\(\)"):
+    with pytest.raises(DefinitionError) as error:
         write(f.col("x"))
+    assert hint in error.value.hint
 
 
 def test_or_after_an_aggregation_warns_that_it_has_no_effect() -> None:
