@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.dead_conditions import dead_condition_warnings, value_range
+from tondo.app.control.warnings.keys import ambiguous_field_warnings, labeled_keys
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
@@ -48,8 +49,9 @@ _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
     """Yields warnings about likely mistakes in the resources' feature definitions."""
-    for resource in resources:
-        definition = resource.definition
+    definitions = [(resource, resource.definition) for resource in resources]
+    views = {each.name: each for _, each in definitions if isinstance(each, FeatureView)}
+    for resource, definition in definitions:
         if isinstance(definition, FeatureView | RequestView):
             for name, feature in definition.features.items():
                 yield from (
@@ -59,6 +61,16 @@ def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
             warnings = (*_boolean_count_warnings(definition), *_quoted_column_warnings(definition))
             yield from (f"{resource.address}: {text}" for text in dict.fromkeys(warnings))
         yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
+        yield from (f"{resource.address}: {text}" for text in _key_problems(definition, views))
+
+
+def _key_problems(definition: object, views: Mapping[str, FeatureView]) -> Iterator[str]:
+    for name, expr, view in labeled_keys(definition):
+        if isinstance(expr, Call):  # a constant key is intentional
+            yield from (f"{name} {text}" for text in feature_problems(expr))
+            yield from _quoted_columns(name, [expr], view.source)
+    if isinstance(definition, FeatureService):
+        yield from ambiguous_field_warnings(definition, views)
 
 
 def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
@@ -74,19 +86,18 @@ def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
 
 
 def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
-    """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
-    columns = view.source.schema or {}
     for name, feature in feature_aggregations(view):
-        nodes = (node for expr in feature.expressions() for node in walk(expr))
-        conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
-        values = (
-            arg.value
-            for conditional in conditionals
-            for arg in conditional.args[1:]
-            if isinstance(arg, Lit)
-        )
-        for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
-            yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
+        yield from _quoted_columns(name, feature.expressions(), view.source)
+
+
+def _quoted_columns(name: str, expressions: Iterable[Expr], source: Source) -> Iterator[str]:
+    """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
+    columns = source.schema or {}
+    nodes = (node for expr in expressions for node in walk(expr))
+    conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
+    values = (arg.value for each in conditionals for arg in each.args[1:] if isinstance(arg, Lit))
+    for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
+        yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
 
 
 def _option_problems(definition: object) -> Iterator[str]:

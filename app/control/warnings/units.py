@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
+from tondo.app.control.warnings.keys import labeled_keys
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.sources import Source
@@ -94,6 +95,8 @@ class UnitChecker:
                     planned_by_name.get(name, Findings()),
                 )
                 yield from _feature_warnings(f"{address}: {name}", old_findings, new_findings)
+            for name, expr, view in labeled_keys(definition):
+                yield from self.expression_warnings(address, {name: expr}, view.source.schema or {})
             if isinstance(definition, FeatureService):
                 yield from self._default_value_warnings(address, definition)
             for name, duration_us in _durations(definition):
@@ -106,8 +109,8 @@ class UnitChecker:
     def expression_warnings(
         self, address: str, expressions: Mapping[str, Expr], columns: Mapping[str, str]
     ) -> Iterator[str]:
-        """Yields unit warnings for a model's expressions over ``columns`` and features."""
-        with suppress(DefinitionError):  # training reports expressions that are invalid
+        """Yields unit warnings for expressions over ``columns`` and features."""
+        with suppress(DefinitionError):  # invalid expressions are reported where they are used
             feature_refs = {
                 read for expr in expressions.values() for read in feature_references(expr)
             }
