@@ -23,6 +23,7 @@ from tondo.app.erasure.service.inventory import (
     OwnedVersion,
     ViewUse,
 )
+from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.values.dtypes import DType
@@ -139,14 +140,14 @@ class KeyLineage:
         place: str,
         uses: Sequence[ViewUse],
         projects: frozenset[str],
-        types: Mapping[str, DType] | None = None,
         copied: KeyOwnership | None = None,
     ) -> KeyVerdict:
         """Classifies the key columns in a location owned by ``projects`` and read by ``uses``.
 
         ``copied`` classifies the columns that the location copied from tables.
         """
-        ownership = self._classify_columns(uses, projects, types or {}, copied or {})
+        copied_keys = self._with_request_fields(copied or {}, uses)
+        ownership = self._classify_columns(uses, projects, {}, copied_keys)
         return self._build_verdict(place, projects, ownership)
 
     def classify_plan_output(
@@ -159,6 +160,18 @@ class KeyLineage:
         """Classifies the key columns in a plan's output, treating all ``uses`` as current."""
         current_uses = [replace(use, is_current=True) for use in uses]
         return self.classify_location(location, current_uses, projects, copied=copied_keys)
+
+    def _with_request_fields(self, copied: KeyOwnership, uses: Sequence[ViewUse]) -> KeyOwnership:
+        """Adds the fields of ``including_request()`` whose source columns hold the entity's key."""
+        ownership = dict(copied)
+        for view in (use.view for use in uses):
+            if aggregations := [a for a in view.aggregations.values() if a.includes_request]:
+                fields = {*own_columns(*aggregations), *view.source.id_columns}
+                fields -= {*view.event_key_columns}  # a role may rename these
+                verdict = self._table_verdicts.get(view.source.table, KeyVerdict())
+                for columns in filter(fields.issuperset, verdict.erased):
+                    ownership.setdefault(columns, True)
+        return ownership
 
     def _classify_columns(
         self,
@@ -283,7 +296,8 @@ class KeyLineage:
         projects = frozenset(each.project for each in sources)
         batch = self.inventory.batches.get(table)
         if batch is None:
-            return self.classify_location(table, self._table_uses[table], projects, types)
+            ownership = self._classify_columns(self._table_uses[table], projects, types, {})
+            return self._build_verdict(table, projects, ownership)
         ownership = self._classify_batch(batch)
         if sources:  # the table may have other rows too
             possible_keys = [each for each, is_key in ownership.items() if is_key is not False]
@@ -302,6 +316,7 @@ class KeyLineage:
             copied_keys = self.copied(
                 [replace(origin, columns={name: name for name in batch.types})]
             )
+            copied_keys = self._with_request_fields(copied_keys, uses)
             origin_ownerships.append(
                 self._classify_columns(uses, projects, batch.types, copied_keys)
             )
