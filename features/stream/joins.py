@@ -101,8 +101,7 @@ class JoinManager:
         if not algebra.uses_previous:
             return joiner
         view, space = algebra.view, checkpoint_space(head)
-        quarantined = {self._partition: self._quarantine_reasons}
-        follower = self._follow(view, head, read[OWN_ROLE], f"{space}/followed", quarantined)
+        follower = self._follow(view, head, read[OWN_ROLE], f"{space}/followed", is_own=True)
         return PreviousJoiner(view, self._partition, self._checkpoint, space, follower, joiner)
 
     def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
@@ -138,7 +137,7 @@ class JoinManager:
         source, space, follower = plan.view.source, _join_space(plan, head), None
         if source.stream is not None:
             tail = Version(view_id(plan.view), 1, head.cut, source.partitions, position.snapshot)
-            follower = self._follow(plan.view, tail, position, space, {})
+            follower = self._follow(plan.view, tail, position, space, is_own=False)
         return JoinedView(plan, space, self._checkpoint, follower, position)
 
     def _follow(
@@ -147,7 +146,8 @@ class JoinManager:
         tail: Version,
         position: JoinPosition,
         space: str,
-        quarantined: Mapping[int, Mapping[int, str]],
+        *,
+        is_own: bool,
     ) -> SourceFollower:
         return SourceFollower(
             ViewAlgebra(view),
@@ -159,7 +159,8 @@ class JoinManager:
             tail_ids=self._tail_ids,
             space=f"{space}{IDS_SUFFIX}",
             tolerance=self._tolerance,
-            quarantined=quarantined,
+            own_partition=self._partition if is_own else None,
+            quarantined=self._quarantine_reasons,
         )
 
     def _log(self, source: Source) -> EventLog:

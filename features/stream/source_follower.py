@@ -35,7 +35,8 @@ class SourceFollower:
     """Reads the events of a view's source that are not in the view's tail.
 
     ``tail`` is the tail's version. ``space`` is the checkpoint space for the ids of the events
-    read. ``tolerance`` is in µs. ``quarantined`` has the known failed events, by partition.
+    read. ``tolerance`` is in µs. If the checkpoint belongs to a processor of this source,
+    ``own_partition`` is its partition, and ``quarantined`` has the failed events in it.
     """
 
     def __init__(
@@ -50,9 +51,11 @@ class SourceFollower:
         tail_ids: TailIdCache,
         space: str,
         tolerance: int,
-        quarantined: Mapping[int, Mapping[int, str]],
+        own_partition: int | None,
+        quarantined: Mapping[int, str],
     ) -> None:
         self._algebra, self._log, self._lake = algebra, log, lake
+        self._checkpoint, self._own_partition = checkpoint, own_partition
         source = algebra.source
         excluded_ids = tail_ids.open(source, tail)
         self._filters = [
@@ -61,7 +64,10 @@ class SourceFollower:
         ]
         self._classifiers = [
             EventClassifier(
-                source, partition, tolerance=tolerance, quarantined=quarantined.get(partition, {})
+                source,
+                partition,
+                tolerance=tolerance,
+                quarantined=quarantined if partition == own_partition else {},
             )
             for partition in range(source.partitions)
         ]
@@ -164,6 +170,9 @@ class SourceFollower:
             ids = block.ids or id_digests(event_ids(block.events, source))
             block = replace(block, ids=ids)
             if self._seen_ids:
+                if partition == self._own_partition:
+                    # The processor also remembers originals that are no longer in the lake.
+                    block = SeenIds(self._checkpoint).mark_duplicates(block, ids)
                 block = self._seen_ids[partition].mark_duplicates(block, ids)
         events = self._filters[partition].select(block.accepted_events, block.accepted_ids)
         self._filters[partition].commit()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
@@ -124,3 +125,22 @@ def test_a_head_is_built_from_events_that_left_the_log(
     monkeypatch.setattr(stream.logs["s"], "offset_at", lambda *args: max(2, offset_at(*args)))
     stream.publish(back=500)
     assert stream.check(REQUESTS) == [[1, 2, 3]]
+
+
+def test_a_duplicate_is_not_a_previous_event_after_its_original_left_the_lake(
+    tmp_path: Path,
+) -> None:
+    schema = {**SOURCE.columns, "id": "str"}
+    source = replace(SOURCE, stream="s", available_at="", event_id="id", schema=schema)
+    with closing(World(tmp_path, replace(VIEW, source=source))) as world:
+        world.push([event(1, 0) | {"id": "1"}])
+        world.push([event(2, 0) | {"id": "2"}])
+        world.catch_up()
+        world.lake.erase(source.table, ["id"], lambda rows: pc.equal(rows["id"], "1"))
+        world.publish()
+        world.push([event(1, 0) | {"id": "1"}])
+        world.push([event(3, 0) | {"id": "3"}])
+        assert world.check(REQUESTS) == [[2]]
+        world.push([event(4, 0) | {"id": "4"}])
+        world.publish(back=3)  # replays events whose ids are already saved
+        assert world.check(REQUESTS) == [[2, 3]]
