@@ -50,6 +50,13 @@ def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]
     return list(dict.fromkeys([*_passthrough_columns(model, plans), *names]))
 
 
+def columns_to_read(
+    model: CanvasModel, plans: Sequence[ServicePlan], table: EventTable
+) -> list[str]:
+    """Returns the ``spine_columns``, and the optional ones that the table has."""
+    return [*dict.fromkeys([*spine_columns(model, plans), *_id_columns(plans, table.names())])]
+
+
 def read_spine(
     model: CanvasModel,
     table: EventTable,
@@ -61,8 +68,7 @@ def read_spine(
 
     ``sources`` are the applied sources; one of them may declare the table's ID columns.
     """
-    origin, columns = model.spine.table, spine_columns(model, plans)
-    columns = [*dict.fromkeys([*columns, *_id_columns(plans, table.names())])]
+    origin, columns = model.spine.table, columns_to_read(model, plans, table)
     table_sources = (
         [s for s in sources if s.table == origin] if isinstance(origin, str) else [origin]
     )

@@ -111,6 +111,8 @@ class ChainRun:
             if part.should_run(values):
                 upstream_values = {name: outputs.get(source) for name, source in part.reads.items()}
                 inputs = {
+                    # Another part's key may be a field of this one, such as its event id.
+                    **{n: v for n, v in row.entities.items() if n in fields},
                     **{n: v for n, v in row.request.items() if n in fields},
                     **upstream_values,
                 }

@@ -141,10 +141,13 @@ def _classify_failure(policy: ServingPolicy, error: Exception) -> str:
 
 
 def restrict_request(request: Request, plan: RequestShape) -> Request:
-    """Drops the entity keys and request fields that ``plan`` does not use."""
+    """Drops the entity keys and request fields that ``plan`` does not use.
+
+    A key of one model may be a request field of another, such as its event id.
+    """
     keys, fields = {key.name for key in plan.keys}, {field.name for field in plan.fields}
     rows = (
-        Row(_select_keys(row.entities, keys), _select_keys(row.request, fields))
+        Row(_select_keys(row.entities, keys), _select_keys({**row.entities, **row.request}, fields))
         for row in request.rows
     )
     return request._replace(rows=tuple(rows))

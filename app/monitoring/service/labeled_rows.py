@@ -23,12 +23,12 @@ def read_labeled_rows(
     platform: Platform, family: str, plan: ServicePlan, window: tuple[int, int]
 ) -> tuple[RowSample, str]:
     """Returns a sample of the spine in a window (UTC µs) with features, and its time column."""
-    from tondo.training.spine import build_spine, spine_columns, spine_table
+    from tondo.training.spine import build_spine, columns_to_read, spine_table
 
     model = load_project_model(platform, model_file(platform, family))
     table, time_column = spine_table(model, platform.lake()), model.spine.time
     time_filters = [Condition(time_column, ">=", window[0]), Condition(time_column, "<", window[1])]
-    batches = table.pieces(table.latest(), spine_columns(model, [plan]), time_filters)
+    batches = table.pieces(table.latest(), columns_to_read(model, [plan], table), time_filters)
     with staging_folder(platform.home.training_sets) as folder:
         if time_column == ARRIVAL_COLUMN:  # only a key's latest load counts, so keep keys together
             batches = _regroup_by_key(batches, model.split.columns, folder)

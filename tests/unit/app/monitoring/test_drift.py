@@ -238,10 +238,13 @@ def test_a_spine_without_times_keeps_the_latest_load_of_each_key(
     flights = platform.lake().scan("lake.flights")
     for load, count in enumerate((50, 20)):
         rows = flights.slice(0, count).append_column(ARRIVAL_COLUMN, times(np.full(count, load)))
+        rows = rows.append_column("event", pa.array(range(count)))
         create_table(platform.lake(), "lake.undated", rows)
-    plan = resolve(platform.library(), "late")
+    plan = replace(resolve(platform.library(), "late"), unread_ids={"event": "int"})
     sample, _ = read_labeled_rows(platform, "flights.undated", plan, (0, 2))
     assert sorted(sample.rows[ARRIVAL_COLUMN].cast(pa.int64()).to_pylist()) == [0] * 30 + [1] * 20
+    # Without its id, including_request() could count a row's own event twice.
+    assert sorted(sample.rows["event"].to_pylist()) == [*range(50)]
 
 
 def test_quiet_days_do_not_drift(platform: Platform) -> None:
