@@ -59,7 +59,7 @@ def test_comparisons_can_hold_exactly_if_some_value_satisfies_them() -> None:
     [
         lambda: f.count().where(N > 1, N < 5),
         lambda: f.count().by("k", "n"),
-        lambda: 5 // f.count(),
+        lambda: f.count() >> 1,
         lambda: N @ N,
         lambda: N >> 1,
         lambda: K.is_in(pd.DataFrame({"k": ["a"]})),
