@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from tondo.features.durations import DAY
 from tondo.features.language.aggregation_kinds import KINDS
@@ -27,7 +28,8 @@ def aggregated_quantity(kind: str, inputs: Sequence[Quantity]) -> Quantity:
     if kind == "variance":
         return raise_to_power(inputs[0], 2)
     if kind in ("slope", "cov"):
-        return _product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
+        quantity = _product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
+        return replace(quantity, is_per_day=inputs[1].kind is Kind.TIME)
     return inputs[0] if KINDS[kind].keeps_unit else UNKNOWN
 
 

@@ -21,6 +21,7 @@ from tondo.features.language.units.quantities import (
     raise_to_power,
     rescale,
 )
+from tondo.features.language.units.slopes import without_slope_units
 from tondo.features.language.units.sums import needs_conversion
 from tondo.features.language.units.terms import Term, constant_value, convert_to_seconds, with_args
 
@@ -52,6 +53,7 @@ class ProductConverter:
         signs = [sign for _, sign in factors]
         if any(term.kind is Kind.PENDING for term in terms):
             return Term(_replace_factors(call, iter(terms)), PENDING)
+        terms = without_slope_units(terms, signs)
         if sum(term.quantity.has_unit for term in terms) < 2:
             return self._convert_pairwise(call, iter(terms))
         unconverted_expr = _replace_factors(call, iter(terms))

@@ -63,7 +63,7 @@ class Quantity:
     For a time span, ``unit`` is the unit's size in µs, or 0 if it is ambiguous. For a ratio, it is
     the equivalent manual conversion factor. ``is_duration`` is true if the value comes from a
     helper such as ``days()``. ``power`` is the exponent of time, such as -1 for a rate. ``scale``
-    is used only for warnings.
+    is used only for warnings. ``is_per_day`` marks a value that comes from a slope against time.
     """
 
     kind: Kind
@@ -71,6 +71,7 @@ class Quantity:
     is_duration: bool = False
     power: float = 1
     scale: Scale | None = field(default=None, compare=False)
+    is_per_day: bool = field(default=False, compare=False)
 
     @property
     def has_unit(self) -> bool:

@@ -166,6 +166,11 @@ def test_results_keep_their_units() -> None:
         (f.cov(N, WAIT) / f.days(1), 2),
         (f.slope(N, WAIT) * f.days(1), 2),
         (f.slope(N, AT) * 7, 14),
+        ((f.last(AT) + f.last(N) / f.slope(N, AT) * f.days(1) - f.last(AT)) / f.days(1), 3),
+        (f.slope(N, AT) * (f.max(WAIT) / f.days(1)), 6),
+        (f.slope(N, AT) * (f.max(WAIT) / 86_400), 6),
+        (f.slope(N, AT) * (f.days(7) / f.days(1)), 14),
+        (f.slope(WAIT, AT) * (f.max(WAIT) / f.days(1)) / f.hours(1), 72),
     ]:
         assert compute(feature, **columns) == pytest.approx(expected, rel=0.008)
 
@@ -188,6 +193,11 @@ def test_earlier_releases_cannot_misread_a_stored_definition(feature: f.Aggregat
         (lambda: f.quantile(X, [0.5]), "a number from 0 to 1"),
         (lambda: f.median(AT), "does not support type time"),
         (lambda: f.slope(AT, X), "a time as its first input"),
+        (lambda: f.slope(X, AT) * f.days(7), "is per day"),
+        (lambda: f.hours(1) * (f.slope(X, AT).fill_null(0) * 2), "is per day"),
+        (lambda: f.slope(X, AT) * f.max(WAIT), "is per day"),
+        (lambda: f.last(X) / f.slope(X, AT) / f.days(1), "is per day"),
+        (lambda: f.slope(WAIT, AT) * f.days(7) / f.hours(1), "is per day"),
         (lambda: f.slope(X, "at"), "not a string"),
         (lambda: f.cov(X, f.col("k")), "does not support type str"),
         (lambda: f.decayed_mean(X, 7), "is not a duration"),
