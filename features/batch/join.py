@@ -20,6 +20,7 @@ from tondo.features.batch.kernel import (
     features_as_of,
 )
 from tondo.features.batch.latest import has_only_latest_values
+from tondo.features.batch.map_lookups import find_lookups
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.errors import BadInput
@@ -83,7 +84,7 @@ def _join_spine(
     for views in lookup_rounds(plan):
         rows = with_computed_keys(plan, views, spine, time_column, stored_features)
         for view in views:
-            keys = key_table(view, rows, time_column, plan.lag)
+            keys = kernel_inputs(plan, view, rows, time_column)
             features = next(kernels_in_order)(keys, inclusive=inclusive, lag=plan.lag)
             features = with_key_errors(view, features, keys)
             if bad_values is not None:
@@ -130,6 +131,18 @@ def with_key_errors(
     is_error = keys.column(_KEY_ERROR_PREFIX + view.role).to_numpy()
     errors = {name: is_error | features.errors.get(name, False) for name in features.columns}
     return PointInTimeFeatures(features.columns, errors)
+
+
+def kernel_inputs(plan: ServicePlan, view: ViewPlan, spine: pa.Table, time_column: str) -> pa.Table:
+    """Returns the ``key_table``, plus the keys that the service looks up in the view's maps."""
+    table = key_table(view, spine, time_column, plan.lag)
+    for column, (key, fields) in find_lookups(plan, view).items():
+        inputs = {name: spine_column(spine, name, dtype) for name, dtype in fields.items()}
+        times = spine_column(spine, time_column, "time")
+        # If a key fails, the feature that contains it reports the error.
+        values, _ = compute_derived_feature(key, fields, inputs, {}, times)
+        table = table.append_column(column, values)
+    return table
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:

@@ -15,6 +15,7 @@ from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, to_micros_array, typed_columns, valid_events
 from tondo.features.batch.history import EventHistory, EventTimings
 from tondo.features.batch.latest import LatestValues, Timeline, has_only_latest_values
+from tondo.features.batch.map_lookups import requested_keys
 from tondo.features.batch.map_reductions import Reductions, extract_reductions
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import (
@@ -94,7 +95,7 @@ def features_as_of(
             plan, events, spine, history, lag, timings.entered if inclusive else None
         )
         plan, reductions = extract_reductions(plan)
-        results = _compute_aggregations(plan, events, history, requests, reductions, spine.num_rows)
+        results = _compute_aggregations(plan, events, history, requests, reductions, spine)
     del spine_codes, event_codes, timings  # frees their memory before the results are computed
     return _finish_features(plan, results, times, has_query, lag)
 
@@ -241,11 +242,12 @@ def _compute_aggregations(
     history: EventHistory,
     requests: RequestEvents,
     reductions: Mapping[str, Reductions],
-    row_count: int,
+    spine: pa.Table,
 ) -> Iterator[tuple[str, AggregateResult]]:
     """Yields results in spine order, reusing work for the same expression and window."""
     algebra, queries = ViewAlgebra(plan.view, plan.aggregations), history.questions
     columns = typed_columns(events, algebra.source, algebra.columns)
+    map_keys, row_count = requested_keys(spine, queries), spine.num_rows
     for slots_by_window in _group_by_expression(algebra.slots):
         inputs = slots_by_window[0][0].take(columns, events.num_rows)
         for slots in slots_by_window:
@@ -257,7 +259,7 @@ def _compute_aggregations(
             else:
                 visible_events = window_events(slots[0], inputs, history)
                 series = WindowSeries(visible_events, inputs, history, ttl)
-                results = series.answers(slots, reductions)
+                results = series.answers(slots, reductions, map_keys)
             for name, result in results:
                 errors = (
                     None

@@ -9,11 +9,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.collections import BoundedMap
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation
+from tondo.features.algebra.ranking import Quantile
 from tondo.features.batch import covering, groups, picks
 from tondo.features.batch.aggregators import aggregate_values
 from tondo.features.batch.event_windows import input_sort_keys, keep_newest
 from tondo.features.batch.history import EventHistory, VisibleEvents
+from tondo.features.batch.map_lookups import look_up_groups
 from tondo.features.batch.map_reductions import Reductions, reduce_groups
 from tondo.features.batch.order import sort_tied_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
@@ -46,18 +49,36 @@ class WindowSeries:
         """Computes an aggregation for every query. Expired and failed values are null."""
         is_grouped = self._inputs.groups is not None
         result = self._aggregate_by_group(slot) if is_grouped else self._aggregate(slot)
-        return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
+        return self._masked(result)
 
     def answers(
-        self, slots: Sequence[CompiledAggregation], reductions: Mapping[str, Reductions]
+        self,
+        slots: Sequence[CompiledAggregation],
+        reductions: Mapping[str, Reductions],
+        keys: Mapping[str, pa.Array],
     ) -> Iterator[tuple[str, AggregateResult]]:
-        """Yields each aggregation by name, or in its place the given reductions of its map."""
+        """Yields each aggregation by name, or in its place the given reductions of its map.
+
+        A map in ``keys`` gets only the entry for each query's key.
+        """
         for slot in slots:
-            if (calls := reductions.get(slot.name)) is None:
+            if slot.name in keys:
+                yield slot.name, self._masked(self._look_up(slot, keys[slot.name]))
+            elif calls := reductions.get(slot.name):
+                results = reduce_groups(self._grouped(slot), calls, is_count=slot.is_count)
+                yield from ((name, self._masked(result)) for name, result in results)
+            else:
                 yield slot.name, self.answer(slot)
-                continue
-            for name, result in reduce_groups(self._grouped(slot), calls, is_count=slot.is_count):
-                yield name, _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
+
+    def _masked(self, result: AggregateResult) -> AggregateResult:
+        return _with_errors(_mask_out(result, self._expired_mask), self._error_mask)
+
+    def _look_up(self, slot: CompiledAggregation, keys: pa.Array) -> AggregateResult:
+        can_fail = isinstance(slot.inner, BoundedMap) and not isinstance(slot.inner, Quantile)
+        if slot.spec.kind == "sum" and slot.dtype == "int":
+            largest = max(abs(x.as_py() or 0) for x in pc.min_max(self._inputs.values).values())
+            can_fail = largest * len(self._events.rows) >= 1 << 63
+        return look_up_groups(self._grouped(slot), self._history.questions, keys, can_fail=can_fail)
 
     def _aggregate(self, slot: CompiledAggregation) -> AggregateResult:
         if self._inputs.values is None:

@@ -58,7 +58,12 @@ class JoinJob:
     def part_keys_path(self, view: ViewPlan, part: int) -> str:
         """Returns the path of a spine part's bucketed keys, shared by views with that key."""
         inputs = {
-            each.role: (each.key_columns, each.request_columns, each.request_ids)
+            each.role: (
+                each.key_columns,
+                each.request_columns,
+                each.request_ids,
+                _has_maps(each) and each.role,
+            )
             for each in self.plan.views
         }
         return f"{self.folder}/keys-{[*inputs.values()].index(inputs[view.role])}-{part}.arrow"
@@ -73,6 +78,11 @@ class JoinJob:
     def joined_part_path(self, part: int) -> str:
         """Returns the path of a spine part with all features joined."""
         return f"{self.folder}/part-{part}.arrow"
+
+
+def _has_maps(view: ViewPlan) -> bool:
+    """Whether the view's file of keys may also have keys for its maps, and so cannot be shared."""
+    return any(spec.group is not None for spec in view.aggregations.values())
 
 
 @dataclass(frozen=True, slots=True)

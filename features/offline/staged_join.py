@@ -30,7 +30,7 @@ from tondo.features.algebra.entity_keys import event_keys, keys_to_table, lookup
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import (
     assemble_output_table,
-    key_table,
+    kernel_inputs,
     stored_features_table,
     with_computed_keys,
     with_key_errors,
@@ -187,7 +187,7 @@ def partition_spine(
     counts: dict[str, list[int]] = {}
     for view in views:
         if (path := job.part_keys_path(view, part)) not in counts:
-            keys = key_table(view, spine, job.time_column, job.plan.lag)
+            keys = kernel_inputs(job.plan, view, spine, job.time_column)
             bucket_ids = assign_buckets(keys_to_table(lookup_keys(view, keys)), job.buckets)
             keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(spine.num_rows)))
             counts[path] = write_partitioned(path, keys, bucket_ids, job.buckets)
