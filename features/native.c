@@ -15,6 +15,7 @@
 #include "native_states.h"
 
 #include "native_cells.h"
+#include "native_reader.h"
 
 /* Rows that are traversed together: their values stay in the CPU cache, and so does each tree. */
 #define TOGETHER 64
@@ -420,12 +421,16 @@ static PyMethodDef functions[] = {
     {NULL, NULL, 0, NULL},
 };
 
-static int start(PyObject *module) {
-    PyObject *type = PyType_FromSpec(&tree_spec);
+static int add_type(PyObject *module, const char *name, PyType_Spec *spec) {
+    PyObject *type = PyType_FromSpec(spec);
     if (!type) return -1;
-    int failed = PyModule_AddObjectRef(module, "Trees", type);
+    int failed = PyModule_AddObjectRef(module, name, type);
     Py_DECREF(type);
     return failed;
+}
+
+static int start(PyObject *module) {
+    return add_type(module, "Trees", &tree_spec) ? -1 : add_type(module, "Reader", &reader_spec);
 }
 
 static PyModuleDef_Slot slots[] = {{Py_mod_exec, start}, {0, NULL}};

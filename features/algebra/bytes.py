@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from tondo.features.compiled import native
 from tondo.features.errors import DamagedData
 
 _FLOAT_STRUCT = struct.Struct("<d")
@@ -110,7 +111,7 @@ encode_time: Callable[[int], bytes] = _TIME_STRUCT.pack
 """Returns the bytes that ``BinaryWriter.time`` writes."""
 
 
-class BinaryReader:
+class PythonReader:
     """Decodes the binary format of partial aggregates. Raises DamagedData for invalid input."""
 
     __slots__ = ("_data", "_offset")
@@ -276,6 +277,12 @@ class BinaryReader:
     def offset(self) -> int:
         """The offset of the next value."""
         return self._offset
+
+
+if TYPE_CHECKING:
+    BinaryReader = PythonReader
+else:
+    BinaryReader = getattr(native, "Reader", PythonReader)  # see native_reader.h
 
 
 def damaged_partial_error() -> DamagedData:
