@@ -161,7 +161,9 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 def feature_problems(feature: Feature) -> Iterator[str]:
     """Yields warnings about a feature or expression. The caller prepends the feature name."""
-    parts = [feature] if isinstance(feature, Aggregation) else [*aggregations_in(feature), feature]
+    parts: list[Feature] = [*aggregations_in(feature)]
+    if isinstance(feature, Expr):
+        parts.append(feature)
     yield from dict.fromkeys(text for part in parts for text in _direct_problems(part))
 
 

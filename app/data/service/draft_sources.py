@@ -9,7 +9,7 @@ from tondo.app.access.roles import Identity
 from tondo.app.catalog.names import TABLE
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.current_project import PROJECT_VARIABLE
+from tondo.app.installation.settings import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
@@ -122,9 +122,10 @@ class DraftSources:
             if other.table == source.table and source.at is None
         ]
         if differences and all(differences):
+            options = min(differences, key=len)
             yield (
                 f"Source {source.name} differs from the applied source of {source.table} in "
-                f"{', '.join(min(differences, key=len))}, so different events may count. To get "
+                f"{', '.join(options)}, so different events may count. To get "
                 "the same values, import the source from its project."
             )
 

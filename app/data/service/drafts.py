@@ -89,8 +89,8 @@ def plan_drafts(
     def bind_member(member: ServiceMember) -> ServiceMember:
         if isinstance(member, str):
             return resolve_ref(member)
-        member = from_data(_map_refs(to_data(member), resolve_ref))
-        bound_members.append(member if isinstance(member, RequestView) else sources.bind(member))
+        view = from_data(_map_refs(to_data(member), resolve_ref))
+        bound_members.append(view if isinstance(view, RequestView) else sources.bind(view))
         return bound_members[-1]
 
     bound_members: list[FeatureView | ViewRole | RequestView] = []

@@ -118,12 +118,12 @@ def project(tmp_path):
 
 def test_a_composed_view_is_compared_and_round_trips(project, tondo):
     document = yaml.safe_load(tondo("get", "FeatureView", "selling", "-o", "yaml").out)
-    buyer = from_data(document["spec"]["definition"]).features["buyer"]
+    buyer = from_data(document["spec"]).features["buyer"]
     assert to_data(buyer) == to_data(f.last(f.col("customer"), k=3)[0].fill_null(-1))
     changes = python_api.open().plan(project)["changes"]
     assert {change["action"] for change in changes} == {"unchanged"}
     (project / "definitions.py").write_text(DEFINITIONS.replace("k=3)[", "k=20)["))
-    text = tondo("plan", project).out
+    text = tondo("diff", project).out
     assert text.count("k=20") == 1
     assert "#" not in text
 
