@@ -32,6 +32,7 @@ from tondo.features.offline.join import MAX_THREADS, join_local
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
+from tondo.features.online.view_ids import view_id
 from tondo.features.testing import ManualClock
 
 _EVENT_COUNT, _ONLINE_EVENT_COUNT = 3_000_000, 10_000
@@ -129,34 +130,42 @@ def _assert_equal(
 
 def _measure_added_time(data: JoinInput, names: Sequence[str]) -> Json:
     """Returns the µs that each case adds to a read, and that all of them add together."""
-    plain_times = _time_reads(data, _PLAIN, [_PLAIN])
-    values = {f"{_PLAIN}_{tier}_us": round(us, 1) for tier, us in plain_times.items()}
-    for label, cases in {**{name: [name] for name in names}, "all": names}.items():
-        for tier, us in _time_reads(data, label, [_PLAIN, *cases]).items():
-            values[f"{label}_added_{tier}_us"] = round(us - plain_times[tier], 1)
+    services = {_PLAIN: [], **{name: [name] for name in names}, "all": names}
+    plans = {label: build_plan([_PLAIN, *cases]) for label, cases in services.items()}
+    store, clock = LmdbStore(data.folder / "store"), ManualClock(_END)
+    views = {view_id(part.view): part.view for plan in plans.values() for part in plan.views}
+    for view in views.values():
+        materialize(view, data.lake, store, _END, now=_END)
+    rows = pq.read_table(data.spine, columns=["k", "x", "shop"])[:_REQUESTS].to_pylist()
+    values = {}
+    for tier, cache_us in {"cached": HOUR, "uncached": 0}.items():
+        readers = [FeatureReader(p, store, cache_us=cache_us, clock=clock) for p in plans.values()]
+        times = dict(zip(plans, _time_reads(readers, rows, clock), strict=True))
+        plain_us = times.pop(_PLAIN)
+        values[f"{_PLAIN}_{tier}_us"] = round(plain_us, 1)
+        for label, us in times.items():
+            values[f"{label}_added_{tier}_us"] = round(us - plain_us, 1)
     return values
 
 
-def _time_reads(data: JoinInput, label: str, names: Sequence[str]) -> dict[str, float]:
-    """Returns the mean µs per request with and without a cache, from each one's fastest round."""
-    plan, clock, times = build_plan(names), ManualClock(_END), {}
-    rows = pq.read_table(data.spine, columns=["k", "x", "shop"])[:_REQUESTS].to_pylist()
-    store = LmdbStore(data.folder / label)
-    for view in {part.view.name: part.view for part in plan.views}.values():
-        materialize(view, data.lake, store, _END, now=_END)
-    for tier, cache_us in {"cached": HOUR, "uncached": 0}.items():
-        reader = FeatureReader(plan, store, cache_us=cache_us, clock=clock)
-        durations_ns = np.empty((_READ_ROUNDS, len(rows)))
-        for round_number, index in np.ndindex(durations_ns.shape):
-            clock.advance(1_000)  # no two requests have the same query time
-            request, now = [rows[index]], [clock.now()]
-            start_ns = time.perf_counter_ns()
-            (served,) = reader.read(request, now)
-            durations_ns[round_number, index] = time.perf_counter_ns() - start_ns
-            if "error" in served.states:
-                raise AssertionError(f"{label}: the online store returned an error")
-        times[tier] = float(durations_ns.min(axis=0).mean()) / 1_000
-    return times
+def _time_reads(
+    readers: Sequence[FeatureReader], rows: Sequence[Json], clock: ManualClock
+) -> list[float]:
+    """Returns each reader's mean µs per request, from each request's fastest round.
+
+    The readers take turns, so that a busy moment of the machine does not count against one of them.
+    """
+    durations_ns = np.empty((_READ_ROUNDS, len(readers), len(rows)))
+    for position in np.ndindex(durations_ns.shape):
+        _, reader_index, row_index = position
+        clock.advance(1)  # no two requests have the same query time
+        reader, request, now = readers[reader_index], [rows[row_index]], [clock.now()]
+        start_ns = time.perf_counter_ns()
+        (served,) = reader.read(request, now)
+        durations_ns[position] = time.perf_counter_ns() - start_ns
+        if "error" in served.states:
+            raise AssertionError(f"the online store returned an error for {request}")
+    return [float(ns) / 1_000 for ns in durations_ns.min(axis=0).mean(axis=1)]
 
 
 def main() -> None:

@@ -6,7 +6,7 @@ and the feature as ``value``.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import tondo.features as f
@@ -39,7 +39,7 @@ class Case:
         tolerance: The relative error to accept, which is larger for an approximation.
     """
 
-    feature: Callable[[], Feature]
+    feature: Feature
     queries: Sequence[str]
     tolerance: float = field(default=1e-9, kw_only=True)
 
@@ -101,14 +101,14 @@ _RUNNING_TOTALS = """
     asof left join totals b on s.t - interval 7 day > b.t"""
 
 CASES: Mapping[str, Case] = {
-    "plain_mean": Case(lambda: f.mean(_Y).over(_WEEK), _time_window("avg", "y")),
+    "plain_mean": Case(f.mean(_Y).over(_WEEK), _time_window("avg", "y")),
     "ending": Case(
-        lambda: f.mean(_X).over(_WEEK, ending=f.days(28)),
+        f.mean(_X).over(_WEEK, ending=f.days(28)),
         _time_window("avg", "x", start="35 day", end="'28 day 1 microsecond'"),
     ),
-    "events": Case(lambda: f.mean(_X).over(f.events(30)), [_running("avg(x) over w", 29)]),
+    "events": Case(f.mean(_X).over(f.events(30)), [_running("avg(x) over w", 29)]),
     "including_request": Case(
-        lambda: f.mean(_X).over(_WEEK).including_request(),
+        f.mean(_X).over(_WEEK).including_request(),
         [
             _window_function(
                 "(coalesce(sum(x) over w, 0) + request_x) / (count(x) over w + 1)",
@@ -120,44 +120,42 @@ CASES: Mapping[str, Case] = {
         ],
     ),
     "previous": Case(
-        lambda: f.mean(_X - f.previous(_X)), [_running("avg(change) over w", events=_CHANGES)]
+        f.mean(_X - f.previous(_X)), [_running("avg(change) over w", events=_CHANGES)]
     ),
-    "median_of_events": Case(
-        lambda: f.median(_X).over(f.events(30)), [_running("median(x) over w", 29)]
-    ),
+    "median_of_events": Case(f.median(_X).over(f.events(30)), [_running("median(x) over w", 29)]),
     "median_of_days": Case(
-        lambda: f.median(_X).over(_WEEK),
+        f.median(_X).over(_WEEK),
         _time_window("quantile_cont", "x", "0.5"),
         tolerance=0.0101,
     ),
     # DuckDB's mode() breaks ties differently.
     "mode": Case(
-        lambda: f.mode(_SHOP).over(_WEEK),
+        f.mode(_SHOP).over(_WEEK),
         [
             f"""select k, t, x, shop, n, arg_max(event_shop, 1000 * events - event_shop) as value
                 from {_BY_SHOP} group by all"""
         ],
     ),
     "slope": Case(
-        lambda: f.slope(_Y, _X).over(_WEEK), _time_window("regr_slope", "y", "x"), tolerance=1e-6
+        f.slope(_Y, _X).over(_WEEK), _time_window("regr_slope", "y", "x"), tolerance=1e-6
     ),
     "decayed_mean": Case(
-        lambda: f.decayed_mean(_X, half_life=_WEEK),
+        f.decayed_mean(_X, half_life=_WEEK),
         [_running("sum(x * weight) over w / sum(weight) over w", events=_WEIGHTED)],
     ),
     "last_distinct": Case(
-        lambda: f.last(_SHOP, k=3, distinct=True).over(_WEEK),
+        f.last(_SHOP, k=3, distinct=True).over(_WEEK),
         [
             f"""select k, t, x, shop, n, arg_max(event_shop, newest, 3) as value
                 from {_BY_SHOP} group by all"""
         ],
     ),
     "map_reduction": Case(
-        lambda: f.sum(_X).over(_WEEK).by("shop").values().mean(),
+        f.sum(_X).over(_WEEK).by("shop").values().mean(),
         [f"select k, t, x, shop, n, avg(total) as value from {_BY_SHOP} group by all"],
     ),
     "map_get": Case(
-        lambda: f.sum(_Y).over(_WEEK).by("shop"),
+        f.sum(_Y).over(_WEEK).by("shop"),
         [
             _window_function(
                 "sum(y) over w",
@@ -169,9 +167,9 @@ CASES: Mapping[str, Case] = {
                 from {_range_join(condition="s.shop = e.shop")} group by all""",
         ],
     ),
-    "key_from_feature": Case(lambda: f.mean(_X), [_running("avg(x) over w", spine=_REFERRERS)]),
+    "key_from_feature": Case(f.mean(_X), [_running("avg(x) over w", spine=_REFERRERS)]),
     "keyless": Case(
-        lambda: f.mean(_X).over(_WEEK),
+        f.mean(_X).over(_WEEK),
         [_window_function("avg(x) over w", "7 day", "1 microsecond", ""), _RUNNING_TOTALS],
     ),
 }
@@ -180,7 +178,7 @@ CASES: Mapping[str, Case] = {
 
 def build_plan(names: Sequence[str], hop: int | None = None) -> ServicePlan:
     """Returns a service with these cases. Features of the same customer share a view."""
-    features = {name: CASES[name].feature() for name in names}
+    features = {name: CASES[name].feature for name in names}
     members: list[f.FeatureView | f.RequestView | ViewRole | str] = []
     dependencies = []
 

@@ -25,6 +25,7 @@ from tondo.examples.bench.registry import BASELINES, run_bench
     [
         ("stream", 1_000),
         pytest.param("gallery", 1_000, marks=pytest.mark.thorough),
+        pytest.param("language", 1_000, marks=pytest.mark.thorough),
         pytest.param("models", 100, marks=pytest.mark.thorough),
         pytest.param("online-store", 1_000, marks=pytest.mark.thorough),
         pytest.param("growth", 200, marks=pytest.mark.thorough),
