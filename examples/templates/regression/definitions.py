@@ -28,7 +28,8 @@ pace = f.FeatureView(
     description="Recent delivery speed per courier.",
     features={
         "deliveries_24h": f.count().over(f.hours(24)),
-        "minutes_per_km_7d": f.mean(f.col("minutes") / f.col("distance_km")).over(f.days(7)),
+        # A slope ignores the fixed time that every delivery takes, however short it is.
+        "minutes_per_km_7d": f.slope(f.col("minutes"), f.col("distance_km")).over(f.days(7)),
     },
     hop=f.minutes(5),  # how closely a window keeps to its length
 )
@@ -38,7 +39,7 @@ parcel = f.RequestView(
     description="Parcel attributes supplied in the request.",
     features={
         "distance_km": f.col("distance_km"),
-        "usual_minutes": f.col("distance_km") * f.ref("pace:minutes_per_km_7d"),
+        "travel_minutes": f.col("distance_km") * f.ref("pace:minutes_per_km_7d"),
     },
 )
 
