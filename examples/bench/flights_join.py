@@ -1,4 +1,4 @@
-"""Computes all features for a year of flights and checks every value against DuckDB.
+"""Computes time windows and latest values for a year of flights, and checks them against DuckDB.
 
 The SQL exploits the fact that every event arrives with a fixed delay. Each window is therefore the
 difference of two running sums, which are looked up with ASOF joins.
@@ -27,7 +27,8 @@ from tondo.features.definitions.plan import ServicePlan
 from tondo.features.values.dtypes import as_dtype
 
 _FEATURE_REFS = (
-    "carrier_delay:*,origin_congestion:*,route_delay:*,tail_history:last_delay,"
+    "carrier_delay:*,origin_congestion:*,route_delay:flights_24h,route_delay:delay_mean_24h,"
+    "route_delay:delay_mean_7d,route_delay:late_share_7d,tail_history:last_delay,"
     "tail_history:minutes_since_landing,tail_history:landings_24h,tail_history:delay_mean_24h,"
     "airport_weather:*"
 )

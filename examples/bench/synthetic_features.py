@@ -20,6 +20,7 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.tile_updates import tile_updates
+from tondo.features.definitions.joined import with_features
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
@@ -36,11 +37,21 @@ _ENTITY_COUNTS = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "ca
 
 
 def flights_plan(limit: int | None = None) -> ServicePlan:
-    """Returns a plan for the example model's stored features, limited to ``limit`` views if set."""
-    library = load_library(PROJECT_DIR)
-    plan = resolve(library, SERVICE)
-    stored_roles = {view.role for view in plan.views[:limit]}
-    return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored_roles))
+    """Returns a plan for the example model's stored features, limited to ``limit`` views if set.
+
+    It omits windows of events and decay, which the ``language`` benchmark measures.
+    """
+    plan, views = resolve(load_library(PROJECT_DIR), SERVICE), {}
+    for part in plan.views[:limit]:
+        if names := [name for name, each in part.view.features.items() if _is_ordinary(each)]:
+            views[part.role] = with_features(part.view, names)
+    refs = {f"{role}:{name}" for role, view in views.items() for name in view.features}
+    library = Library.from_definitions(views.values())
+    return resolve(library, ",".join(output.ref for output in plan.outputs if output.ref in refs))
+
+
+def _is_ordinary(feature: object) -> bool:
+    return not isinstance(feature, Aggregation) or not (feature.event_count or feature.half_life)
 
 
 def card_features_plan() -> ServicePlan:

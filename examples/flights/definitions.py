@@ -14,9 +14,12 @@ from tondo.features import (
     col,
     count,
     days,
+    decayed_mean,
+    events,
     hours,
     last,
     mean,
+    median,
     query_time,
     ref,
 )
@@ -29,6 +32,9 @@ carrier = Entity(
 origin = Entity("origin", key="origin", description="A departure airport.")
 route = Entity(
     "route", key=("origin", "dest"), type=(str, str), description="An origin and a destination."
+)
+station = Entity(
+    "station", key=("origin", "carrier"), type=(str, str), description="An airline at an airport."
 )
 tail = Entity("tail", key="tailnum", description="An aircraft, identified by its tail number.")
 
@@ -169,6 +175,14 @@ origin_excess = FeatureView(
         ),
     },
 )
+station_delay = FeatureView(
+    "station_delay",
+    entity=station,
+    source=departures,
+    owner="eta",
+    description="Late departures per airline and airport. The most recent ones weigh most.",
+    features={"late_share": decayed_mean(col("dep_delay") > LATE, half_life=hours(1))},
+)
 route_delay = FeatureView(
     "route_delay",
     entity=route,
@@ -180,6 +194,9 @@ route_delay = FeatureView(
         "delay_mean_24h": mean(col("arr_delay")).over(hours(24)),
         "delay_mean_7d": mean(col("arr_delay")).over(days(7)),
         "late_share_7d": mean(col("arr_delay") > LATE).over(days(7)),
+        # Routes have from one flight a week to dozens a day, so no time window suits them all.
+        "delay_mean_last_3": mean(col("arr_delay")).over(events(3)),
+        "delay_median_last_10": median(col("arr_delay")).over(events(10)),
     },
 )
 tail_history = FeatureView(
@@ -250,6 +267,7 @@ HISTORY: list[FeatureView | str] = [
     "tail_history:landings_24h",
     "tail_history:delay_mean_24h",
     airport_weather,
+    station_delay,
 ]
 
 arrival_delay = FeatureService(
