@@ -25,7 +25,7 @@ from tondo.features.offline.external_events import (
     query_time_span,
 )
 from tondo.features.offline.join_work import JoinJob
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Lake, with_manifest_cache
 from tondo.features.offline.outputs import (
     check_output,
     remote_scratch_dir,
@@ -141,6 +141,7 @@ def run_join(
     """
     start_time = time.monotonic()
     check_output(out)
+    lake = with_manifest_cache(lake)
     snapshot_ids = resolve_snapshots(plan, lake, snapshots)
     bad_values = BadValueCounts()
     with pin_snapshots(lake, snapshot_ids), ExitStack() as stack:

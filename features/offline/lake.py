@@ -426,14 +426,21 @@ _OPERATORS: dict[str, Callable[[Any, Any], Any]] = {
     ">=": operator.ge,
     "in": lambda field, values: field.isin(values),
 }
+_RANGE_FUNCTIONS = {"<": "less", "<=": "less_equal", ">": "greater", ">=": "greater_equal"}
 
 
 def filter_rows(table: pa.Table, conditions: Sequence[Condition]) -> pa.Table:
     """Returns the rows that match all conditions. Nulls never match."""
     for condition in conditions:
-        table = table.filter(
-            to_arrow_expression(condition, table.schema.field(condition.column).type)
-        )
+        column = table.column(condition.column)
+        if pa.types.is_timestamp(column.type) and condition.operator in _RANGE_FUNCTIONS:
+            # Every join has such conditions. An expression would start a query engine per file.
+            bound = pa.scalar(condition.value, column.type)
+            matches = pc.call_function(_RANGE_FUNCTIONS[condition.operator], [column, bound])
+            if not pc.all(matches, skip_nulls=False).as_py():
+                table = table.filter(matches)
+        else:
+            table = table.filter(to_arrow_expression(condition, column.type))
     return table
 
 

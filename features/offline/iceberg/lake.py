@@ -162,7 +162,7 @@ class IcebergLake:
     def with_manifest_cache(self) -> IcebergLake:
         """Returns this lake with a cache for one job's repeated scans. The cache has no limit."""
         lake = object.__new__(type(self))  # copy.copy would reconnect, because of __reduce__
-        vars(lake).update(vars(self), _manifests={})
+        vars(lake).update(vars(self), _manifests=ManifestCache())
         return lake
 
     def create(self, table: TableSpec) -> None:
@@ -407,7 +407,7 @@ class IcebergLake:
             snapshot = latest_snapshot.snapshot_id
         elif table.snapshot_by_id(snapshot) is None:
             raise snapshot_not_found_error(name, snapshot)
-        cache = {} if self._manifests is None else self._manifests
+        cache = self._manifests or ManifestCache()
         with translate_storage_errors(name):
             data_files = plan_data_files(table, snapshot, pushdown_filter(where), cache)
         data_files.sort(key=lambda file: str(file.file_path))

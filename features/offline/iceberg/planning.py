@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from pyiceberg.expressions import BooleanExpression
 from pyiceberg.io import FileIO
-from pyiceberg.manifest import DataFile, ManifestEntry, ManifestFile
+from pyiceberg.manifest import DataFile, DataFileContent, ManifestEntry, ManifestFile
 from pyiceberg.table import ManifestGroupPlanner, Table
 
-ManifestCache = dict[str, list[ManifestEntry]]
-"""The live entries of manifests, by path."""
+
+@dataclass(frozen=True, slots=True)
+class ManifestCache:
+    """The contents of manifest lists and the live entries of manifests, by path."""
+
+    lists: dict[str, list[ManifestFile]] = field(default_factory=dict)
+    entries: dict[str, list[ManifestEntry]] = field(default_factory=dict)
 
 
 def plan_data_files(
@@ -20,8 +25,14 @@ def plan_data_files(
     """Returns the files that may contain matching rows. The snapshot must exist."""
     snapshot = table.snapshot_by_id(snapshot_id)
     assert snapshot is not None, snapshot_id
-    manifests: list[Any] = [_CachedManifest(m, cache) for m in snapshot.manifests(table.io)]
+    if (path := snapshot.manifest_list) not in cache.lists:
+        cache.lists[path] = snapshot.manifests(table.io)
+    manifests: list[Any] = [_CachedManifest(m, cache.entries) for m in cache.lists[path]]
     planner = ManifestGroupPlanner(table.metadata, table.io, row_filter)
+    # plan_files also computes a residual filter for each file, which is slow and is not used.
+    files = [entry.data_file for each in planner.plan_manifest_entries(manifests) for entry in each]
+    if all(file.content == DataFileContent.DATA for file in files):
+        return files
     return [task.file for task in planner.plan_files(manifests)]
 
 
@@ -30,7 +41,7 @@ class _CachedManifest:
     """Stands in for a ``ManifestFile`` during planning."""
 
     manifest: ManifestFile
-    cache: ManifestCache
+    cache: dict[str, list[ManifestEntry]]
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.manifest, name)

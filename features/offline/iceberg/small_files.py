@@ -45,4 +45,5 @@ def read_directly(
         ]
         return filter_rows(pa.Table.from_arrays(columns, schema=schema), where)
 
-    return pa.concat_tables(prefetch_map(read, files, min(pa.cpu_count(), _MAX_THREADS)))
+    threads = min(pa.cpu_count(), len(files), _MAX_THREADS)
+    return pa.concat_tables(prefetch_map(read, files, threads) if threads > 1 else map(read, files))
