@@ -6,19 +6,26 @@ most that entry, and the errors of the whole maps, so later steps need no specia
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.view import id_codes
 from tondo.features.batch import covering
 from tondo.features.batch.cells.encoding import prefix_sums
 from tondo.features.batch.distinct import encode_as_strings
 from tondo.features.batch.groups import GroupedEvents, aggregate_segments
-from tondo.features.batch.order import argsort_by_code_and_time, run_starts
-from tondo.features.batch.queries import Intervals, Ints, SpineQueries, to_contiguous
+from tondo.features.batch.order import argsort_by_code_and_time, argsort_by_pair, run_starts
+from tondo.features.batch.queries import (
+    Intervals,
+    Ints,
+    SpineQueries,
+    cumulative_counts,
+    to_contiguous,
+)
 from tondo.features.batch.segments import split_into_segments
 from tondo.features.batch.sums import AggregateResult
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -30,6 +37,8 @@ from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import structural_key
 
 _KEY_PREFIX = "__map_key__"
+_MAX_TABLE_FACTOR = 4
+"""A table is faster than binary search if it has at most this many entries per lookup."""
 
 
 class Lookup(NamedTuple):
@@ -89,25 +98,25 @@ def look_up_groups(
 
     If a group's aggregation ``can_fail``, all groups are computed to find the errors.
     """
-    groups, labels = encode_as_strings(events.groups)
     rows = np.flatnonzero(events.intervals.first < events.intervals.end)
-    rows = rows[argsort_by_code_and_time(events.entities[rows], groups[rows])]
+    (groups, labels), entities = encode_as_strings(events.groups.take(rows)), events.entities[rows]
     errors = np.zeros(queries.size, dtype=bool)
-    if can_fail or (len(labels) > MAX_GROUPS and _has_many_groups(events.entities, groups, rows)):
-        segments = split_into_segments(events.intervals, events.entities, groups)
+    if can_fail or (len(labels) > MAX_GROUPS and _has_many_groups(entities, groups)):
+        segments = split_into_segments(events.intervals, events.entities, id_codes(events.groups))
         _, errors = aggregate_segments(segments, events.aggregate)
-
-    def shifts(entities: Ints, codes: Ints) -> Ints:
-        """Adding these to query indexes makes them sort by entity, group and time."""
-        return queries.bounds[entities] * len(labels) + np.diff(queries.bounds)[entities] * codes
-
-    # In that order, the queries that ask for an event's group form an interval again.
+    # Sorted by entity, group and time, the queries that ask for an event's group are adjacent.
     query_groups = np.asarray(pc.index_in(keys, labels).fill_null(len(labels)), dtype=np.int64)
-    positions = shifts(queries.codes, query_groups) + np.arange(queries.size)
-    order, event_shifts = np.argsort(positions), shifts(events.entities[rows], groups[rows])
-    first = np.searchsorted(positions[order], events.intervals.first[rows] + event_shifts)
-    end = np.searchsorted(positions[order], events.intervals.end[rows] + event_shifts)
+    starts: Ints = queries.bounds * len(labels)
+    sizes: Ints = np.diff(queries.bounds)
+    positions = starts[queries.codes] + sizes[queries.codes] * query_groups
+    positions += np.arange(queries.size)
+    order = np.argsort(positions)
+    shifts = starts[entities] + sizes[entities] * groups
+    count_below = _rank_function(positions[order], queries.size * (len(labels) + 1), len(rows))
+    first = count_below(events.intervals.first[rows] + shifts)
+    end = count_below(events.intervals.end[rows] + shifts)
     used = np.flatnonzero(first < end)
+    used = used[argsort_by_code_and_time(entities[used], groups[used])]
     intervals = Intervals(first[used], end[used], queries.size)
     values = events.aggregate(intervals, rows[used], order).values
     ranks = np.empty_like(order)
@@ -118,7 +127,15 @@ def look_up_groups(
     return AggregateResult(maps, errors if errors.any() else None)
 
 
-def _has_many_groups(entities: Ints, groups: Ints, rows: Ints) -> bool:
-    """Whether an entity has more groups than a map can have. ``rows`` sorts by both."""
-    examples = rows[run_starts(entities[rows], groups[rows])]
-    return bool((np.bincount(entities[examples]) > MAX_GROUPS).any())
+def _rank_function(positions: Ints, limit: int, lookup_count: int) -> Callable[[Ints], Ints]:
+    """Returns a function that counts the sorted ``positions`` below numbers of up to ``limit``."""
+    if limit > _MAX_TABLE_FACTOR * lookup_count:
+        return lambda numbers: np.searchsorted(positions, numbers)
+    table = cumulative_counts(positions + 1, limit + 1)
+    return lambda numbers: table[numbers]
+
+
+def _has_many_groups(entities: Ints, groups: Ints) -> bool:
+    """Whether an entity has more groups than a map can have."""
+    order, pairs = argsort_by_pair(entities, groups)
+    return bool((np.bincount(entities[order[run_starts(pairs)]]) > MAX_GROUPS).any())
