@@ -119,7 +119,7 @@ class CompiledAggregation:
     def decay(self) -> Callable[[Any, int], Any] | None:
         """For a decayed sum, converts the algebra's result to the value at a query time (µs)."""
         inner = self.inner
-        return inner.decay if isinstance(inner, Decayed) and not inner.is_mean else None
+        return inner.decay if type(inner) is Decayed and not inner.is_mean else None
 
     def _retraction_signs(self, columns: Mapping[str, pa.Array]) -> Any:
         if self._before_image is None:

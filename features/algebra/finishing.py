@@ -20,6 +20,7 @@ from typing import Any, cast
 
 from tondo.features.algebra import exact
 from tondo.features.algebra.bytes import BinaryReader, damaged_partial_error
+from tondo.features.algebra.collections import Grouped, format_map_key
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.folding import fold_values
 from tondo.features.algebra.kinds import (
@@ -31,10 +32,12 @@ from tondo.features.algebra.kinds import (
     MinMax,
 )
 from tondo.features.algebra.newest_events import NewestEvents, read_numbers
+from tondo.features.algebra.ranking import Quantile
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
+from tondo.features.language.aggregations import MAX_GROUPS
 from tondo.features.values.integers import check_int64
 
 ValueAndState = tuple[Any, str]
@@ -71,6 +74,8 @@ def create_finisher(slot: CompiledAggregation) -> Finisher:
         return _min_max_finisher(algebra, is_max=kind == "max")
     if isinstance(algebra, FirstLast) and slot.spec.k is None:
         return _first_last_finisher(algebra, is_last=kind == "last")
+    if type(algebra) is Grouped and type(algebra.inner) is FloatSum:
+        return _grouped_sum_finisher(algebra, is_mean=kind == "mean")
     return _generic_finisher(algebra)
 
 
@@ -167,6 +172,39 @@ def _float_sum_finisher(algebra: FloatSum, *, is_mean: bool) -> Finisher:
         if not total_count:
             return _EMPTY_RESULT
         return exact.rounded_ratio(total, total_count if is_mean else 1, min_exponent), "value"
+
+    return finish
+
+
+def _grouped_sum_finisher(algebra: Grouped, *, is_mean: bool) -> Finisher:
+    fallback = _generic_finisher(algebra)
+
+    def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
+        sums: dict[str, tuple[int, int, int]] = {}
+        ends = []
+        for reader in map(BinaryReader, buffers, offsets):
+            size = reader.integer()
+            for _ in range(size):
+                group = format_map_key(reader.value())
+                count, total, exponent, has_non_finite = reader.integers(4)
+                if has_non_finite:
+                    return fallback(buffers, offsets)
+                if group in sums:
+                    old_count, old_total, old_exponent = sums[group]
+                    unit = min(exponent, old_exponent)
+                    total = (total << (exponent - unit)) + (old_total << (old_exponent - unit))
+                    count, exponent = count + old_count, unit
+                sums[group] = count, total, exponent
+            if size < 0 or len(sums) > MAX_GROUPS:
+                return fallback(buffers, offsets)
+            ends.append(reader.offset)
+        offsets[:] = ends
+        results = {
+            group: exact.rounded_ratio(total, count if is_mean else 1, exponent)
+            for group, (count, total, exponent) in sorted(sums.items())
+            if count
+        }
+        return (results, "value") if results else _EMPTY_RESULT
 
     return finish
 
@@ -347,6 +385,9 @@ class EventWindowReader(GroupReader):
         results: list[ValueAndState] = []
         for algebra in self._algebras:
             values = [number for number in numbers[: algebra.count] if number is not None]
+            if values and type(algebra.inner) is Quantile and math.isfinite(sum(values)):
+                results.append((algebra.inner.of_numbers(values), "value"))
+                continue
             if values and (partial := fold_values(algebra.inner, values)):
                 results.append(finish_partial(algebra.inner, partial))
                 continue

@@ -84,6 +84,12 @@ class Quantile(ValueCounts):
         rounded = np.ldexp(np.rint(fractions * 2**_KEPT_BITS), exponents - _KEPT_BITS)
         return np.where(np.isfinite(numbers), rounded, numbers)
 
+    def of_numbers(self, numbers: list[float]) -> float:
+        """Returns the exact quantile of one or more finite numbers, without counting them."""
+        ordered, position = sorted(numbers), self.share * (len(numbers) - 1)
+        low, high = float(ordered[math.floor(position)]), float(ordered[math.ceil(position)])
+        return low if low == high else float(interpolate(low, high, position % 1))
+
     def finish(self, partial: Partial) -> float | None:
         counts = self.entries(partial)
         if not counts:

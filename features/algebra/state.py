@@ -316,21 +316,26 @@ class OpenCell:
         decoded_group: tuple[list[Partial], tuple[int, ...]] | None = self._decode_cache[number]
         return decoded_group
 
-    def partials_since(self, group_index: int, start: int) -> list[Partial] | None:
-        """Merges a group's partials for hops at or after ``start`` (µs); None if there are none."""
+    def partials_since(
+        self, group_index: int, start: int, count: int | None = None
+    ) -> list[Partial] | None:
+        """Merges a group's partials for hops at or after ``start`` (µs); None if there are none.
+
+        With ``count``, only the first that many partials are decoded.
+        """
         hops, offset_table = self._decode_cache.get(group_index) or self._read_hops(group_index)
         index = bisect_left(hops, start)
         if index == len(hops):
             return None
-        key = (group_index, index)
+        key = (group_index, index, count)
         partials: list[Partial] | None = self._decode_cache.get(key)
         if partials is None:
             (offset,) = _OFFSET_STRUCT.unpack_from(self._data, offset_table + _OFFSET_BYTES * index)
             reader = BinaryReader(self._data, offset_table + _OFFSET_BYTES * len(hops) + offset)
-            algebras = self.slots.groups[group_index].algebras
+            algebras = self.slots.groups[group_index].algebras[:count]
             partials = [algebra.read(reader) for algebra in algebras]
             if self._is_head and index + 1 < len(hops):
-                latest_partials = self.partials_since(group_index, hops[-1]) or ()
+                latest_partials = self.partials_since(group_index, hops[-1], count) or ()
                 partials = [
                     a.merge(x, y)
                     for a, x, y in zip(algebras, partials, latest_partials, strict=True)

@@ -62,9 +62,16 @@ def _compute_value(
 
 
 def merge_partials(
-    index: int, slot: CompiledAggregation, cells: Sequence[OpenCell], query_time: int
+    index: int,
+    slot: CompiledAggregation,
+    cells: Sequence[OpenCell],
+    query_time: int,
+    count: int | None = None,
 ) -> tuple[Partial, int]:
-    """Returns an aggregation's partial at ``query_time``, and the event time for its TTL (µs)."""
+    """Returns an aggregation's partial at ``query_time``, and the event time for its TTL (µs).
+
+    ``count`` limits how many members of a windowed group are decoded and cached.
+    """
     algebra, merged_partial, newest_time = slot.algebra, slot.algebra.empty(), NEVER
     lookback, ending, hop = slot.spec.lookback, slot.spec.ending, slot.hop or 1
     start = NEVER if lookback is None else window_start(query_time, lookback, hop)
@@ -76,7 +83,7 @@ def merge_partials(
                 entry = read_partials(cell.slots.groups[group_index], *location)
                 merged_partial = algebra.merge(merged_partial, entry[member_index])
         elif lookback is not None:
-            if partials := cell.partials_since(group_index, start):
+            if partials := cell.partials_since(group_index, start, count):
                 merged_partial = algebra.merge(merged_partial, partials[member_index])
         elif unwindowed_group := cell.unwindowed_partials(group_index):
             merged_partial = algebra.merge(merged_partial, unwindowed_group[0][member_index])

@@ -62,6 +62,8 @@ class RequestEventReader(ViewReader):
             (positions[name], slots[name], _compile_input(slots[name], schema))
             for name in aggregations
         ]
+        places = (self._slots.places[self._slots.index_by_name[name]] for name in aggregations)
+        self._member_count = 1 + max(member for _, member in places)
         self._recent_ids = None
         if source.id_columns:
             read_id = compile_row(id_text(source), schema)
@@ -116,7 +118,8 @@ class RequestEventReader(ViewReader):
         def finish(slot: CompiledAggregation) -> Any:
             return slot.algebra.finish(_read_partial(slot, entry, query_time))
 
-        partials = [_read_partial(slot, entry, query_time) for _, slot, _ in self._included]
+        count = self._member_count if entry.layout in self._own_layouts else None
+        partials = [_read_partial(slot, entry, query_time, count) for _, slot, _ in self._included]
         previous_event = {
             column: None if finish(null_slot) else finish(value_slot)
             for column, value_slot, null_slot in self._previous_columns
@@ -147,11 +150,13 @@ class _RecentIds:
         return next((time for time, _, _, stored_id in events if stored_id == text), None)
 
 
-def _read_partial(slot: CompiledAggregation, entry: CachedEntity, query_time: int) -> Partial:
+def _read_partial(
+    slot: CompiledAggregation, entry: CachedEntity, query_time: int, count: int | None = None
+) -> Partial:
     if not entry.cells:
         return slot.algebra.empty()
     index = entry.cells[0].slots.index_by_name[slot.name]  # the stored order may differ
-    return merge_partials(index, slot, entry.cells, query_time)[0]
+    return merge_partials(index, slot, entry.cells, query_time, count)[0]
 
 
 def _compile_input(slot: CompiledAggregation, schema: dict[str, DType]) -> Callable[[Row], Any]:
