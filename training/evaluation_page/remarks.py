@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.definitions.facts import ARRIVAL_COLUMN
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
@@ -47,6 +48,16 @@ def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
     return dataset.reading(columns, lambda split: encode(package.prepare_table(split.table)))
 
 
+def _reads_request(plan: ServicePlan, ref: str) -> bool:
+    """Whether a feature is computed from the training row's own fields."""
+    role, _, feature = ref.partition(":")
+    for view in plan.views:
+        if view.role == role and view.request_columns and feature in view.features:
+            subplan = ViewPlan.from_view(role, view.view, view.key_columns, (feature,))
+            return bool(subplan.request_columns)
+    return any(request.view.name == role for request in plan.requests)
+
+
 def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
     dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
@@ -54,7 +65,6 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
     labels = train.label[sample].reshape(len(train.label[sample]), -1)
     if dataset.answer.kind == "classes":
         labels = (labels == np.arange(len(dataset.answer.names))).astype(np.float64)
-    request_views = {request.view.name for request in dataset.plan.requests}
     columns = package.manifest.columns
     kinds = column_kinds(package.plan, columns)
     for name, span, column in zip(
@@ -70,7 +80,7 @@ def _feature_warnings(dataset: Dataset, package: Package) -> Iterator[str]:
             yield from _value_warnings(name, {k: s.matrix[:, span] for k, s in splits.items()})
         values = train.matrix[sample, span]
         # Historical features are point-in-time correct, so only near-perfect ones are suspect.
-        limit = LEAK_THRESHOLD if name.partition(":")[0] in request_views else _NEAR_PERFECT_SCORE
+        limit = LEAK_THRESHOLD if _reads_request(dataset.plan, name) else _NEAR_PERFECT_SCORE
         if values.shape[1] != 1:
             continue
         is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
