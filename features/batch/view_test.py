@@ -19,6 +19,7 @@ from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
+from tondo.features.definitions.mistakes.drafts import local_draft_warnings
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.sources import APPENDED_AT_COLUMN, Source
 from tondo.features.durations import SECOND, from_timedelta, to_plain_number
@@ -31,7 +32,8 @@ from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import NULL, infer_dtype
 from tondo.features.language.units import Units, quantity_of_test_value
-from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE
+from tondo.features.language.units.map_keys import guess_keys
+from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE, Origin, Quantity
 from tondo.features.language.values import validate_value
 from tondo.features.reading.casts import arrow_type_kind, cast_column
 from tondo.features.reading.column import BadColumn, ColumnContext
@@ -45,6 +47,10 @@ if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView, RequestView
 
 _log = logging.getLogger("tondo")
+_DURATION_HINT = (
+    "Columns cannot hold durations. Convert them to seconds, as with .dt.total_seconds(), and "
+    "write col('…') * seconds(1) where you need a duration."
+)
 _MAX_TYPE_GUESSES = 10_000
 _LOSSLESS_CASTS = frozenset(
     {("bool", "bool"), ("text", "str"), ("uuid", "str")}
@@ -55,14 +61,20 @@ _LOSSLESS_CASTS = frozenset(
 
 
 @boundary
-def test_view(view: FeatureView, rows: Any, at: Any, key: Any, request: Any) -> dict[str, Any]:
+def test_view(
+    view: FeatureView, rows: Any, at: Any, key: Any, request: Any, times: str | None
+) -> dict[str, Any]:
     """Computes one entity's features at a point in time; see ``FeatureView.test``.
 
     Raises BadInput for rows that do not fit the source, or a missing key.
     """
+    format = Format(times=times).over(view.source.format)
+    if times is not None:
+        view = replace(view, source=replace(view.source, times=times))
     if view.source.schema is None:
         rows = read_frame(rows)
         view = _with_inferred_schema(view, rows)
+    _log_warnings(view)
     if isinstance(rows, Frame) or is_table(rows):
         events = _frame_events(view, read_frame(rows))
     else:
@@ -74,10 +86,15 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any, request: Any) -> 
     columns = dict(zip(view.entity.keys, _resolve_key(view, events, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
-    spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at)], to_arrow("time"))
+    spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at, format)], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
     return {name: _first_value(column) for name, column in result.columns.items()}
+
+
+def _log_warnings(view: FeatureView | RequestView) -> None:
+    for warning in local_draft_warnings(view):
+        _log.warning("%s", warning)
 
 
 def _request_columns(plan: ViewPlan, request: Any) -> dict[str, pa.Array]:
@@ -98,7 +115,9 @@ def _request_columns(plan: ViewPlan, request: Any) -> dict[str, pa.Array]:
             f"Pass request={{{fields}}}.",
         )
     return {
-        name: pa.array([_coerce_value(name, row.get(name), dtype)], to_arrow(dtype))
+        name: pa.array(
+            [_coerce_value(name, row.get(name), dtype, plan.view.source.format)], to_arrow(dtype)
+        )
         for name, dtype in types.items()
     }
 
@@ -125,13 +144,11 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     schema |= {f"@{name}": _infer_dtype(row[name]) for name in referenced_features}
     values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     query_time = _parse_as_of(at)
+    _log_warnings(view)
     failed_columns: set[str] = set()
     units = Units(
         view.request,
-        {
-            name: quantity_of_test_value(name, row[name], schema[f"@{name}"])
-            for name in referenced_features
-        },
+        {name: _test_quantity(name, row[name], schema[f"@{name}"]) for name in referenced_features},
     )
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
@@ -148,6 +165,11 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         failed_columns.add(column)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _first_value(column) for name, column in columns.items()}
+
+
+def _test_quantity(name: str, value: Any, dtype: DType) -> Quantity:
+    origin = Origin(dtype, guess_keys(_as_map(value) or ()))
+    return replace(quantity_of_test_value(name, value, dtype), origin=origin)
 
 
 def _guess_empty_dtypes(
@@ -198,7 +220,9 @@ def _with_inferred_schema(view: FeatureView, frame: Frame) -> FeatureView:
         if dtype is None and name in required_columns:
             raise BadInput(
                 f"cannot infer the type of column {name!r}: {reason}",
-                f"Declare schema={{…}} in source {source.name!r}.",
+                _DURATION_HINT
+                if pa.types.is_duration(arrow_type)
+                else f"Declare schema={{…}} in source {source.name!r}.",
             )
         # Other columns only break ties between duplicates, and must not cause an error.
         is_usable = (arrow_type_kind(arrow_type), dtype) in _LOSSLESS_CASTS and not (
@@ -238,8 +262,8 @@ def _convert_column(column: FrameColumn, dtype: DType, format: Format) -> pa.Arr
     )
 
 
-def _parse_as_of(at: Any) -> int:
-    timestamp: int | None = _coerce_value("at", python_value(at), "time")
+def _parse_as_of(at: Any, format: Format | None = None) -> int:
+    timestamp: int | None = _coerce_value("at", python_value(at), "time", format)
     if timestamp is None:
         raise BadInput(f"at: expected a timestamp, got {at!r}", "Use a datetime with a time zone.")
     min_time, max_time = PLAUSIBLE_TIME_RANGE
@@ -262,9 +286,11 @@ def _coerce_value(field: str, value: Any, dtype: DType, format: Format | None = 
         }
     if dtype != "float" and is_nan(value):
         return None
+    if isinstance(value, timedelta):
+        raise BadInput(f"{field}: {value!r} is not of type {dtype}", _DURATION_HINT)
     is_timezone_aware = isinstance(value, datetime) and value.utcoffset() is not None
     if dtype == "time" and isinstance(value, str | date) and not is_timezone_aware:
-        return _parse_time(field, value, format or Format())
+        return _parse_time(field, value, format)
     if dtype == "str" and isinstance(value, UUID):
         return str(value)
     if dtype == "float" and isinstance(value, Decimal):
@@ -294,9 +320,10 @@ def _is_exact_integer(number: float | Decimal) -> bool:
     return -limit <= number < limit and number == int(number)
 
 
-def _parse_time(field: str, value: str | date, format: Format) -> int | None:
+def _parse_time(field: str, value: str | date, format: Format | None) -> int | None:
+    context = ColumnContext("rows", field, format=format or Format())
     try:
-        times = cast_column(ColumnContext("rows", field, format=format), pa.array([value]), "time")
+        times = cast_column(context, pa.array([value]), "time")
     except BadColumn:
         reason = (
             "is not a valid timestamp, or has no time zone"
@@ -304,6 +331,8 @@ def _parse_time(field: str, value: str | date, format: Format) -> int | None:
             else "is naive (has no time zone)"
         )
         hint = "Use a datetime with a time zone, such as tzinfo=UTC."
+        if format is not None and format.zone is None:
+            hint += " Or name the zone of naive times and dates: test(…, times='UTC')."
         raise BadInput(f"{field}: {value!r} {reason}", hint) from None
     micros: int | None = times[0].value
     return micros
@@ -375,6 +404,14 @@ def _build_events(
 
 
 def _resolve_key(view: FeatureView, events: pa.Table, key: Any) -> tuple[Any, ...]:
+    if isinstance(key, Mapping):
+        if {*key} != {*view.entity.keys}:
+            fields = ", ".join(f"{name!r}: …" for name in view.entity.keys)
+            raise BadInput(
+                f"{key!r} is not a valid key for entity {view.entity.name!r}",
+                f"Pass key={{{fields}}}.",
+            )
+        key = [python_value(key[name]) for name in view.entity.keys]
     if key is not None:
         key = python_value(key)
         parts = key if isinstance(key, (tuple, list)) else (key,)
@@ -384,7 +421,9 @@ def _resolve_key(view: FeatureView, events: pa.Table, key: Any) -> tuple[Any, ..
                 f"Pass a value for each of {', '.join(view.entity.keys)}.",
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
-        return tuple(_coerce_value(name, part, dtype) for name, part, dtype in pairs)
+        return tuple(
+            _coerce_value(name, part, dtype, view.source.format) for name, part, dtype in pairs
+        )
     if not view.entity.keys:
         return ()
     keys = set(zip(*map(as_list, event_keys(view, events)), strict=True))

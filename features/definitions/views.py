@@ -271,18 +271,23 @@ class FeatureView(Computed, SuggestsAttributes):
         """
         return ViewRole(self, role, key)
 
-    def test(self, rows: Any, at: Any, key: Any = None, request: Any = None) -> dict[str, Any]:
+    def test(
+        self, rows: Any, at: Any, key: Any = None, request: Any = None, *, times: str | None = None
+    ) -> dict[str, Any]:
         """Computes the features from in-memory rows, using the same code as batch joins.
+
+        It logs the warnings that a plan would show.
 
         Args:
             rows: Source rows: a pandas or Polars frame, an Arrow table, or a list of dicts.
             at: The query time: a datetime with a time zone, or µs since 1970.
-            key: The entity key. Optional if all rows have the same key.
+            key: The entity key: a value, a tuple or a dict. Optional if all rows have the same key.
             request: The request's fields, for features with ``including_request()``.
+            times: The time zone of naive times and dates. Defaults to the source's ``times``.
         """
         from tondo.features.batch.view_test import test_view
 
-        return test_view(self, rows, at, key, request)
+        return test_view(self, rows, at, key, request, times)
 
 
 def source_units(source: Source) -> Units:

@@ -11,6 +11,7 @@ import numpy as np
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr, to_expr
+from tondo.features.language.functions.registry import explain_arguments
 from tondo.features.values.checks import require_duration
 
 
@@ -67,6 +68,7 @@ def _validate_k(kind: str, k: int) -> int:
     return k
 
 
+@explain_arguments("count(col('x'))")
 def count(value: Any = None) -> Aggregation:
     """Counts events, or an expression's non-null values.
 
@@ -78,6 +80,7 @@ def count(value: Any = None) -> Aggregation:
     return Aggregation("count") if value is None else _build_aggregation("count", value)
 
 
+@explain_arguments("sum(col('x'))")
 def sum(value: Any) -> Aggregation:
     """Sums the non-null values of an expression.
 
@@ -86,6 +89,7 @@ def sum(value: Any) -> Aggregation:
     return _build_aggregation("sum", value)
 
 
+@explain_arguments("mean(col('x'))")
 def mean(value: Any) -> Aggregation:
     """Averages the non-null values of an expression.
 
@@ -94,16 +98,19 @@ def mean(value: Any) -> Aggregation:
     return _build_aggregation("mean", value)
 
 
+@explain_arguments("min(col('x')). For the smaller of two values, use least(a, b)")
 def min(value: Any) -> Aggregation:
     """Computes the minimum of an expression's non-null values."""
     return _build_aggregation("min", value)
 
 
+@explain_arguments("max(col('x')). For the larger of two values, use greatest(a, b)")
 def max(value: Any) -> Aggregation:
     """Computes the maximum of an expression's non-null values."""
     return _build_aggregation("max", value)
 
 
+@explain_arguments("variance(col('x'), ddof=0)")
 def variance(value: Any, *, ddof: int = 1) -> Aggregation:
     """Computes the sample variance. The result is null for fewer than two values.
 
@@ -114,6 +121,7 @@ def variance(value: Any, *, ddof: int = 1) -> Aggregation:
     return _build_aggregation("variance", value, is_population=_is_population("variance", ddof))
 
 
+@explain_arguments("stddev(col('x'), ddof=0)")
 def stddev(value: Any, *, ddof: int = 1) -> Aggregation:
     """Computes the sample standard deviation. The result is null for fewer than two values.
 
@@ -124,6 +132,7 @@ def stddev(value: Any, *, ddof: int = 1) -> Aggregation:
     return _build_aggregation("stddev", value, is_population=_is_population("stddev", ddof))
 
 
+@explain_arguments("first(col('x'), k=3)")
 def first(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggregation:
     """Selects the earliest non-null value.
 
@@ -135,6 +144,7 @@ def first(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggreg
     return _first_or_last("first", value, k, distinct)
 
 
+@explain_arguments("last(col('x'), k=3)")
 def last(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggregation:
     """Selects the most recent non-null value.
 
@@ -146,6 +156,7 @@ def last(value: Any, k: int | None = None, *, distinct: bool = False) -> Aggrega
     return _first_or_last("last", value, k, distinct)
 
 
+@explain_arguments("distinct(col('x')). For pairs, pass col('a') + '/' + col('b').cast(str)")
 def distinct(value: Any) -> Aggregation:
     """Counts distinct non-null values exactly.
 
@@ -155,11 +166,13 @@ def distinct(value: Any) -> Aggregation:
     return _build_aggregation("distinct", value)
 
 
+@explain_arguments("top_k(col('x'), 3)")
 def top_k(value: Any, k: int) -> Aggregation:
     """Lists the ``k`` largest non-null values in descending order, including duplicates."""
     return _build_aggregation("top_k", value, k=_validate_k("top_k", k))
 
 
+@explain_arguments("histogram(col('x'))")
 def histogram(value: Any) -> Aggregation:
     """Counts the occurrences of each value, as a map from value to count.
 
@@ -168,11 +181,13 @@ def histogram(value: Any) -> Aggregation:
     return _build_aggregation("histogram", value)
 
 
+@explain_arguments("approx_distinct(col('x')). For pairs, pass col('a') + '/' + col('b').cast(str)")
 def approx_distinct(value: Any) -> Aggregation:
     """Estimates the number of distinct non-null values, with a standard error of 1.6%."""
     return _build_aggregation("approx_distinct", value)
 
 
+@explain_arguments("approx_quantiles(col('x'), [0.5, 0.9])")
 def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
     """Estimates nearest-rank quantiles, with a relative error of at most 1%.
 
@@ -189,6 +204,7 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
     return _build_aggregation("approx_quantiles", value, quantiles=tuple(map(float, quantiles)))
 
 
+@explain_arguments("median(col('x'))")
 def median(value: Any) -> Aggregation:
     """Computes the middle value, or the mean of the middle two.
 
@@ -197,6 +213,7 @@ def median(value: Any) -> Aggregation:
     return _build_aggregation("median", value)
 
 
+@explain_arguments("quantile(col('x'), 0.9)")
 def quantile(value: Any, quantile: float) -> Aggregation:
     """Computes a quantile, interpolating linearly between the two nearest values.
 
@@ -215,6 +232,7 @@ def quantile(value: Any, quantile: float) -> Aggregation:
     return _build_aggregation("quantile", value, quantiles=(float(quantile),))
 
 
+@explain_arguments("mode(col('x'))")
 def mode(value: Any) -> Aggregation:
     """Selects the most frequent non-null value, or the smallest of them on a tie.
 
@@ -223,6 +241,7 @@ def mode(value: Any) -> Aggregation:
     return _build_aggregation("mode", value)
 
 
+@explain_arguments("slope(col('x'), col('at'))")
 def slope(y: Any, x: Any) -> Aggregation:
     """Computes the least-squares slope of ``y`` against ``x``; per day if ``x`` is a time.
 
@@ -231,6 +250,7 @@ def slope(y: Any, x: Any) -> Aggregation:
     return _build_aggregation("slope", y, against=_to_input("slope", x))
 
 
+@explain_arguments("corr(col('x'), col('y'))")
 def corr(a: Any, b: Any) -> Aggregation:
     """Computes Pearson's correlation of two numbers or times.
 
@@ -239,6 +259,7 @@ def corr(a: Any, b: Any) -> Aggregation:
     return _build_aggregation("corr", a, against=_to_input("corr", b))
 
 
+@explain_arguments("cov(col('x'), col('y'))")
 def cov(a: Any, b: Any, *, ddof: int = 1) -> Aggregation:
     """Computes the sample covariance, or with ``ddof=0`` the population covariance.
 
@@ -249,6 +270,7 @@ def cov(a: Any, b: Any, *, ddof: int = 1) -> Aggregation:
     )
 
 
+@explain_arguments("skew(col('x'))")
 def skew(value: Any, *, bias: bool = True) -> Aggregation:
     """Computes the skewness. The result is null unless the values vary.
 
@@ -259,6 +281,7 @@ def skew(value: Any, *, bias: bool = True) -> Aggregation:
     return _build_aggregation("skew", value, is_population=_validate_flag("skew", "bias", bias))
 
 
+@explain_arguments("kurtosis(col('x'))")
 def kurtosis(value: Any, *, bias: bool = True) -> Aggregation:
     """Computes the excess kurtosis. The result is null unless the values vary.
 
@@ -271,6 +294,7 @@ def kurtosis(value: Any, *, bias: bool = True) -> Aggregation:
     )
 
 
+@explain_arguments("decayed_mean(col('x'), half_life=days(7))")
 def decayed_mean(value: Any, half_life: int | timedelta) -> Aggregation:
     """Computes a weighted mean, in which an event's weight halves with every half-life of age.
 
@@ -282,6 +306,7 @@ def decayed_mean(value: Any, half_life: int | timedelta) -> Aggregation:
     return _build_aggregation("decayed_mean", value, half_life=half_life)
 
 
+@explain_arguments("decayed_sum(col('x'), half_life=days(7))")
 def decayed_sum(value: Any, half_life: int | timedelta) -> Aggregation:
     """Sums values that halve with every half-life from their event time to the query time.
 

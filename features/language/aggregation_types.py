@@ -90,6 +90,12 @@ def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) ->
     kind, accepted_types = aggregation.kind, KINDS[aggregation.kind].accepts
     if accepted_types is None or dtype in accepted_types or (allow_time and dtype == "time"):
         return
+    if kind in ("median", "quantile", "approx_quantiles") and dtype == "time":
+        raise DefinitionError(
+            f"{kind} does not support type time",
+            "Rounding would move a time by months. Over a number of events it is exact: "
+            "median(col('at').cast(int)).over(events(1000)).floor().cast(int).cast(datetime).",
+        )
     if kind == "slope" and dtype == "time":
         raise DefinitionError(
             "slope does not support a time as its first input",

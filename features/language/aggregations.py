@@ -20,6 +20,7 @@ from tondo.features.language.expressions import (
     Operand,
     to_expr,
 )
+from tondo.features.language.functions.registry import explain_arguments
 from tondo.features.values.checks import (
     BareNumber,
     is_round_in_another_unit,
@@ -51,6 +52,7 @@ class EventCount:
     count: int
 
 
+@explain_arguments("events(30)")
 def events(count: int | np.integer[Any]) -> EventCount:
     """A window of an entity's newest events, as in ``mean(col("price")).over(events(30))``.
 
@@ -103,6 +105,7 @@ class Aggregation(Operand):
     def _hints(self) -> Mapping[str, str]:
         return {**Operand._hints(self), **_METHOD_HINTS}
 
+    @explain_arguments("over(days(7), ending=days(28))")
     def over(
         self, window: int | timedelta | EventCount, *, ending: int | timedelta | None = None
     ) -> Aggregation:
@@ -120,12 +123,19 @@ class Aggregation(Operand):
             )
         if isinstance(window, EventCount):
             return replace(self, window=None, ending=None, event_count=window.count)
+        if type(window) is int and 0 < window <= MAX_WINDOW_EVENTS:
+            try:
+                validate_duration(context, "", window)
+            except DefinitionError as error:
+                hint = f"{error.hint} For a number of events, use events({window})."
+                raise DefinitionError(error.what, hint) from None
         window_us = validate_duration(context, "", window)
         if type(window_us) is int and is_round_in_another_unit(window_us):
             window_us = BareNumber(window_us)
         ending_us = None if ending is None else require_duration(context, "ending", ending, least=0)
         return replace(self, window=to_plain_number(window_us), ending=ending_us, event_count=None)
 
+    @explain_arguments("count().including_request()")
     def including_request(self) -> Aggregation:
         """Returns a copy in which the request, or the row being joined, is one more event.
 
@@ -133,6 +143,7 @@ class Aggregation(Operand):
         """
         return replace(self, includes_request=True)
 
+    @explain_arguments("where(col('x') > 0)")
     def where(self, condition: Expr, *more: Never) -> Aggregation:
         """Returns a copy that aggregates only the events matching a condition.
 
@@ -150,6 +161,7 @@ class Aggregation(Operand):
         combined_condition = condition if self.condition is None else self.condition & condition
         return replace(self, condition=combined_condition)
 
+    @explain_arguments("by('origin')")
     def by(self, column: str | Expr, *more: Never) -> Aggregation:
         """Groups the events by a column or an expression. The result is a map by group."""
         if not isinstance(column, str | Expr):

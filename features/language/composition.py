@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
 
+from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Aggregated, Call, Expr, Ref, walk
+from tondo.features.language.hints import METHOD_HINTS
 from tondo.features.values.frozen import structural_key
 
 Feature = Aggregation | Expr
@@ -84,6 +86,35 @@ def is_internal(name: str) -> bool:
 def public_name(name: str) -> str:
     """Returns the name of the feature that contains an aggregation, for use in messages."""
     return name.partition(_SEPARATOR)[0]
+
+
+def describe_name(name: str) -> str:
+    """Formats one of an expression's ``names()`` for a message."""
+    is_nested = name.startswith("@") and is_internal(name)
+    return "an aggregation" if is_nested else repr(name.removeprefix("@"))
+
+
+def modify_aggregations(
+    expr: Expr, method: str, modify: Callable[[Aggregation], Aggregation]
+) -> Expr:
+    """Applies ``over`` or ``where`` to each aggregation. Raises DefinitionError if ambiguous."""
+    aggregations = aggregations_in(expr)
+    if any(isinstance(node, Ref) for node in walk(expr)):
+        raise DefinitionError(
+            f"{method}() cannot change a feature that ref() refers to",
+            f"Call {method}() on the aggregation itself.",
+        )
+    if not aggregations:
+        raise DefinitionError(f"{method}() requires an aggregation", METHOD_HINTS[method])
+    if method == "over" and any(each.window or each.event_count for each in aggregations):
+        raise DefinitionError(
+            "over() is ambiguous: an aggregation in the expression already has a window",
+            "Give each its own, as in count().over(days(1)) / count().over(days(7)).",
+        )
+    return map_leaves(
+        expr,
+        lambda leaf: Aggregated(modify(leaf.aggregation)) if isinstance(leaf, Aggregated) else leaf,
+    )
 
 
 def map_leaves(expr: Expr, function: Callable[[Expr], Expr]) -> Expr:

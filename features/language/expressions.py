@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import numpy as np
@@ -27,6 +28,7 @@ from tondo.features.language.functions.choices import (
 )
 from tondo.features.language.functions.choices import when as when
 from tondo.features.language.functions.conditions import ConditionMethods
+from tondo.features.language.functions.distributions import DistributionMethods
 from tondo.features.language.functions.gathering import GatherMethods
 from tondo.features.language.functions.lists import ListMethods
 from tondo.features.language.functions.numbers import NumberMethods
@@ -38,11 +40,12 @@ from tondo.features.language.functions.strings import StringMethods
 from tondo.features.language.functions.vectors import cosine as cosine
 from tondo.features.language.functions.vectors import dot as dot
 from tondo.features.language.hints import METHOD_HINTS
+from tondo.features.language.uncalled import UncalledMethod, require_parentheses
 from tondo.features.values.checks import check_pandas_timedelta
 from tondo.features.values.dtypes import DType, dtype_of
 
 if TYPE_CHECKING:
-    from tondo.features.language.aggregations import Aggregation
+    from tondo.features.language.aggregations import Aggregation, EventCount
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -74,6 +77,7 @@ class Operand(
     CastMethods,
     ChoiceMethods,
     ConditionMethods,
+    DistributionMethods,
     GatherMethods,
     ListMethods,
     NumberMethods,
@@ -150,6 +154,9 @@ class Operand(
     )
 
 
+require_parentheses(Operand)
+
+
 class Expr(Operand):
     """A lazy expression in the feature language, such as ``col("price") * col("quantity")``."""
 
@@ -158,6 +165,22 @@ class Expr(Operand):
 
     def _as_expr(self) -> Expr:
         return self
+
+    @explain_arguments("(max(x) - min(x)).over(days(7))")
+    def over(
+        self, window: int | timedelta | EventCount, *, ending: int | timedelta | None = None
+    ) -> Expr:
+        """Sets ``window`` and ``ending`` on each aggregation in the expression."""
+        from tondo.features.language.composition import modify_aggregations
+
+        return modify_aggregations(self, "over", lambda each: each.over(window, ending=ending))
+
+    @explain_arguments("(max(x) - min(x)).where(x > 0), or when(…).then(…).otherwise(…)")
+    def where(self, condition: Expr) -> Expr:
+        """Filters the events of each aggregation in the expression by a ``condition``."""
+        from tondo.features.language.composition import modify_aggregations
+
+        return modify_aggregations(self, "where", lambda each: each.where(condition))
 
     def names(self) -> tuple[str, ...]:
         """The distinct names the expression reads: ``x`` for a column, ``@x`` for a feature."""
@@ -252,6 +275,8 @@ def query_time() -> Expr:
 @explain_arguments("lit(1)")
 def lit(value: Any) -> Lit:
     """Creates a literal expression. Raises DefinitionError for unsupported values."""
+    if isinstance(value, UncalledMethod):
+        value.reject()
     if isinstance(value, DurationPower):
         return DurationLit(float(value), "float", unit=0)
     check_pandas_timedelta(value)
@@ -273,6 +298,11 @@ def lit(value: Any) -> Lit:
         object.__setattr__(constant, "is_new", True)
         return constant
     reject_incomplete_when(value)
+    if isinstance(value, FunctionType) and value.__module__.startswith("tondo."):
+        raise DefinitionError(
+            f"{value.__name__} is a function, but is used as a value",
+            f"Add parentheses: {value.__name__}().",
+        )
     raise DefinitionError(
         f"{value!r} is not supported as a constant in feature expressions",
         "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",

@@ -51,7 +51,9 @@ _EQUIVALENTS = {
     "dayofyear ordinal_day": "day_of_year()",
     "weekofyear isocalendar": "week() and iso_year()",
     "day_name month_name": "strftime('%A') or strftime('%B')",
-    "offset_by date_add": "a duration, as in t + days(7)",
+    "date_add add_months": "a duration, as in t + days(7), or offset_by('1mo')",
+    "argmax idxmax": "arg_max()",
+    "argmin idxmin": "arg_min()",
     "epoch timestamp": "cast(int), which gives microseconds since 1970",
     "std": "stddev() on a list, or the aggregation stddev(col('x'))",
     "var": "variance() on a list, or the aggregation variance(col('x'))",
@@ -72,9 +74,9 @@ _EQUIVALENTS = {
 }
 _HINTS = {
     **{names: f"Use {equivalent}." for names, equivalent in _EQUIVALENTS.items()},
-    "over where by filter groupby group_by including_request": (
-        "Aggregate first, as in sum(col('x')).over(days(7)).where(…)."
-    ),
+    "by groupby group_by": "Group each aggregation, as in sum(col('x')).by('origin').",
+    "including_request": "Call it on each aggregation, as in sum(col('x')).including_request().",
+    "over where filter": ("Aggregate first, as in sum(col('x')).over(days(7)).where(…)."),
     "str dt list arr": "Call the method directly, as in col('x').lower(), .hour() or .sum().",
     "when then otherwise mask": "Write when(…).then(…).otherwise(…).",
     "apply map_elements": "Features cannot run Python. Use methods such as lookup() and when().",

@@ -13,6 +13,7 @@ from typing import TypeGuard
 from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, Expr, to_expr, walk, when
+from tondo.features.language.functions.registry import explain_arguments
 from tondo.features.values.checks import require_duration
 
 HIDDEN_PREFIX = "__previous()"
@@ -21,6 +22,7 @@ WINS_TIE_COLUMN = f"{HIDDEN_PREFIX} wins tie"
 _PREVIOUS, _WINS_TIE = "previous", "wins_tie"
 
 
+@explain_arguments("previous(col('x'), by='shop'). For older values, use last(col('x'), k=3)[2]")
 def previous(
     value: Expr,
     *,

@@ -88,7 +88,8 @@ def _reject_local_time(expr: Expr) -> None:
         raise DefinitionError(
             "in_zone() must be followed by a calendar part, truncate() or strftime()",
             "For example, use in_zone(…).hour(). To compare, subtract or store timestamps, remove "
-            "in_zone(); those operations do not depend on the time zone.",
+            "in_zone(); those operations do not depend on the time zone. To add calendar days, "
+            "use in_zone(…).offset_by('1d').",
         )
 
 
@@ -170,6 +171,12 @@ def _type_error(function: Function, dtypes: Sequence[DType]) -> DefinitionError:
     operands = set(dtypes[function.unit is Unit.CHOOSE :]) - {NULL}
     if not operands:
         return DefinitionError(f"all arguments of {name} are null", "Cast one of them.")
+    if function.symbol and any(dtype.startswith(("map<", "list<")) for dtype in operands):
+        return DefinitionError(
+            f"{name} does not accept {', '.join(dtypes)}",
+            "Operators need scalars, not lists or maps. Take one value with get(key), or reduce "
+            "them with sum() or max(). For a mean per group, use mean(col('x')).by('group').",
+        )
     has_one_type = function.unit in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE, Unit.PRODUCT)
     if has_one_type and len(operands) > 1 and operands != set(NUMBERS):
         return DefinitionError(

@@ -145,6 +145,18 @@ def utc_time(local_us: int, zone: str) -> int:
     return _first_moment(_load_zone(zone), local_us)
 
 
+def utc_times(local_us: Times, zones: pa.StringArray) -> Result:
+    """Applies ``utc_time`` to a column."""
+
+    def in_one_zone(zone: ZoneInfo, local_us: Times) -> Times:
+        before, after = (_utc_offsets(zone, (local_us + shift) // SECOND) for shift in (-DAY, DAY))
+        times, is_near_change = local_us - before, before != after
+        times[is_near_change] = [_first_moment(zone, t) for t in local_us[is_near_change].tolist()]
+        return times
+
+    return _map_zones(in_one_zone, local_us, zones)
+
+
 def _first_moment(zone: ZoneInfo, local_us: int) -> int:
     early, late = sorted(
         local_us - _utc_offset(zone, (local_us + shift) // SECOND) for shift in (-DAY, DAY)

@@ -48,7 +48,7 @@ class CellErrors:
             if not needs_overflow or _OVERFLOW_MARKER in cell:
                 entry = CachedEntity((OpenCell(slots, cell),), NOWHERE, NEVER, NEVER, cut)
                 for name, value in zip(reader.names, reader.values(entry, cut), strict=True):
-                    if value[1] == "error":
+                    if value[1] == "error" and name in view.features:
                         self.counts[f"{view.name}:{name}"] += 1
             yield key, cell
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, reduce
 from operator import and_
@@ -208,9 +209,9 @@ class ParquetEvents(ExternalTable):
         """Lists all files under the root folder, recursively."""
         filesystem, root = self._location
         with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
-            infos = filesystem.get_file_info(
-                FileSelector(root, allow_not_found=True, recursive=True)
-            )
+            selector, infos = FileSelector(root, allow_not_found=True, recursive=True), []
+            with suppress(NotADirectoryError):  # a single local file
+                infos = filesystem.get_file_info(selector)
             infos = infos or [filesystem.get_file_info(root)]
         return [info for info in infos if info.type == FileType.File]
 

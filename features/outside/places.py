@@ -31,7 +31,7 @@ class _FolderTable:
 
 @dataclass(frozen=True, slots=True)
 class Parquet(_FolderTable):
-    """A folder of Parquet files. Hive partitions such as ``country=de`` become columns.
+    """A Parquet file or folder. Hive partitions such as ``country=de`` become columns.
 
     Args:
         path: An absolute path, or a URL such as ``s3://bucket/trips``.

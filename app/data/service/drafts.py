@@ -13,13 +13,13 @@ from tondo.app.access.roles import Identity
 from tondo.app.catalog.dependents import direct_dependencies
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.data.service.caller_features import check_readable
 from tondo.app.data.service.draft_sources import DraftSources, with_distinct_source_names
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.definitions.sources import Source
@@ -105,7 +105,10 @@ def plan_drafts(
             parts[index] = _with_views(parts[index], overrides)
     plan = resolve(library.with_views(overrides), _merge(parts))
     views = (each.view if isinstance(each, ViewRole) else each for each in bound_members)
-    remarks = [*feature_warnings(map(resource_from_definition, views)), *sources.remarks]
+    roles_in_draft = [each for each in bound_members if isinstance(each, ViewRole)]
+    services = [FeatureService(_SERVICE_NAME, roles_in_draft)] if roles_in_draft else []
+    context = [*(each.view for each in plan.views), *(each.view for each in plan.requests)]
+    remarks = [*draft_warnings([*views, *services], context), *sources.remarks]
     return DraftPlan(with_distinct_source_names(plan), sources.by_name, [*dict.fromkeys(remarks)])
 
 

@@ -30,6 +30,7 @@ from tondo.features.language.functions.registry import (
     Unit,
     define,
 )
+from tondo.features.language.offsets import Offset, shift, shift_local_time, shift_local_times
 from tondo.features.language.time_formats import TimeFormatter, TimeParser
 from tondo.features.language.zones import (
     check_zone,
@@ -47,7 +48,7 @@ _YEAR = 365 * DAY
 _FIXED_PERIODS = {"second": SECOND, "minute": MINUTE, "hour": HOUR, "day": DAY}
 _CALENDAR_PERIODS = {"1w": "week", "1mo": "month", "1q": "quarter", "1y": "year"}
 _MAX_TIME = 2**62
-"""146,000 years. Times beyond it are truncated to null, so that truncation cannot overflow."""
+"""146,000 years. Truncating or shifting a time beyond it gives null, so neither can overflow."""
 
 
 def _define_part(
@@ -111,18 +112,18 @@ def _parse_period(every: Any) -> str | int:
     )
 
 
-def _truncation(
+def _time_overload(
     signature: str, row: Callable[..., int], column: Callable[..., Result], fails: Any = ""
 ) -> Overload:
-    def truncate_row(time: int, *args: Any) -> int | None:
+    def bounded_row(time: int, *args: Any) -> int | None:
         start = row(time, *args)
         return start if -_MAX_TIME < time < _MAX_TIME else None
 
-    def truncate_column(times: Array, *args: Any) -> Result:
+    def bounded_column(times: Array, *args: Any) -> Result:
         nulls = (times <= -_MAX_TIME) | (times >= _MAX_TIME)
         return column(np.where(nulls, 0, times), *args)._replace(nulls=nulls)
 
-    return Overload(signature, truncate_row, truncate_column, fails=fails)
+    return Overload(signature, bounded_row, bounded_column, fails=fails)
 
 
 def _format_local_time(time: int, zone: str, formatter: TimeFormatter) -> str:
@@ -188,7 +189,7 @@ class CalendarMethods:
         examples={"t.in_zone('Asia/Tokyo').hour()": 23, "t.in_zone(zone).hour()": 10},
     )
     def in_zone(self, zone: str | ZoneInfo | Operand) -> Expr:
-        """Sets the time zone for the calendar part, ``truncate`` or ``strftime`` that follows.
+        """Sets the time zone for the calendar part, or other calendar function, that follows.
 
         Args:
             zone: An IANA time zone name, or an expression that evaluates to one. An unknown
@@ -266,12 +267,12 @@ class CalendarMethods:
         return _part("iso_year", self)
 
     @define(
-        _truncation(
+        _time_overload(
             "time -> time",
             civil.period_start,
             lambda times, period: Result(civil.period_start(times, period)),
         ),
-        _truncation("time, str -> time", local_period_start, local_period_starts, _zone_failure),
+        _time_overload("time, str -> time", local_period_start, local_period_starts, _zone_failure),
         unit=Unit.TIME,
         zone_argument=1,
         examples={
@@ -288,6 +289,32 @@ class CalendarMethods:
         period begins after the gap. An hour that clocks repeat is two periods.
         """
         return call("truncate", *_time_and_zone(self), params=(_parse_period(every),))
+
+    @define(
+        _time_overload("time -> time", shift, lambda times, offset: Result(shift(times, offset))),
+        _time_overload("time, str -> time", shift_local_time, shift_local_times, _zone_failure),
+        unit=Unit.TIME,
+        prepare=Offset,
+        zone_argument=1,
+        examples={
+            "t.offset_by('-1mo')": "2024-02-10T14:30:15Z",
+            "t.in_zone(zone).offset_by('-1d')": "2024-03-09T15:30:15Z",
+            "t.in_zone(zone).offset_by('1y').truncate('day')": "2025-03-10T04:00:00Z",
+        },
+    )
+    def offset_by(self, by: str) -> Expr:
+        """Shifts a time on the calendar, in UTC or in the zone of ``in_zone``.
+
+        In ``by``, the units ``y``, ``q``, ``mo``, ``w`` and ``d`` keep the time of day, while
+        ``h``, ``m`` and ``s`` add elapsed time. A day that the month lacks becomes its last day. A
+        time that clocks repeat is the earlier one; one that they skip is the end of the gap.
+        """
+        if not isinstance(by, str):
+            raise DefinitionError(
+                "offset_by() requires a constant str",
+                "For example: offset_by('-1d'). To add a duration, write t + hours(3).",
+            )
+        return call("offset_by", *_time_and_zone(self), params=(require_string("offset_by", by),))
 
     @define(
         Overload("time -> str", lambda time, formatter: formatter.format(time, 0), _format_times),

@@ -97,7 +97,9 @@ def _to_strings(values: Array) -> pa.Array:
 
 def describe_input(node: Expr) -> str:
     """Describes the value that a call failed on, such as ``a value from 'price'``."""
-    names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
+    from tondo.features.language.composition import describe_name
+
+    names = " or ".join(dict.fromkeys(map(describe_name, node.names())))
     return f"a value from {names}" if names else "a value"
 
 

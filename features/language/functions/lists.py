@@ -176,7 +176,7 @@ class ListMethods:
         """Returns an entry of a map or an element of a list. Also written ``[key]``.
 
         Args:
-            key: A constant or an expression. For a map, it has the type that ``by`` grouped by. For
+            key: A constant or an expression. For a map, it is converted to the keys' type. For
                 a list, it is an index from 0, and a negative one counts from the end.
             default: The result instead of null, such as for a missing key.
         """

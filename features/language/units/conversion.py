@@ -7,14 +7,17 @@ from dataclasses import replace
 from typing import TypeVar, cast
 
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import flatten, public_name, unflatten
-from tondo.features.language.derivation import error_context
+from tondo.features.language.composition import flatten, is_internal, public_name, unflatten
+from tondo.features.language.derivation import error_context, feature_references
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.aggregated import aggregated_quantity
 from tondo.features.language.units.epochs import EpochCheck
 from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
-from tondo.features.language.units.products import ProductConverter
+from tondo.features.language.units.legacy import is_legacy
+from tondo.features.language.units.map_keys import convert_lookup
+from tondo.features.language.units.origins import Origins
+from tondo.features.language.units.products import ProductConverter, convert_by_ratios
 from tondo.features.language.units.quantities import (
     CONSTANT,
     COUNT,
@@ -55,9 +58,12 @@ class Units:
         self.features = dict(features or {})
         self.findings: dict[str, Findings] = {}
         self._current_findings = Findings()
+        self._origins = Origins(columns, self._column_quantities, self.features)
+        self._is_legacy = True
 
     def convert(self, expr: Expr) -> Expr:
         """Converts an expression to consistent units. Raises DefinitionError on a mismatch."""
+        self._is_legacy = is_legacy(expr)
         return self._convert_term(expr).expr
 
     def convert_all(
@@ -73,7 +79,14 @@ class Units:
         converted_features = dict(features)
         self.findings |= {public_name(name): Findings() for name in features}
         epoch_check = EpochCheck(self._columns, self._column_quantities, self.features)
+        recent_features = {
+            n for n, each in features.items() if is_internal(n) or not is_legacy(each)
+        }
         for name in (*(name for name in features if name not in order), *order):
+            feature = features[name]
+            if isinstance(feature, Expr) and recent_features & {*feature_references(feature)}:
+                recent_features.add(name)
+            self._is_legacy = name not in recent_features
             self._current_findings = self.findings[public_name(name)]
             with error_context(f"{view}:{public_name(name)}"):
                 result, quantity = self._convert_feature(features[name])
@@ -85,6 +98,8 @@ class Units:
             epoch_check.check(name, features[name], self._current_findings)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
                 quantity = MICROSECONDS if has_microsecond_suffix(name) else UNKNOWN
+            if quantity.kind is Kind.RATIO and not self._is_legacy:
+                quantity = COUNT  # so that no other view takes a factor for its conversion
             scale_check = ScaleCheck(self._leaf_quantity)
             quantity = replace(quantity, scale=scale_check.check(result))
             scale_check.check_name(name, quantity.scale)
@@ -92,7 +107,9 @@ class Units:
                 scale_check.warnings and not self._current_findings.warnings
             ):  # else they repeat the same cause
                 self._current_findings.warn(scale_check.warnings[0])
-            converted_features[name], self.features[name] = result, quantity
+            self._origins.check_local_times(result, self._current_findings)
+            origin = self._origins.of(result, lambda key: self._convert_term(key).quantity)
+            converted_features[name], self.features[name] = result, replace(quantity, origin=origin)
         return converted_features
 
     def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
@@ -109,6 +126,8 @@ class Units:
             return Term(expr, self._leaf_quantity(expr))
         self._warn_about_untyped_columns(expr)
         if unit_of(expr.op) is Unit.PRODUCT:
+            if not self._is_legacy:
+                return convert_by_ratios(expr, self._convert_term, self._current_findings)
             return ProductConverter(self._convert_term, self._current_findings).convert(expr)
         terms = [self._convert_term(arg) for arg in expr.args]
         if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
@@ -124,6 +143,10 @@ class Units:
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """Returns a call's arguments in matching units, and the quantity of its result."""
+        if call.op in ("get", "contains") and convert_lookup(
+            call, terms, self._origins, self._current_findings
+        ):
+            return terms, terms[0].quantity if call.op == "get" else COUNT
         unit = unit_of(call.op)
         if unit is Unit.SEARCH and len(terms) > 1:
             unit = Unit.COMPARE

@@ -76,6 +76,13 @@ class EpochCheck:
             if feature.condition is not None:
                 self._visit(feature.condition)
             value = _InferredValue() if feature.of is None else self._visit(feature.of)
+            is_year = isinstance(feature.of, Call) and feature.of.op in ("year", "iso_year")
+            is_rounded = feature.kind in ("median", "quantile") and feature.event_count is None
+            if is_rounded and (is_year or value.type is _ValueType.EPOCH):
+                findings.warn(
+                    f"takes the {feature.kind} of dates, which it rounds by up to 0.8 %: months or "
+                    "years. For an exact value, use over(events(1000))."
+                )
             value = (
                 value
                 if feature.kind in _PASSTHROUGH_AGGREGATIONS | _TYPICAL_VALUES

@@ -16,6 +16,7 @@ from tondo.features.durations import (
     is_multiple,
 )
 from tondo.features.errors import DefinitionError
+from tondo.features.language.composition import describe_name
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
 from tondo.features.language.units.names import format_unit_call, unit_in_name
 from tondo.features.language.units.quantities import Kind, has_microsecond_suffix
@@ -126,7 +127,7 @@ def _is_unlabeled_duration(term: Term) -> bool:
 
 def _duration_name(term: Term) -> str:
     names = term.expr.names()
-    return f"a duration from {names[0].removeprefix('@')!r}" if names else "a duration"
+    return f"a duration from {describe_name(names[0])}" if names else "a duration"
 
 
 def unit_mismatch_error(terms: Sequence[Term]) -> DefinitionError:
@@ -148,8 +149,8 @@ def _unit_hint(terms: Sequence[Term]) -> str:
 
 def _other_operand(terms: Sequence[Term]) -> str:
     other_operands = (term.expr for term in terms if not term.quantity.needs_unit)
-    names = [name.removeprefix("@") for expr in other_operands for name in expr.names()]
-    return f"a number from {names[0]!r}" if names else "a number"
+    names = [name for expr in other_operands for name in expr.names()]
+    return f"a number from {describe_name(names[0])}" if names else "a number"
 
 
 def check_threshold(threshold: Expr) -> None:

@@ -37,14 +37,18 @@ _MANUAL_CONVERSION_WARNING = (
 
 @dataclass(frozen=True, slots=True)
 class ProductConverter:
-    """Converts the units of products, using ``convert_factor`` for each factor."""
+    """Converts the units of products, using ``convert_factor`` for each factor.
+
+    With ``is_legacy``, a factor of a million can be a manual conversion to microseconds.
+    """
 
     convert_factor: Callable[[Expr], Term]
     findings: Findings
+    is_legacy: bool = True
 
     def convert(self, call: Call) -> Term:
         """Converts a product or quotient as a whole, so the order of factors does not matter."""
-        if self._has_manual_conversion(call):
+        if self.is_legacy and self._has_manual_conversion(call):
             if any(isinstance(node, DurationLit) for node in walk(call)):
                 self.findings.warn(_MANUAL_CONVERSION_WARNING)
             return Term(call, COUNT)
@@ -54,6 +58,8 @@ class ProductConverter:
         if any(term.kind is Kind.PENDING for term in terms):
             return Term(_replace_factors(call, iter(terms)), PENDING)
         terms = without_slope_units(terms, signs)
+        if not self.is_legacy:
+            terms = _without_manual_units(terms, signs)
         if sum(term.quantity.has_unit for term in terms) < 2:
             return self._convert_pairwise(call, iter(terms))
         unconverted_expr = _replace_factors(call, iter(terms))
@@ -132,9 +138,9 @@ class ProductConverter:
             # It is a ratio if the divisor is a length, and else a shorter length.
             self.findings.warn_of_unclear_unit([a, b])
             return Term(product, UNKNOWN)
-        if _is_correction(a, b, sign):
+        if self.is_legacy and _is_correction(a, b, sign):
             return Term(with_args(call, [self._undo_conversion(a), b]), UNKNOWN)
-        if sign > 0 and _is_correction(b, a, 1):
+        if self.is_legacy and sign > 0 and _is_correction(b, a, 1):
             return Term(with_args(call, [a, self._undo_conversion(b)]), UNKNOWN)
         if sign < 0 and a.kind is Kind.LENGTH and a.quantity.unit == SECOND:
             self.findings.add_constants([b.expr])
@@ -165,6 +171,62 @@ class ProductConverter:
                 size = abs(constant_value(constant) or 0)
                 if sign * time_quantity.power < 0 and is_multiple(size, MINUTE / 2):
                     self.findings.add_constants([constant])
+
+
+def convert_by_ratios(call: Call, convert: Callable[[Expr], Term], findings: Findings) -> Term:
+    """Converts a product in which each ratio, such as ``age / days(1)``, is a plain number.
+
+    The result is the same as if each ratio were a feature of its own.
+    """
+    terms: dict[int, Term] = {}
+    factors: list[Expr] = []  # keeps the ids in use
+    converter = ProductConverter(lambda factor: terms[id(factor)], findings, is_legacy=False)
+
+    def add_factor(factor: Expr, term: Term) -> Expr:
+        factors.append(factor)
+        terms[id(factor)] = term
+        return factor
+
+    def group(parent: Call, arg: Expr) -> Expr:
+        if (nested := _nested_product(parent, arg)) is None:
+            return add_factor(arg, convert(arg))
+        product = Call(nested.op, tuple(group(nested, each) for each in nested.args))
+        parts = [(terms[id(factor)], sign) for factor, sign in _flatten_factors(product, 1)]
+        powers = [term.quantity.power * sign for term, sign in parts if _is_convertible(term)]
+        if not powers or sum(powers) or any(term.kind is Kind.PENDING for term, _ in parts):
+            return product
+        return add_factor(Expr(), converter.convert(product))  # a leaf, so it is not flattened
+
+    return converter.convert(Call(call.op, tuple(group(call, arg) for arg in call.args)))
+
+
+def _is_convertible(term: Term) -> bool:
+    return term.quantity.has_unit and term.quantity.unit in (1, SECOND)
+
+
+def _without_manual_units(terms: list[Term], signs: Sequence[int]) -> list[Term]:
+    """Treats values such as ``age / 3_600`` as plain numbers if the product has a duration.
+
+    Raises DefinitionError if the duration would have to cancel their unit.
+    """
+    pairs = [
+        (term, sign) for term, sign in zip(terms, signs, strict=True) if term.quantity.has_unit
+    ]
+    scaled = {
+        term: term.quantity.power * sign
+        for term, sign in pairs
+        if not _is_convertible(term) and not term.quantity.needs_unit
+    }
+    if not scaled or not any(_is_convertible(t) and t.quantity.is_duration for t in terms):
+        return terms
+    power = sum(term.quantity.power * sign for term, sign in pairs if term not in scaled)
+    if power * sum(scaled.values()) < 0:
+        raise DefinitionError(
+            "ambiguous unit conversion: a time interval or a rate is scaled both by a duration and "
+            "by a factor that seems to change its unit",
+            "Apply the duration first, as in elapsed / days(1) * 1_000, or remove the factor.",
+        )
+    return [Term(term.expr, COUNT) if term in scaled else term for term in terms]
 
 
 def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:

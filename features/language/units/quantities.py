@@ -57,6 +57,26 @@ class Scale:
 
 
 @dataclass(frozen=True, slots=True)
+class Origin:
+    """What is known about a feature's value besides its unit. An empty field is unknown.
+
+    Attributes:
+        keys: What a map's keys were before they became strings, from the outermost map inward.
+        formatted_from: The original type of a string that was taken from a map's keys.
+        zone: The zone in which a time was truncated, as messages show it.
+        is_midnight: Whether it was truncated to a day or a longer period.
+        is_guess: Whether the type was inferred from a test value.
+    """
+
+    dtype: DType = ""
+    keys: tuple[Quantity, ...] = ()
+    formatted_from: DType = ""
+    zone: str = ""
+    is_midnight: bool = False
+    is_guess: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Quantity:
     """A value's dimension and unit.
 
@@ -71,6 +91,7 @@ class Quantity:
     is_duration: bool = False
     power: float = 1
     scale: Scale | None = field(default=None, compare=False)
+    origin: Origin = field(default=Origin(), compare=False)
     is_per_day: bool = field(default=False, compare=False)
 
     @property

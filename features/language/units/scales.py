@@ -13,6 +13,7 @@ from dataclasses import replace
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import describe_name, is_internal
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import looks_like_microseconds
@@ -55,7 +56,7 @@ class ScaleCheck:
 
     def check_name(self, name: str, scale: Scale | None) -> None:
         """Warns if a feature's name, such as days_since, does not match its actual unit."""
-        unit = unit_in_name(name)
+        unit = None if is_internal(name) else unit_in_name(name)
         if unit is None or scale is None or scale.column or scale.base != SECOND:
             return
         is_spelled_out = unit >= MILLISECOND and unit_name(unit) in name.lower()
@@ -203,7 +204,7 @@ class ScaleCheck:
             )
         elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
-                f"combines {_describe_scale(scale)} with {name!r}, whose unit is unknown. Add "
+                f"combines {_describe_scale(scale)} with {name}, whose unit is unknown. Add "
                 f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe_scale(scale)}."
             )
 
@@ -220,7 +221,7 @@ class ScaleCheck:
             # Such a factor is too small to be a conversion, and is not the confirming `* 1`.
             return self._name_without_unit(value) if number != 1 and 0.01 < number < 24 else None
         if isinstance(expr, Col | Ref) and self._get_quantity(expr).kind is Kind.UNKNOWN:
-            return expr.name
+            return describe_name(expr.names()[0])
         return None
 
 

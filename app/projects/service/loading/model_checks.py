@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.version_facts import FRACTION_METRICS
-from tondo.app.control.warnings.features import feature_problems
 from tondo.app.control.warnings.units import UnitChecker
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.app.projects.service.training_settings import parse_training_settings
+from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, duration, is_duration
 from tondo.features.language.units.quantities import PLAUSIBLE_TIME_RANGE

@@ -16,7 +16,6 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.resources import Resource, make, read_yaml, resource_from_definition
-from tondo.app.control.warnings.units import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading import dropped, model_checks, unapplied
 from tondo.app.projects.service.loading.execution import locate_errors, run_file
@@ -37,6 +36,7 @@ from tondo.app.projects.service.loading.unapplied import (
 )
 from tondo.features.definitions.creations import Creation
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.features.system.project_folders import (

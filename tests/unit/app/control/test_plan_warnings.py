@@ -23,7 +23,6 @@ from tests.support.app.unapplied import MODEL, MONITOR, add, resource
 from tests.support.loopback import on_port
 from tests.unit.conftest import DEPLOYMENT, times
 from tondo.app.api.application import build_app
-from tondo.app.control.warnings.features import feature_problems
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.paths import load_paths
@@ -31,6 +30,7 @@ from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnin
 from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
 from tondo.app.projects.service.training_settings import parse_training_settings
 from tondo.features import BadInput, days
+from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.training.gallery import ModelVersion
 
 RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias: best"

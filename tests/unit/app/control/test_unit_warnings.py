@@ -14,7 +14,8 @@ from tests.support.features.durations import IDLE, LATE, RIGHT_WITH_A_WARNING, S
 from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import StoredResource
 from tondo.app.control.plan import plan
-from tondo.app.control.warnings.units import UnitChecker, bare_number_warnings
+from tondo.app.control.warnings.units import UnitChecker
+from tondo.features.definitions.mistakes.units import bare_number_warnings
 from tondo.features.language.expressions import Lit
 
 OLD_WEEK = Lit(WEEK_US, "int")

@@ -14,8 +14,8 @@ import pytest
 import tondo.features as f
 from tests.support.features.durations import SCHEMA, SOURCE, view
 from tondo.app.catalog.resources import resource_from_definition
-from tondo.app.control.warnings.dead_conditions import is_satisfiable
 from tondo.app.control.warnings.features import feature_warnings
+from tondo.features.definitions.mistakes.dead_conditions import is_satisfiable
 from tondo.features.errors import DefinitionError
 
 N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()

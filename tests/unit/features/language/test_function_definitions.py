@@ -15,8 +15,8 @@ import pytest
 import tondo.features as f
 from tests.support.features.durations import IDLE, LATE, NOW, value
 from tests.support.features.functions import parse_example, run_example
-from tondo.app.control.warnings.features import feature_problems
 from tondo.features import col, days, ref
+from tondo.features.definitions.mistakes.features import feature_problems
 from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.units import Units
 from tondo.features.offline.constant_search import ConstantSearch, run_searches

@@ -1,0 +1,1 @@
+"""Warnings about definitions that are valid but likely to be mistakes."""

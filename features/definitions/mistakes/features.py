@@ -1,0 +1,252 @@
+"""Warnings for feature definitions that are valid but likely to be mistakes."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.mistakes.dead_conditions import dead_condition_warnings, value_range
+from tondo.features.definitions.mistakes.keys import ambiguous_field_warnings, labeled_keys
+from tondo.features.definitions.nested import feature_aggregations
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
+from tondo.features.durations import duration
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.composition import aggregations_in
+from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.language.functions.registry import FUNCTIONS
+from tondo.features.language.previous import uses_previous
+
+_COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
+_BOOLEAN_OPS = {
+    op
+    for op, function in FUNCTIONS.items()
+    if {overload.result for overload in function.overloads} == {"bool"}
+}
+_PATTERN_FUNCTIONS = {
+    **dict.fromkeys(("contains", "starts_with", "ends_with"), "matches(…)"),
+    "count_matches": "extract_all(…).length()",
+    "replace": "replace_all(…)",
+    "split": "extract_all(…) with a pattern for the parts",
+}
+"""The functions that take literal text, each with its counterpart for patterns."""
+_NULL_PROPAGATING_OPS = _COMPARISON_OPS | {
+    "add",
+    "sub",
+    "mul",
+    "div",
+    "floordiv",
+    "mod",
+    "pow",
+    "clip",
+}
+_PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$|\[\^?\w-\w|\][+*]")
+_EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
+
+
+def definition_warnings(definitions: Sequence[tuple[str, object]]) -> Iterator[str]:
+    """Yields warnings about likely mistakes, given pairs of an address and a definition."""
+    views = {each.name: each for _, each in definitions if isinstance(each, FeatureView)}
+    for address, definition in definitions:
+        if isinstance(definition, FeatureView | RequestView):
+            for name, feature in definition.features.items():
+                yield from (f"{address}: {name} {text}" for text in feature_problems(feature))
+        if isinstance(definition, FeatureView):
+            warnings = (*_boolean_count_warnings(definition), *_quoted_column_warnings(definition))
+            yield from (f"{address}: {text}" for text in dict.fromkeys(warnings))
+        yield from (f"{address}: {text}" for text in _option_problems(definition))
+        yield from (f"{address}: {text}" for text in _key_problems(definition, views))
+
+
+def _key_problems(definition: object, views: Mapping[str, FeatureView]) -> Iterator[str]:
+    for name, expr, view in labeled_keys(definition):
+        if isinstance(expr, Call):  # a constant key is intentional
+            yield from (f"{name} {text}" for text in feature_problems(expr))
+            yield from _quoted_columns(name, [expr], view.source)
+    if isinstance(definition, FeatureService):
+        yield from ambiguous_field_warnings(definition, views)
+
+
+def _boolean_count_warnings(view: FeatureView) -> Iterator[str]:
+    columns = view.source.schema or {}
+    for name, feature in feature_aggregations(view):
+        flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
+        if is_count and isinstance(flag, Col) and columns.get(flag.name) == "bool":
+            yield (
+                f"{name} also counts events where {flag.name} is false. To count only true values, "
+                f"use count().where(col({flag.name!r})). To count true and false values, add "
+                ".is_not_null() to the column."
+            )
+
+
+def _quoted_column_warnings(view: FeatureView) -> Iterator[str]:
+    for name, feature in feature_aggregations(view):
+        yield from _quoted_columns(name, feature.expressions(), view.source)
+
+
+def _quoted_columns(name: str, expressions: Iterable[Expr], source: Source) -> Iterator[str]:
+    """Warns if then() or otherwise() gets a column name, which is treated as a string literal."""
+    columns = source.schema or {}
+    nodes = (node for expr in expressions for node in walk(expr))
+    conditionals = (node for node in nodes if isinstance(node, Call) and node.op == "if")
+    values = (arg.value for each in conditionals for arg in each.args[1:] if isinstance(arg, Lit))
+    for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
+        yield f"{name} returns the literal {text!r}. To read the column, use col({text!r})."
+
+
+def _option_problems(definition: object) -> Iterator[str]:
+    for option, prerequisite in _ignored_options(definition):
+        yield f"{option} has no effect without {prerequisite}. Set both, or remove {option}."
+    if isinstance(definition, FeatureView) and _may_count_requests_twice(definition):
+        yield (
+            "including_request() counts an event twice if it is streamed before its request "
+            f"arrives. Set event_id= on source {definition.source.name}, and send that column "
+            "with each request."
+        )
+    if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
+        windows = [each.window or 0 for each in definition.aggregations.values()]
+        if windows and all(windows) and ttl < max(windows):
+            yield (
+                f"ttl={duration(ttl)} has no effect: it only applies to unwindowed features. "
+                "Shorten the windows, or remove ttl=."
+            )
+    if isinstance(definition, FeatureView) and uses_previous(*definition.aggregations.values()):
+        source = definition.source
+        is_by_entity = not source.event_id and source.bucket_by in definition.event_key_columns
+        if source.stream and source.partitions > 1 and not (is_by_entity or source.topic):
+            yield (
+                "previous() follows the order in which events become known, and the partitions of "
+                f"{source.name} can reorder an entity's events within one push. Push them "
+                "separately, or use one partition."
+            )
+    if isinstance(definition, Source) and isinstance(expectations := definition.expect, Expect):
+        if expectations.keep and expectations.keep != 1:
+            yield (
+                f"Expect(keep={expectations.keep!r}) is read as True, so rows that violate a rule "
+                "are still included. Pass True or False."
+            )
+        for name, rule in expectations.rows.items():
+            yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
+
+
+def _may_count_requests_twice(view: FeatureView) -> bool:
+    includes_request = any(each.includes_request for each in view.aggregations.values())
+    return includes_request and view.source.stream is not None and not view.source.event_id
+
+
+def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
+    """Yields (option, missing prerequisite) for each option that is set but has no effect."""
+    if isinstance(definition, Source) and definition.duplicates_within and not definition.event_id:
+        yield "duplicates_within=", "event_id="
+    if isinstance(definition, FeatureView):
+        if definition.hop and not any(each.window for each in definition.aggregations.values()):
+            yield "hop=", "a window, such as .over(days(7))"
+    elif isinstance(definition, FeatureService):
+        if definition.on_stale == "error" and definition.max_staleness is None:
+            yield "on_stale=", "max_staleness="
+    elif isinstance(definition, Source) and definition.stream is None:
+        if definition.lateness is not None and definition.available_at == definition.event_time:
+            yield "lateness=", "available_at= or stream="
+        if definition.partitions > 1:
+            yield "partitions=", "stream="
+        if definition.topic is not None:
+            yield "topic=", "stream="
+
+
+def feature_problems(feature: Feature) -> Iterator[str]:
+    """Yields warnings about a feature or expression. The caller prepends the feature name."""
+    parts: list[Feature] = [*aggregations_in(feature)]
+    if isinstance(feature, Expr):
+        parts.append(feature)
+    yield from dict.fromkeys(text for part in parts for text in _direct_problems(part))
+
+
+def _direct_problems(feature: Feature) -> Iterator[str]:
+    """Yields warnings about a feature, without looking inside nested aggregations."""
+    if _is_accidental_constant(feature):
+        yield (
+            "is computed from a constant. Python evaluates `is None` and `isinstance` immediately, "
+            "before any data is read. Use is_null() or is_not_null()."
+        )
+    if isinstance(feature, Aggregation):
+        if (
+            feature.kind == "count"
+            and isinstance(feature.of, Call)
+            and feature.of.op in _BOOLEAN_OPS
+        ):
+            yield (
+                "also counts events where the condition is false. To count only matching events, "
+                "use count().where(…)."
+            )
+        expressions = feature.expressions()
+    else:
+        expressions = (feature,)
+    nodes = (node for expr in expressions for node in walk(expr))
+    problems = [text for node in nodes for text in _node_problems(node)]
+    yield from dict.fromkeys(
+        problems or (t for expr in expressions for t in dead_condition_warnings(expr))
+    )
+
+
+def _is_accidental_constant(feature: Feature) -> bool:
+    """Returns whether Python reduced the feature to a constant, as in ``col("x") is None``."""
+    value = feature.of if isinstance(feature, Aggregation) else feature
+    while isinstance(value, Call) and value.op == "cast":
+        value = value.args[0]
+    if not isinstance(value, Lit):
+        return False
+    if not isinstance(feature, Aggregation):
+        return value.dtype == "bool"
+    # Some constants are intentional: last(True) flags any event, and sum(1) counts events.
+    is_count = value.dtype == "bool" and feature.kind in ("count", "sum")
+    return is_count or value.value == 0 or feature.kind == "mean"
+
+
+def _node_problems(node: Expr) -> Iterator[str]:
+    if (
+        isinstance(node, Lit)
+        and isinstance(node.value, str)
+        and _EXPRESSION_REPR.search(node.value)
+    ):
+        yield (
+            f"contains the literal {node.value!r}: str() and f-strings do not read a column. "
+            "To concatenate columns, use col('a') + '_' + col('b').cast(str)."
+        )
+    if not isinstance(node, Call):
+        return
+    constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
+    if node.op in _PATTERN_FUNCTIONS and (node.op != "replace" or node.params[2]):
+        for text in (*node.params, *constants)[:1]:
+            if _PATTERN_SYNTAX.search(str(text)):
+                yield (
+                    f"matches {text!r} literally: {node.op}() does not support patterns. "
+                    f"For a regular expression, use {_PATTERN_FUNCTIONS[node.op]}."
+                )
+    if node.op in _COMPARISON_OPS and any(
+        isinstance(c, float) and math.isnan(c) for c in constants
+    ):
+        yield (
+            "compares with NaN, which never equals any value. Use is_null() for missing values, "
+            "and is_nan() for NaN."
+        )
+    if node.op in _NULL_PROPAGATING_OPS and None in constants:
+        yield "operates on None, so the result is always null. To test for null, use is_null()."
+    conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
+    for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
+        yield (
+            f"has the constant {value} as a condition. Python evaluates `x is None` and "
+            "'a' == 'b' before any data is read. Use x.is_null() or col('a') == 'b' instead."
+        )
+    operand = node.args[0]
+    if (
+        node.op in ("eq", "ne", "is_in", "position")
+        and isinstance(operand, Call)
+        and (values := value_range(operand))
+    ):
+        for constant in (each for each in constants if each not in values):
+            yield (
+                f"compares {operand.op}() with {constant!r}, but its values range from "
+                f"{values[0]} to {values[-1]}.{' Monday is 0.' * (operand.op == 'weekday')}"
+            )

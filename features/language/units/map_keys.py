@@ -1,0 +1,107 @@
+"""Converts the key of ``get`` and ``contains`` to the type and unit of the map's keys.
+
+Maps store their keys as strings, so 2 would otherwise miss the key "2.0".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from dataclasses import replace
+from datetime import datetime
+
+from tondo.features.durations import SECOND
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, when
+from tondo.features.language.units.findings import Findings, unit_mismatch_error
+from tondo.features.language.units.origins import Origins
+from tondo.features.language.units.quantities import SECONDS, Origin, Quantity
+from tondo.features.language.units.terms import Term, convert_to_seconds
+from tondo.features.values.dtypes import DType
+
+_KEY_PATTERNS = {
+    "bool": "true|false",
+    "int": r"0|-?[1-9]\d*",
+    "float": r"-?(\d+\.(0|\d*[1-9])|[\d.]+e[-+]\d+|inf)|nan",
+    "time": r"0|-?\d{11,}",
+}
+_HINTS = {
+    "bool": "Use True, False or a condition.",
+    "int": "Use a whole number, or add cast(int) to the key.",
+    "float": "Use a number, or add cast(float) to the key.",
+    "str": "Use a string. Convert the key with cast(str) or strftime(…).",
+    "time": "Use a time, such as datetime(2024, 3, 10, tzinfo=UTC) or "
+    "query_time().truncate('day'). For dates as strings, group by strftime('%Y-%m-%d').",
+}
+
+
+def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Findings) -> bool:
+    """Converts the key in ``terms`` in place. Returns False unless it looks in a known map.
+
+    Raises DefinitionError for a key that can never match.
+    """
+    keys = origins.trace(terms[0].expr).keys
+    if not keys or not origins.dtype(terms[0].expr).startswith("map<"):
+        return False
+    expected = keys[0].origin
+    key = _convert_unit(terms[1], keys[0]) if terms[1:] else Lit(call.params[0], "str")
+    actual = replace(origins.trace(key), dtype=origins.dtype(key))
+    converted_key = _convert_type(key, actual, expected.dtype)
+    if converted_key is None and not expected.is_guess:
+        text = repr(key.value) if isinstance(key, Lit) and key.dtype != "time" else "a key"
+        raise DefinitionError(
+            f"{call.op}() cannot find {text} of type {actual.dtype} "
+            f"in a map whose keys have type {expected.dtype}",
+            _HINTS[expected.dtype],
+        )
+    is_other_zone = expected.is_midnight and actual.zone not in ("", expected.zone)
+    if is_other_zone or (expected.zone and isinstance(key, QueryTime)):
+        findings.warn(
+            "looks up a time that is not truncated like the map's keys, so it may find nothing. "
+            f"Use in_zone({expected.zone}).truncate(…) for both."
+        )
+    if terms[1:] and converted_key is not None:
+        terms[1] = Term(converted_key, keys[0])
+    return True
+
+
+def _convert_unit(key: Term, expected: Quantity) -> Expr:
+    units = (key.quantity.unit, expected.unit) if key.quantity.has_unit else ()
+    if key.quantity.needs_unit and not (expected.has_unit and len({*units}) == 1):
+        if units != (1, SECOND) or not expected.has_unit:
+            raise unit_mismatch_error([key])
+        return convert_to_seconds(key).expr
+    if expected.needs_unit and units == (SECOND, 1):
+        return (key.expr * float(SECOND)).round()
+    return key.expr
+
+
+def _convert_type(key: Expr, actual: Origin, dtype: DType) -> Expr | None:
+    """Returns an expression that is formatted like a key of ``dtype``, or None if there is none."""
+    types = (actual.dtype, dtype)
+    if actual.dtype == dtype or types == ("int", "str") or not {*types} <= _HINTS.keys():
+        return key
+    if actual.dtype == "str":
+        if isinstance(key, Lit):
+            return key if re.fullmatch(_KEY_PATTERNS[dtype], str(key.value)) else None
+        return key if dtype == (actual.formatted_from or "int") else None
+    if not {*types} <= {"bool", "int", "float"}:
+        return None
+    if dtype == "bool":
+        return Lit(bool(key.value), dtype) if isinstance(key, Lit) and key.value in (0, 1) else None
+    if types != ("float", "int"):
+        return key.cast(int).cast(dtype) if types == ("bool", "float") else key.cast(dtype)
+    if isinstance(key, Lit) and not (isinstance(key.value, float) and key.value.is_integer()):
+        return None
+    # Any other number is a missing key, not an error.
+    is_whole = (key == key.floor()) & (key.abs() < Lit(2.0**63, "float"))
+    return when(is_whole | key.is_null()).then(key.cast(int).cast(str)).otherwise("")
+
+
+def guess_keys(keys: Collection[object]) -> tuple[Quantity, ...]:
+    """Infers what the keys of a map in a test row were, before they became strings."""
+    texts = ["0" if isinstance(key, datetime) else str(key).lower() for key in keys]
+    for dtype, pattern in _KEY_PATTERNS.items():
+        if texts and all(re.fullmatch(pattern, text) for text in texts):
+            return (replace(SECONDS, origin=Origin(dtype, is_guess=True)),)
+    return ()

@@ -1,0 +1,133 @@
+"""Traces what a type does not tell: what a map's keys were, and which zone a time is from."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from tondo.features.durations import DAY, is_multiple
+from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregation_kinds import KINDS
+from tondo.features.language.aggregation_types import output_dtype
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref, walk
+from tondo.features.language.functions.registry import FUNCTIONS, Unit, unit_of
+from tondo.features.language.previous import without_previous
+from tondo.features.language.types import infer_dtype
+from tondo.features.language.units.findings import Findings
+from tondo.features.language.units.quantities import Origin, Quantity
+from tondo.features.values.dtypes import DType
+
+_UTC = "'UTC'"
+
+
+@dataclass(frozen=True, slots=True)
+class Origins:
+    """Finds the origins of converted expressions, given those of columns and features."""
+
+    columns: Mapping[str, DType]
+    column_quantities: Mapping[str, Quantity]
+    features: Mapping[str, Quantity]
+
+    def of(self, feature: Aggregation | Expr, measure: Callable[[Expr], Quantity]) -> Origin:
+        """Returns a feature's origin and type. ``measure`` gives the unit of a map's key."""
+        if isinstance(feature, Expr):
+            return replace(self.trace(feature), dtype=self.dtype(feature))
+        origin = Origin()
+        if feature.of is not None and KINDS[feature.kind].returns_values:
+            origin = self.trace(feature.of)
+        group = Col(feature.group) if isinstance(feature.group, str) else feature.group
+        keys = tuple(
+            replace(measure(key), origin=self.of(key, measure))
+            for key in (group, feature.of if feature.kind == "histogram" else None)
+            if key is not None
+        )
+        return replace(origin, dtype=self.dtype(feature), keys=keys)
+
+    def dtype(self, feature: Aggregation | Expr) -> DType:
+        """Returns the type, or "" if an input is unknown or type checking will reject it."""
+        with suppress(DefinitionError):
+            if isinstance(feature, Aggregation):
+                return output_dtype(without_previous(feature), self.columns)
+            schema = {
+                name: self.trace(Ref(name[1:])).dtype
+                if name[0] == "@"
+                else self.columns.get(name, "")
+                for name in feature.names()
+            }
+            if all(schema.values()):
+                (expr,) = without_previous(Aggregation("last", feature)).expressions()
+                return infer_dtype(expr, schema)
+        return ""
+
+    def trace(self, expr: Expr) -> Origin:
+        """Follows a value through the functions that pass it on. It does not infer the type."""
+        if isinstance(expr, Col | Ref):
+            quantities = self.features if isinstance(expr, Ref) else self.column_quantities
+            return quantities[expr.name].origin if expr.name in quantities else Origin()
+        if not isinstance(expr, Call):
+            return Origin()
+        if expr.op == "truncate":
+            zone = expr.args[1] if expr.args[1:] else Lit("UTC", "str")
+            name = repr(zone.value) if isinstance(zone, Lit) else "…"
+            return Origin(zone=name, is_midnight=not _is_under_a_day(expr.params[0]))
+        if expr.op in ("keys", "arg_max", "arg_min"):
+            keys = self.trace(expr.args[0]).keys
+            return Origin(formatted_from=keys[0].origin.dtype if keys else "")
+        if shift := _as_shift(expr):
+            return self.trace(shift[0])
+        unit = unit_of(expr.op)
+        if unit is Unit.KEEP or expr.op == "offset_by":
+            origin = self.trace(expr.args[0])
+            is_entry = expr.op in ("get", "values") and self.dtype(expr.args[0]).startswith("map<")
+            return replace(origin, keys=origin.keys[1:]) if is_entry else origin
+        if unit in (Unit.SHARE, Unit.CHOOSE) and expr.op not in ("add", "sub", "mod"):
+            origins = map(self.trace, expr.args[unit is Unit.CHOOSE :])
+            return next((o for o in origins if o.keys or o.zone or o.formatted_from), Origin())
+        return Origin()
+
+    def check_local_times(self, feature: Aggregation | Expr, findings: Findings) -> None:
+        """Warns where the start of a local period is treated as if it were one in UTC."""
+        expressions = (feature,) if isinstance(feature, Expr) else feature.expressions()
+        for call in (node for e in expressions for node in walk(e) if isinstance(node, Call)):
+            shift = _as_shift(call)
+            if not shift and not _reads_calendar_without_zone(call):
+                continue
+            origin = self.trace(shift[0] if shift else call.args[0])
+            if origin.zone in ("", _UTC):
+                continue
+            if not shift:
+                findings.warn(
+                    f"applies {call.op}() in UTC to a time that was truncated in another zone. Put "
+                    f"in_zone({origin.zone}) before {call.op}(), or in_zone('UTC') to confirm."
+                )
+            elif origin.is_midnight and any(map(_is_whole_days, walk(shift[1]))):
+                findings.warn(
+                    "shifts a local midnight by a multiple of 24 hours, which misses midnight when "
+                    f"clocks change. Use calendar days: in_zone({origin.zone}).offset_by('-1d')."
+                )
+
+
+def _as_shift(call: Call) -> tuple[Expr, Expr] | None:
+    """Returns the time and the duration in what ``time ± duration`` is converted to."""
+    match call:
+        case Call("cast", (Call("add" | "sub", (Call("cast", (time,)), duration)),), ("time",)):
+            return time, duration
+    return None
+
+
+def _reads_calendar_without_zone(call: Call) -> bool:
+    if call.op in ("truncate", "strftime", "offset_by"):
+        return len(call.args) == 1
+    return call.op in FUNCTIONS and FUNCTIONS[call.op].calendar is not None
+
+
+def _is_under_a_day(period: object) -> bool:
+    return isinstance(period, int) and period < DAY
+
+
+def _is_whole_days(expr: Expr) -> bool:
+    if isinstance(expr, DurationLit) and isinstance(expr.value, int | float):
+        return is_multiple(abs(expr.value * expr.unit), DAY)
+    return False

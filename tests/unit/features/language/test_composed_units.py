@@ -1,0 +1,87 @@
+"""A formula with durations means the same, however it is split into features."""
+
+from __future__ import annotations
+
+import math
+import random
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+import tondo.features as f
+from tests.support.features.four_events import AT, ROWS, value, view
+
+NUMBERS = [
+    ("f.sum(x)", 16.0), ("f.count()", 4), ("f.slope(x, t)", 2.6), ("f.last(n)", 2),
+    ("(f.sum(gap) / 86_400)", 3.0), ("(f.sum(gap) / 3_600)", 72.0),
+    ("(f.sum(x) / f.sum(gap) * days(1))", 16 / 3),
+    ("f.last((-gap / days(7)).exp() * x)", 9 * math.exp(-1 / 7)),
+]  # fmt: skip
+INTERVALS = [
+    ("(now - f.first(t))", timedelta(4)),
+    ("f.mean(gap)", timedelta(1)),
+    ("(f.last(t) - f.first(t))", timedelta(3)),
+    ("f.last(n * hours(5))", timedelta(hours=10)),
+]
+DURATIONS = [("days(1)", timedelta(1)), ("days(7)", timedelta(7)), ("hours(3)", timedelta(hours=3))]
+Formula = tuple[str, str, Any]
+"""The composed code, the code with references, and the value in Python."""
+
+
+def generate(rng: random.Random, parts: dict[str, str], depth: int, is_length: bool) -> Formula:
+    def leaf(choices: list[Any]) -> Formula:
+        code, result = rng.choice(choices)
+        return code, code, result
+
+    def number() -> Formula:
+        return generate(rng, parts, depth - 1, False)
+
+    def length() -> Formula:
+        return generate(rng, parts, depth - 1, True)
+
+    def ratio() -> Formula:
+        return combine("/", *rng.sample([length(), leaf(DURATIONS + INTERVALS)], 2))
+
+    def combine(op: str, a: Formula, b: Formula) -> Formula:
+        name = f"part{len(parts)}"
+        parts[name] = f"{a[1]} {op} {b[1]}"
+        return f"({a[0]} {op} {b[0]})", f"f.ref({name!r})", eval(f"a[2] {op} b[2]")
+
+    if depth <= 0:
+        return leaf(INTERVALS if is_length else NUMBERS)
+    if is_length:
+        op = rng.choice("+*/")
+        return combine(op, length(), leaf(DURATIONS) if op == "+" else ratio())
+    other = number() if rng.random() < 0.8 else leaf([("1e6", 1e6), ("1000", 1000), ("2", 2)])
+    return combine(rng.choice("**//+"), *rng.sample([ratio(), other], 2))
+
+
+def test_generated_formulas_equal_their_parts_and_timedelta_arithmetic() -> None:
+    rng = random.Random(0)
+    for _ in range(120):
+        parts: dict[str, str] = {}
+        composed, split, expected = generate(rng, parts, rng.randint(1, 3), False)
+        values = view(composed=composed, split=split, **parts).test(ROWS, AT)
+        assert values["composed"] == pytest.approx(expected, rel=1e-6, abs=0), composed
+        assert values["split"] == pytest.approx(values["composed"], rel=1e-12, abs=0), composed
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"),
+    [
+        ("f.sum(x) / (f.sum(gap) / days(1)) / 1e6", 16 / 3e6),
+        ("f.sum(x) / days(1) * f.sum(gap)", 48),
+        ("f.last(gap / days(1) * 1e6)", 1e6),
+        ("f.sum(gap) / 86_400 * days(1) / hours(1)", 72),
+        ("f.mean(gap) * (f.slope(x, t) * (f.sum(gap) / days(1))) / days(1)", 7.8),
+    ],
+)
+def test_factors_are_not_conversions(code: str, expected: float) -> None:
+    assert value(code) == pytest.approx(expected)
+
+
+def test_only_features_without_later_constructs_convert_by_hand() -> None:
+    assert value("(now - f.ref('seen')) / days(1) * 1e6", seen="f.last(t)") == pytest.approx(1)
+    with pytest.raises(f.DefinitionError, match="ambiguous"):
+        value("f.sum(gap) * 1_000 / days(1)")
