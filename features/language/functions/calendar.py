@@ -116,8 +116,9 @@ def _time_overload(
     signature: str, row: Callable[..., int], column: Callable[..., Result], fails: Any = ""
 ) -> Overload:
     def bounded_row(time: int, *args: Any) -> int | None:
-        start = row(time, *args)
-        return start if -_MAX_TIME < time < _MAX_TIME else None
+        is_in_range = -_MAX_TIME < time < _MAX_TIME
+        result = row(time if is_in_range else 0, *args)  # an unknown zone is still an error
+        return result if is_in_range else None
 
     def bounded_column(times: Array, *args: Any) -> Result:
         nulls = (times <= -_MAX_TIME) | (times >= _MAX_TIME)

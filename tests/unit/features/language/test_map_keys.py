@@ -36,7 +36,7 @@ def test_keys_are_converted(entries: str, lookup: str, expected: Any) -> None:
     request = f.RequestView("q", {}, {"r": parse(f"f.ref('v:m'){lookup}")})
     assert request.test({"v:m": value(entries)}, AT) == {"r": expected}
     service = f.FeatureService("s", [view(m=entries), request])
-    (plan,) = resolve(Library([service]), service).requests
+    (plan,) = resolve(Library.from_definitions([service]), service).requests
     compute = compile_row(plan.derived[0][1], plan.schema)
     assert compute({"@v:m": value(entries)}, to_epoch_micros(AT)) == expected
 
