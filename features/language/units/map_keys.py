@@ -66,8 +66,10 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
 
 
 def _convert_unit(key: Term, expected: Quantity) -> Expr:
-    units = (key.quantity.unit, expected.unit) if key.quantity.has_unit else ()
-    if key.quantity.needs_unit and not (expected.has_unit and len({*units}) == 1):
+    units: tuple[float, float] = (
+        (key.quantity.unit, expected.unit) if key.quantity.has_unit else (0.0, 0.0)
+    )
+    if key.quantity.needs_unit and not (expected.has_unit and units[0] == units[1]):
         if units != (1, SECOND) or not expected.has_unit:
             raise unit_mismatch_error([key])
         return convert_to_seconds(key).expr

@@ -193,7 +193,7 @@ def convert_by_ratios(call: Call, convert: Callable[[Expr], Term], findings: Fin
         product = Call(nested.op, tuple(group(nested, each) for each in nested.args))
         parts = [(terms[id(factor)], sign) for factor, sign in _flatten_factors(product, 1)]
         powers = [term.quantity.power * sign for term, sign in parts if _is_convertible(term)]
-        if not powers or sum(powers) or any(term.kind is Kind.PENDING for term, _ in parts):
+        if not powers or sum(powers) != 0 or any(term.kind is Kind.PENDING for term, _ in parts):
             return product
         return add_factor(Expr(), converter.convert(product))  # a leaf, so it is not flattened
 

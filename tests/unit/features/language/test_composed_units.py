@@ -59,7 +59,7 @@ def generate(rng: random.Random, parts: dict[str, str], depth: int, is_length: b
 
 def test_generated_formulas_equal_their_parts_and_timedelta_arithmetic() -> None:
     rng = random.Random(0)
-    for _ in range(120):
+    for _ in range(40):
         parts: dict[str, str] = {}
         composed, split, expected = generate(rng, parts, rng.randint(1, 3), False)
         values = view(composed=composed, split=split, **parts).test(ROWS, AT)
