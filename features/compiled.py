@@ -6,10 +6,11 @@ different entities several times as long.
 
 from __future__ import annotations
 
+from importlib import import_module
 from typing import Any
 
 native: Any
 try:
-    from tondo.features import native  # type: ignore[attr-defined, no-redef]
+    native = import_module("tondo.features.native")
 except ImportError:
     native = None

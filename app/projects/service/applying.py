@@ -23,12 +23,12 @@ from tondo.app.control.client import Control, control
 from tondo.app.control.concurrent_changes import plan_against_catalog
 from tondo.app.control.service import build_apply_arguments
 from tondo.app.control.warnings.units import UnitChecker
-from tondo.app.data.service.feature_order import check_applied_order
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.table_owners import check_new_tables
 from tondo.app.projects.results import ProjectDiff
+from tondo.app.projects.service.feature_order import check_applied_order
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings
 from tondo.app.projects.service.loading.paths import check_against_tables, load_path

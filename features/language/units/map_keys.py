@@ -66,14 +66,13 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
 
 
 def _convert_unit(key: Term, expected: Quantity) -> Expr:
-    units: tuple[float, float] = (
-        (key.quantity.unit, expected.unit) if key.quantity.has_unit else (0.0, 0.0)
-    )
-    if key.quantity.needs_unit and not (expected.has_unit and units[0] == units[1]):
-        if units != (1, SECOND) or not expected.has_unit:
+    actual = key.quantity
+    is_comparable = actual.has_unit and expected.has_unit
+    if actual.needs_unit and not (is_comparable and actual.unit == expected.unit):
+        if not (is_comparable and actual.unit == 1 and expected.unit == SECOND):
             raise unit_mismatch_error([key])
         return convert_to_seconds(key).expr
-    if expected.needs_unit and units == (SECOND, 1):
+    if expected.needs_unit and actual.has_unit and actual.unit == SECOND and expected.unit == 1:
         return (key.expr * float(SECOND)).round()
     return key.expr
 

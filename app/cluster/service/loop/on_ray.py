@@ -44,7 +44,6 @@ from tondo.app.cluster.service.actor_factories import build_cache, open_predicti
 from tondo.app.cluster.service.loop.erasures import ErasureScheduler
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
-from tondo.app.data.service.feature_order import is_online_for_model
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_snapshot_due
 from tondo.app.data.service.published_tables import ExternalCatalogSync
@@ -76,6 +75,7 @@ from tondo.app.installation.settings import Settings
 from tondo.app.monitoring.service.regular_checks import PeriodicChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import collect_input_histograms
+from tondo.app.projects.service.feature_order import is_online_for_model
 from tondo.app.runs.service.training import start, submit_unless_active
 from tondo.app.slo.policy.service_levels import SLO_WINDOW, is_budget_exhausted
 from tondo.app.slo.service.ledger import SloLedger

@@ -13,9 +13,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import Ran, Tondo
-from tondo.app.data.service.feature_order import is_online_for_model
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
+from tondo.app.projects.service.feature_order import is_online_for_model
 
 DEFINITIONS = """
 import tondo.features as f
