@@ -17,6 +17,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references, with_dependencies
 from tondo.features.language.expressions import Expr
+from tondo.features.language.previous import uses_previous
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
 
@@ -81,6 +82,14 @@ class ViewPlan(ByValue):
     def request_aggregations(self) -> dict[str, Aggregation]:
         """The aggregations in which the request counts as an event."""
         return {name: each for name, each in self.aggregations.items() if each.includes_request}
+
+    @property
+    def needs_latest_events(self) -> bool:
+        """Whether a feature is about a stream's last few events, which a cache would hide."""
+        return self.view.source.stream is not None and any(
+            each.includes_request or each.event_count or uses_previous(each)
+            for each in self.aggregations.values()
+        )
 
     def request_field(self, column: str) -> str:
         """Returns the request or spine column that provides one of the source's columns."""

@@ -180,16 +180,23 @@ class CellCache:
         if read_number >= self._current_versions.get(view, _NO_VERSION)[2]:
             self._current_versions[view] = version.number, version.cut, read_number
 
-    def put(self, key: CacheKey, entry: CachedEntity, stale_from: int = FOREVER) -> None:
+    def put(
+        self,
+        key: CacheKey,
+        entry: CachedEntity,
+        stale_from: int = FOREVER,
+        max_ttl_us: int = FOREVER,
+    ) -> None:
         """Caches an entry. The view's current version must already be recorded.
 
         ``stale_from`` (µs) is when the entry exceeds the service's staleness limit. The entry
-        expires by then, unless it was already stale when read from the store.
+        expires by then, unless it was already stale when read from the store. ``max_ttl_us``
+        shortens the cache's TTL for this entry.
         """
         entry.size += len(key[1])
         if not self.is_used or entry.size > self._budget.max_bytes:
             return
-        ttl_us = jittered_ttl(self._life, key[1], is_known=bool(entry.cells))
+        ttl_us = jittered_ttl(min(self._life, max_ttl_us), key[1], is_known=bool(entry.cells))
         entry.expires = entry.fetched + ttl_us
         if entry.origin is not None:
             entry.expires = min(entry.expires, entry.origin.until)

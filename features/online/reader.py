@@ -62,6 +62,7 @@ class FeatureReader:
     cached cells within the service's ``max_staleness`` (one hour if unset), marked ``stale``, and
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
+    Views that need a stream's latest events are cached for at most ``flush_us``.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class FeatureReader:
         snapshot: OnlineReads | None = None,
         tiers: Counter[str] | None = None,
         budget: CacheBudget | None = None,
+        flush_us: int = SECOND,
     ) -> None:
         self._store = store
         self._snapshot = snapshot
@@ -81,6 +83,7 @@ class FeatureReader:
         self._clock = clock
         self._is_replay = plan.clock == "replay"
         self._cache = CellCache(cache_us, budget)
+        self._max_ttls = [flush_us if view.needs_latest_events else FOREVER for view in plan.views]
         self._read_numbers = itertools.count(1)
         self._mask: ErasureMask = {}
         self._key_names = [view.view.event_key_columns for view in plan.views]
@@ -397,9 +400,8 @@ class FeatureReader:
             if not self._is_replay:
                 self._cache.record_version(view_index, result.version, read_number)
             entry.read_number = read_number
-            self._cache.put(
-                (view_index, key), entry, entry.through + self._freshness_limits[view_index]
-            )
+            stale_from = entry.through + self._freshness_limits[view_index]
+            self._cache.put((view_index, key), entry, stale_from, self._max_ttls[view_index])
         return entry
 
     def _apply_mask(

@@ -84,7 +84,8 @@ class ReplicaLoader:
     """Loads a replica's models and feature services, which share the cached reader ``reads``.
 
     Cached values can be up to ``shared_us`` old, so a service with a tighter staleness limit or a
-    shorter streaming window reads ``store`` directly. ``inputs`` tracks model inputs and outputs,
+    shorter streaming window reads ``store`` directly. So does one with views that need a stream's
+    latest events, which are cached for ``flush_us``. ``inputs`` tracks model inputs and outputs,
     ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
     ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
     """
@@ -95,6 +96,7 @@ class ReplicaLoader:
     _: KW_ONLY
     cache_us: int
     shared_us: int
+    flush_us: int = SECOND
     cache_budget: CacheBudget = field(default_factory=CacheBudget)
     outage: OnlineReads | None = None
     inputs: InputCounts | None = None
@@ -187,6 +189,7 @@ class ReplicaLoader:
 
     def _create_reader(self, plan: ServicePlan) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
+        needs_fresh_values |= any(view.needs_latest_events for view in plan.views)
         has_short_window = any(
             aggregation.lookback and aggregation.lookback <= self.shared_us
             for view_plan in plan.views
@@ -202,6 +205,7 @@ class ReplicaLoader:
             snapshot=self.outage,
             tiers=self.tiers,
             budget=self.cache_budget,
+            flush_us=self.flush_us,
         )
 
 
@@ -243,6 +247,7 @@ def create_replica(
         platform.clock,
         cache_us=int(settings.online.cache_s * SECOND),
         shared_us=int(settings.online.shared_cache_s * SECOND),
+        flush_us=int(settings.stream.flush_s * SECOND),
         cache_budget=CacheBudget(settings.online.cache_bytes),
         outage=_open_outage_snapshots(platform),
         inputs=input_counts,
