@@ -70,6 +70,9 @@ def native_request_schema(shape: RequestShape | None = None) -> Schema:
 
 def _fields_schema(fields: Sequence[Field]) -> Schema:
     properties = {field.name: type_schema(field.dtype) for field in fields}
+    for name in (field.name for field in fields if field.is_optional):
+        description = "The id of the request's event, so that it counts once if already stored."
+        properties[name] = {**properties[name], "description": description}
     return _object_schema(properties, _required_names(fields))
 
 

@@ -20,7 +20,11 @@ from tondo.app.deployments.results import (
     RolloutStatus,
     UndoneRollout,
 )
-from tondo.app.deployments.service.examples import build_example_request, predict_command
+from tondo.app.deployments.service.examples import (
+    build_example_request,
+    optional_field_remarks,
+    predict_command,
+)
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, get_rollout_status, order
 from tondo.app.installation.compose import Platform
@@ -130,6 +134,7 @@ def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
         "predict": predict_command(spec.served_name, request),
         "request": request,
     }
-    if version.service and (remarks := stale_service_warnings(platform, version.service)):
+    warnings = stale_service_warnings(platform, version.service) if version.service else []
+    if remarks := [*warnings, *optional_field_remarks(platform, version)]:
         result["remarks"] = remarks
     return result

@@ -143,6 +143,7 @@ class ServiceDescription(_Description):
     fingerprint: str
     keys: dict[str, str]
     request: dict[str, str]
+    optionalEventId: NotRequired[dict[str, str]]
     features: list[ServiceFeature]
     madeOf: list[str]
     models: list[str]

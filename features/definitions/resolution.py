@@ -38,11 +38,11 @@ from tondo.features.language.derivation import (
     rename_refs,
     with_dependencies,
 )
-from tondo.features.language.expressions import Call, Expr
+from tondo.features.language.expressions import Call, Expr, Ref
 from tondo.features.language.units import Quantity, Units
 from tondo.features.language.values import validate_value
 from tondo.features.values.dtypes import DType
-from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.frozen import FrozenMap, structural_key
 from tondo.features.values.naming import did_you_mean, short_name
 
 if TYPE_CHECKING:
@@ -99,7 +99,30 @@ def resolve_service(library: Library, service: FeatureService) -> ServicePlan:
     )
     plan = replace(plan, computed_keys=tuple(_build_computed_keys(members, plan)))
     lookup_rounds(plan)  # rejects cycles
+    for view in views:
+        if view.request_aggregations and isinstance(role := members.by_role[view.role], ViewRole):
+            _check_own_key(role)
     return plan
+
+
+def _check_own_key(role: ViewRole) -> None:
+    """Raises DefinitionError unless a role computes the key that the request's event would have."""
+    view = role.view
+    for name, expr in key_expressions(role.key).items():
+        event_key, lookup_key = view.key.get(name, name), _strip_fingerprints(expr)
+        if isinstance(event_key, str) and isinstance(lookup_key, Ref):
+            is_own = event_key in view.source.joined and event_key == lookup_key.name.replace(
+                ":", "__"
+            )
+        else:
+            is_own = structural_key(event_key) == structural_key(lookup_key)
+        if not is_own:
+            raise DefinitionError(
+                f"role {role.role!r} computes the key {name!r} differently from the events of "
+                f"{view.name}, so including_request() could count a request for another entity",
+                "Move the including_request() features into a view of their own, and look that "
+                "up by a request field or by the same expression as its key=.",
+            )
 
 
 class ServiceMembers:

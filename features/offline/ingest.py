@@ -76,6 +76,8 @@ RULE_VIOLATION_PREFIX = "not as expected: "
 """The prefix of a dead letter's reason when a rule rejected it. The rule's name follows."""
 REPLACED_AT_KEY = f"{MARK_PREFIX}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
+ERASED_AT_KEY = f"{MARK_PREFIX}erased"
+"""The summary key for the time until which erased rows may have been served, UTC µs."""
 TimeRange = tuple[int, int]
 """An event time range [start, end), in UTC µs."""
 ALL_TIME: TimeRange = (-(1 << 62), 1 << 62)

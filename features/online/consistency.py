@@ -7,6 +7,7 @@ freshness.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -36,14 +37,12 @@ from tondo.features.batch.previous_events import with_previous
 from tondo.features.batch.queries import Ints, Mask, entity_codes, to_int64_array
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, lookup_rounds
 from tondo.features.definitions.sources import Source
-from tondo.features.durations import DAY
-from tondo.features.language.previous import previous_reach
-from tondo.features.offline.ingest import REPLACED_AT_KEY
 from tondo.features.offline.join_work import event_partition_key
-from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
+from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN
+from tondo.features.online.backfills import Backfill
 from tondo.features.online.log_cut import events_for_cut
 from tondo.features.online.rejoined import RejoinFunction
-from tondo.features.online.served import NOWHERE, Position
+from tondo.features.online.served import Position
 from tondo.features.online.served_events import (
     NEVER,
     ChunkReader,
@@ -68,6 +67,8 @@ class LoggedRows:
         positions: Each row's served position, by role.
         checked: A mask per output column that excludes substituted and failed values.
         omitted_rows: The number of logged rows that sampling omitted.
+        left_out: The number of values that ``checked`` excludes, by reason.
+        backfills: The rows in the lake that a served version lacks, by role and version number.
     """
 
     spine: pa.Table
@@ -75,6 +76,8 @@ class LoggedRows:
     positions: Mapping[str, Sequence[Position]]
     checked: Mapping[str, Mask]
     omitted_rows: int = 0
+    left_out: Counter[str] = field(default_factory=Counter)
+    backfills: Mapping[str, Mapping[int, Backfill]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,13 +118,15 @@ class ConsistencyReport:
     """Comparisons at the served position and at request time, with freshness gaps.
 
     ``gaps`` contains one value per row and role: the age (µs) of the oldest available event missing
-    from the served position, or 0 if no event was missing.
+    from the served position, or 0 if no event was missing. ``left_out`` counts the values that
+    were not compared, by reason.
     """
 
     rows: int
     at_position: tuple[MismatchStats, ...]
     at_time: tuple[MismatchStats, ...]
     gaps: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
+    left_out: Counter[str] = field(default_factory=Counter)
 
     @property
     def values(self) -> int:
@@ -202,6 +207,7 @@ def check_in_chunks(
             for o in plan.outputs
         ),
         gaps=np.concatenate([*gaps, np.zeros(0, dtype=np.int64)]),
+        left_out=logged_rows.left_out,
     )
 
 
@@ -276,7 +282,8 @@ def _recompute_groups(
         known_from = to_micros_array(counted_events.column(source.available_at))
         for view in collector.views:
             positions = [logged_rows.positions[view.role][row] for row in rows]
-            features = features_at_positions(view, events, spine, positions, rejoin)
+            backfills = logged_rows.backfills.get(view.role)
+            features = features_at_positions(view, events, spine, positions, rejoin, backfills)
             at_position[view.role].append(stored_features_table(plan, view, features))
             keys = key_table(view, spine, REQUEST_TIME_COLUMN, plan.lag)
             features = features_as_of(
@@ -308,7 +315,8 @@ def recompute_outputs(
         )
         for view in views:
             events, positions = read_events(view, spine), logged_rows.positions[view.role]
-            features = features_at_positions(view, events, spine, positions, rejoin)
+            backfills = logged_rows.backfills.get(view.role)
+            features = features_at_positions(view, events, spine, positions, rejoin, backfills)
             stored_features[view.role] = stored_features_table(plan, view, features)
     return assemble_output_table(plan, logged_rows.spine, REQUEST_TIME_COLUMN, stored_features)
 
@@ -333,6 +341,7 @@ def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
         at_position=tuple(position_totals.values()),
         at_time=tuple(time_totals.values()),
         gaps=np.concatenate([report.gaps for report in reports]),
+        left_out=sum((report.left_out for report in reports), Counter[str]()),
     )
 
 
@@ -342,6 +351,7 @@ def features_at_positions(
     spine: pa.Table,
     positions: Sequence[Position],
     rejoin: RejoinFunction = _skip_rejoin,
+    backfills: Mapping[int, Backfill] | None = None,
 ) -> PointInTimeFeatures:
     """Recomputes a view's features from the events visible at each row's served position."""
     keys = key_table(view, spine, REQUEST_TIME_COLUMN, 0)
@@ -350,9 +360,10 @@ def features_at_positions(
     values: dict[str, list[pa.Array]] = {name: [] for name in view.features}
     errors: dict[str, list[Mask]] = {name: [] for name in view.features}
     order: list[Ints] = []
-    for cut, rows in _group_by_cut(positions):
+    for cut, backfill, rows in _group_by_tail(positions, backfills or {}):
+        known_events = backfill.remove_from(events) if backfill else events
         version_events = rejoin(
-            view.view.source, events_for_cut(events, view.view.source, cut), cut
+            view.view.source, events_for_cut(known_events, view.view.source, cut), cut
         )
         # A head knows previous events from partitions that the position does not include yet.
         version_events = with_previous(view.view, version_events, view.aggregations.values())
@@ -400,9 +411,13 @@ def compare_column(
     )
 
 
-def _group_by_cut(positions: Sequence[Position]) -> list[tuple[int, Ints]]:
-    cuts = np.array([p.cut for p in positions], dtype=np.int64)
-    return [(int(cut), np.flatnonzero(cuts == cut)) for cut in np.unique(cuts)]
+def _group_by_tail(
+    positions: Sequence[Position], backfills: Mapping[int, Backfill]
+) -> list[tuple[int, Backfill | None, Ints]]:
+    groups: dict[tuple[int, Backfill | None], list[int]] = {}
+    for row, position in enumerate(positions):
+        groups.setdefault((position.cut, backfills.get(position.version)), []).append(row)
+    return [(cut, backfill, np.array(rows, np.int64)) for (cut, backfill), rows in groups.items()]
 
 
 def _monotonic_groups(
@@ -525,39 +540,3 @@ def _smape(a: pa.Array, b: pa.Array, both_valid: Mask) -> float:
     size = np.abs(x) + np.abs(y)
     terms[is_finite] = 2 * np.divide(np.abs(x - y), size, out=np.zeros(len(x)), where=size > 0)
     return float(terms.mean())
-
-
-def comparable_rows(plan: ServicePlan, lake: Lake, logged_rows: LoggedRows, now: int) -> LoggedRows:
-    """Excludes served rows from the consistency check if they can no longer be recomputed.
-
-    A row is excluded if source events were replaced after its view was materialized, or if its
-    windows extend beyond the source's retention at ``now`` (UTC µs).
-    """
-    is_in_lake = np.ones(logged_rows.spine.num_rows, dtype=bool)
-    for view in plan.views:
-        is_in_lake &= _unchanged_mask(view, lake, logged_rows) & _retained_mask(
-            view, logged_rows, now
-        )
-    comparable_masks = {name: mask & is_in_lake for name, mask in logged_rows.checked.items()}
-    return replace(logged_rows, checked=comparable_masks)
-
-
-def _unchanged_mask(view: ViewPlan, lake: Lake, logged_rows: LoggedRows) -> Mask:
-    if view.view.source.at is not None:  # nothing records which of its rows were replaced
-        return np.ones(logged_rows.spine.num_rows, dtype=bool)
-    replaced_at = int(lake.describe(view.view.source.table).summary.get(REPLACED_AT_KEY, _MIN_TIME))
-    positions = logged_rows.positions[view.role]
-    return np.array([p.cut > replaced_at or p == NOWHERE for p in positions], dtype=bool)
-
-
-def _retained_mask(view: ViewPlan, logged_rows: LoggedRows, now: int) -> Mask:
-    request_times, retention = (
-        to_micros_array(logged_rows.spine.column(REQUEST_TIME_COLUMN)),
-        view.view.source.keep,
-    )
-    if retention is None:
-        return np.ones(len(request_times), dtype=bool)
-    ages = (each.max_event_age(view.view.hop) or 0 for each in view.aggregations.values())
-    lookback = max(ages, default=0)
-    lookback += previous_reach(*view.aggregations.values())
-    return np.asarray(request_times - lookback >= (now - retention) // DAY * DAY)

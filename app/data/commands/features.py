@@ -213,7 +213,9 @@ def check(
     """Compare served feature values with offline recomputation."""
     result = current_client().check(service)
     show_result(result, output, lambda: format_yaml(result))
-    if result["mismatches"]:
+    if not result["values"]:
+        print_note("no values could be compared, so the check did not pass")
+    if result["mismatches"] or not result["values"]:
         raise typer.Exit(1)
 
 

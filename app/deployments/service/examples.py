@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.retrieval import find_set
+from tondo.app.data.service.served_log import load_version_plans
 from tondo.app.deployments.results import ExampleRequest
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
@@ -48,6 +49,15 @@ def build_example_request(platform: Platform, version: ModelVersion, part: str) 
     }
     payload: ExampleRequest = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
     return payload
+
+
+def optional_field_remarks(platform: Platform, version: ModelVersion) -> list[str]:
+    """Mentions the event id. The example omits it, because a training row's id already counts."""
+    with platform.gallery() as gallery:
+        plans = load_version_plans(platform.artifacts(), gallery, (version.family, version.version))
+    names = ", ".join(dict.fromkeys(name for plan in plans for name in plan.optional_columns))
+    remark = f'if you push an event before its request, add its id ({names}) to "request"'
+    return [f"{remark}, so that it counts once"] if names else []
 
 
 def _cast_first_value(column: pa.Array, dtype: DType) -> Any:

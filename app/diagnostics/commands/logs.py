@@ -69,6 +69,6 @@ def _format_error(fields: Mapping[str, Any]) -> str:
 
 
 def _format_message(row: LogEntry) -> str:
-    """Returns an entry's message, followed by the last line of its traceback, if any."""
-    error = str(row["about"].get("error", "")).strip().splitlines()
+    """Returns an entry's message, followed by the cause and hint from its traceback, if any."""
+    error = str(row["about"].get("error", "")).strip().replace("\nHint: ", ". ").splitlines()
     return ": ".join([row["text"], *error[-1:]])

@@ -134,7 +134,7 @@ def _describe_service(
 
     plan, node = resolve(library, service), f"service/{service.name}"
     consumers = downstream_consumers(discovery, [node])
-    return {
+    description: ServiceDescription = {
         "service": service.name,
         "owner": service.owner,
         "description": service.description,
@@ -153,6 +153,9 @@ def _describe_service(
         "models": consumers["models"],
         "deployments": consumers["deployments"],
     }
+    if plan.optional_columns:
+        description["optionalEventId"] = plan.optional_columns
+    return description
 
 
 def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -> SourceDescription:

@@ -43,6 +43,7 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.installation.home import Home
 from tondo.app.runs.service.run_folder import is_run_active
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.subject import Subject
@@ -58,6 +59,7 @@ _OUT_OF_SCOPE_NOTES = (
 )
 _MAX_PASSES = 4
 """Passes repeat while they find data, such as the output of jobs that were already running."""
+_PACKAGE_HINT = "train a new version and delete this model package (see tondo models prune --help)"
 _UPLOAD_HINT = (
     ". The control API received or created this file, possibly for another project, and deletes "
     "it after a day. Wait until then or remove it, then erase again"
@@ -187,7 +189,7 @@ def erase_and_verify(
     if scope.runtime.is_live and views.rebuilt:  # stale values were served until now
         scope.runtime.sync()
         for table in changed_tables.intersection(scope.platform.tables()):
-            locations.mark_replaced(scope.platform, table)
+            locations.mark_erased(scope.platform, table)
     stale_versions = locations.stale_joined_versions(survey, pending_proof.get("staleVersions", ()))
     undecided_locations = survey.undecided
     uploaded_files = list(uploaded_files_with_key(scope))
@@ -333,6 +335,12 @@ def _undecided_message(location: str) -> str:
     )
 
 
+def _removal_hint(home: Home, name: str) -> str:
+    """Says how to remove a string from a file. A changed package would no longer load."""
+    is_in_package = (home.root / name).is_relative_to(home.artifacts)
+    return _PACKAGE_HINT if is_in_package else "remove the file or the string"
+
+
 def _search_home(
     scope: ErasureScope, on_progress: ProgressCallback, reported_paths: Collection[Path]
 ) -> tuple[CompletedKeySearch | SkippedKeySearch, list[str]]:
@@ -365,7 +373,7 @@ def _search_home(
     ]
     leftovers += [
         f"{name}: contains the key inside a longer string that might be "
-        "a different key; check the file, then remove the file or the string"
+        f"a different key; check the file, then {_removal_hint(scope.platform.home, name)}"
         for name in result.unsure
     ]
     leftovers += [f"{name}, so it was not searched" for name in result.unreadable]

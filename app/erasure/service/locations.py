@@ -35,7 +35,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.subject import Subject
-from tondo.features.offline.ingest import REPLACED_AT_KEY
+from tondo.features.offline.ingest import ERASED_AT_KEY
 from tondo.features.offline.lake import (
     OFFSET_COLUMN,
     PARTITION_COLUMN,
@@ -140,13 +140,13 @@ def erase_from_tables(survey: Survey) -> Iterator[LocationResult]:
                 scope, name, columns, _row_matcher(subject, events), verdict
             )
             if erase_result.rows:
-                mark_replaced(survey.platform, name)
+                mark_erased(survey.platform, name)
             yield erase_result
 
 
-def mark_replaced(platform: Platform, table: str) -> None:
+def mark_erased(platform: Platform, table: str) -> None:
     """Records that the features served so far can no longer be recomputed from a table."""
-    lake, summary = platform.lake(), {REPLACED_AT_KEY: str(platform.clock.now())}
+    lake, summary = platform.lake(), {ERASED_AT_KEY: str(platform.clock.now())}
     lake.append(table, lake.describe(table).schema.empty_table(), summary=summary)
 
 

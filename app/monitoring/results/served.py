@@ -32,7 +32,8 @@ class ConsistencyCheck(TypedDict):
     ``mismatches`` counts differences when recomputing from only the events that had reached the
     online store, and should be 0. ``differences_at_q`` counts differences when recomputing from all
     events up to the request time, so it includes ingestion lag. If ``rows`` is a random sample,
-    ``sampled_from`` is the number of predictions that it was drawn from.
+    ``sampled_from`` is the number of predictions that it was drawn from. ``left_out`` counts the
+    values that could not be compared, and ``remarks`` says why.
     """
 
     service: str
@@ -44,6 +45,8 @@ class ConsistencyCheck(TypedDict):
     differences_at_q: int
     gap: ConsistencyGap
     columns: list[ColumnConsistency]
+    left_out: NotRequired[int]
+    remarks: NotRequired[list[str]]
 
 
 class RecordedConsistencyCheck(TypedDict):

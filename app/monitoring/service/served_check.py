@@ -17,6 +17,7 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.files import write_json_atomically
+from tondo.app.installation.pending_erasures import read_pending
 from tondo.app.monitoring.results.served import (
     ConsistencyCheck,
     PredictionRecord,
@@ -27,12 +28,14 @@ from tondo.app.times import format_time
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
+from tondo.features.errors import Unavailable
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.join import columns_by_source, pin_snapshots, resolve_snapshots
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Lake
 from tondo.features.offline.maintenance import MaintainedLake
 from tondo.features.offline.training_set import staging_folder
 from tondo.features.online import consistency
+from tondo.features.online.comparable import comparable_rows, with_backfills
 from tondo.features.online.consistency import LoggedRows
 from tondo.features.online.materialize import key_conditions
 from tondo.features.online.rejoined import rejoin_events
@@ -70,6 +73,12 @@ def check_consistency(
     result = _to_result(service, report, served_log.count_log_rows(lake, plan))
     if omitted_rows := sum(rows.omitted_rows for _, rows in row_groups):
         result["sampled_from"] = report.rows + omitted_rows
+    if report.left_out:
+        result["left_out"] = report.left_out.total()
+        result["remarks"] = [
+            f"left out {count:,} of the values: {reason}"
+            for reason, count in report.left_out.most_common()
+        ]
     return result
 
 
@@ -97,10 +106,32 @@ def _compare_with_offline(
         name: partial(open_event_table(source, lake).pieces, snapshots[source.table])
         for name, (source, _) in columns_by_source(plan).items()
     }
-    log_rows = consistency.comparable_rows(plan, lake, log_rows, platform.clock.now())
+    log_rows = _comparable_rows(platform, lake, plan, log_rows)
     rejoin = partial(rejoin_events, lake)
     with pin_snapshots(lake, snapshots), staging_folder(platform.home.training_sets) as scratch:
-        return consistency.check_in_chunks(plan, sources, log_rows, rejoin, scratch)
+        report = consistency.check_in_chunks(plan, sources, log_rows, rejoin, scratch)
+        # Finding backfills can take a scan for each version, so a clean check skips it.
+        rows = _with_backfills(platform, lake, plan, log_rows) if report.mismatches else log_rows
+        if rows is log_rows:
+            return report
+        return consistency.check_in_chunks(plan, sources, rows, rejoin, scratch)
+
+
+def _comparable_rows(
+    platform: Platform, lake: Lake, plan: ServicePlan, rows: LoggedRows
+) -> LoggedRows:
+    views = read_pending(platform.home).stale_views
+    stale = [version for view in views if not view.is_outage_snapshot for version in view.versions]
+    return comparable_rows(plan, lake, rows, platform.clock.now(), stale)
+
+
+def _with_backfills(
+    platform: Platform, lake: Lake, plan: ServicePlan, rows: LoggedRows
+) -> LoggedRows:
+    try:
+        return with_backfills(plan, lake, platform.online(), rows)
+    except Unavailable:  # an outage of the store must not hide mismatches
+        return rows
 
 
 def _to_result(
@@ -236,9 +267,16 @@ def _recompute_features(
             "Features can be recomputed only for versions whose package still exists.",
         )
     flush_to_lake(platform, platform.library())
-    log_rows = consistency.comparable_rows(
-        plan, lake, served_log.to_logged_rows(row, plan), platform.clock.now()
-    )
+    log_rows = _comparable_rows(platform, lake, plan, served_log.to_logged_rows(row, plan))
+    features = _compare_row(lake, plan, log_rows)
+    if any(feature["same"] is False for feature in features.values()):
+        return _compare_row(lake, plan, _with_backfills(platform, lake, plan, log_rows))
+    return features
+
+
+def _compare_row(
+    lake: Lake, plan: ServicePlan, log_rows: LoggedRows
+) -> dict[str, RecomputedFeature]:
     offline_values = consistency.recompute_outputs(
         plan, partial(_read_entity_events, lake), log_rows, partial(rejoin_events, lake)
     )

@@ -163,5 +163,8 @@ def format_training_result(done: TrainingResult | FinishedRun) -> str:
 
 def format_omitted_features(features: Sequence[str]) -> str:
     """Formats the features that a model omits, with the reason."""
-    omitted_types = "timestamps, maps, and high-cardinality or all-null strings; see map_keys="
+    omitted_types = (
+        "timestamps, maps, lists of strings, and high-cardinality or all-null strings; "
+        "for a map, set map_keys=; for a list, select an item with [0]"
+    )
     return f"{', '.join(features)} ({omitted_types})"

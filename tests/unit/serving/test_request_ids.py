@@ -5,6 +5,7 @@ from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.chain import Chain, ChainPart, ChainRun
 from tondo.serving.models.fallback import restrict_request
+from tondo.serving.openapi import native_request_schema
 
 SCHEMA = {"order": str, "card": str, "at": "time"}
 SOURCE = f.Source("s", table="lake.s", event_time="at", event_id="order", schema=SCHEMA)
@@ -28,3 +29,9 @@ def test_a_part_of_a_chain_gets_the_id():
     chain = Chain(tuple(ChainPart(key, key) for key in KEYS), {})
     _, request = ChainRun(chain, REQUEST, shapes).build_part_request(chain.parts[1])
     assert shapes["card"].rows(request) == [KEYS]
+
+
+def test_the_openapi_schema_explains_the_id():
+    request = native_request_schema(shape_for("card"))["anyOf"][0]["properties"]["request"]
+    assert "counts once" in request["properties"]["order"]["description"]
+    assert "required" not in request

@@ -11,6 +11,7 @@ from tondo import open as open_store
 from tondo.app.catalog.definitions import service_view_names
 from tondo.app.data.service.online import read_online_features
 from tondo.app.data.service.served_log import load_version_plan
+from tondo.app.deployments.service.examples import optional_field_remarks
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import open_platform
@@ -123,8 +124,11 @@ MODEL = CanvasModel(family="shop.risk", service="risk", split=RandomSplit(by="id
                     spine=Spine("lake.labels", time="t", label="bad"))
 """
 LABELS = """
-labels = f.Source("labels", table="lake.labels", event_time="t",
+labels = f.Source("labels", table="lake.labels", event_time="t", event_id="id",
                   schema={"id": int, "user": str, "t": "time", "bad": bool})
+seen = f.FeatureView("seen", entity=user, source=labels,
+                     features={"n": f.count().including_request()})
+risk = f.FeatureService("risk", [*risk.views, seen])
 """
 
 
@@ -141,6 +145,9 @@ def test_a_model_package_carries_its_computed_keys(store, tmp_path):
     platform = open_platform(None)
     with platform.gallery() as gallery:
         plan = load_version_plan(platform.artifacts(), gallery, ("shop.risk", 1))
+        (remark,) = optional_field_remarks(platform, gallery.get("shop.risk", 1))
+    assert "its id (id)" in remark
+    assert store.describe("risk")["optionalEventId"] == {"id": "int"}
     plan = pickle.loads(pickle.dumps(plan))  # as for a Ray task
     result = read_online_features(platform, plan, {"user": "annika"}, None, explain=True)
     assert result["values"]["home__n"] == 2
@@ -151,8 +158,10 @@ def test_unapplied_views_count_the_request_under_a_computed_key(store):
     features = {"n": f.count().over(f.days(7)).including_request()}
     draft = replace(cities, name="draft", features=features)
     everyone = replace(draft, name="all", entity=f.Entity("everyone"), key={})
-    views = [draft.as_("home", key={"city": f.ref("profile:city")}), everyone]
-    result = store.join([{"user": user, "event_time": DAY_2} for user in ("annika", "bob")], views)
+    views = [draft.as_("home", key=draft.key), everyone]
+    (town,) = store.join([{"user": "annika", "event_time": DAY_2}], "profile:city")["profile__city"]
+    spine = [{"town": name, "event_time": DAY_2} for name in (town.as_py().upper(), None)]
+    result = store.join(spine, views)
     assert result.select(["home__n", "all__n"]).to_pydict() == {
         "home__n": [3, None],
         "all__n": [4, 4],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -27,10 +28,15 @@ from tests.support.training.made_packages import put
 from tests.unit.conftest import create_table
 from tondo.app.data.service.ingest import ingest_source
 from tondo.app.data.service.online import flush_to_lake, materialize, read_online_features
+from tondo.app.erasure.service.locations import mark_erased
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.monitoring.service.served_check import check_consistency, get_prediction_record
+from tondo.app.monitoring.service.served_check import (
+    check_consistency,
+    consistency_gate,
+    get_prediction_record,
+)
 from tondo.features import (
     FeatureService,
     FeatureView,
@@ -56,6 +62,7 @@ from tondo.serving.models.model import LoadedModel, RespondingVersion, ScoreResu
 from tondo.serving.prediction_logs.records import PredictionEntry
 from tondo.training.gallery import ModelVersion
 
+NULL_KEY_VALUES = 6  # of served_and_logged; they depend on no events
 COLUMNS = [f"{role}__{name}" for role in ("spent", "prev") for name in VIEW.features]
 
 
@@ -322,11 +329,14 @@ def test_replaced_history_is_no_mismatch(online: Platform) -> None:
     assert (done["rows"], done["replaced"]) == (1, 1)
     found = check_consistency(online, LIBRARY, "svc", nothing)
     assert (found["values"], found["mismatches"]) == (0, 0)
+    assert found["left_out"] == 3 * 12
+    assert "tondo features materialize spent" in found["remarks"][0]
+    assert consistency_gate(online.home, online.clock, "svc", HOUR).refused
     online.clock.advance(MINUTE)  # type: ignore[attr-defined]
     materialize(online, VIEW, NOON + MINUTE, nothing)
     served_and_logged(online, at=NOON + MINUTE)
     found = check_consistency(online, LIBRARY, "svc", nothing)
-    assert (found["values"], found["mismatches"]) == (3 * 12 - 1, 0)
+    assert (found["values"], found["mismatches"]) == (3 * 12 - 1 + NULL_KEY_VALUES, 0)
 
 
 def test_nothing_to_check(platform: Platform) -> None:
@@ -347,3 +357,49 @@ def test_what_a_killed_materialization_left_is_removed(platform: Platform) -> No
     left.write_bytes(b"?")
     materialize(platform, VIEW, NOON, nothing)
     assert [path.name for path in place.iterdir()] == [view_id(VIEW)]
+
+
+def test_requests_after_an_erasure_are_compared(online: Platform) -> None:
+    """An erasure does not move the cut."""
+    served_and_logged(online)
+    mark_erased(online, SOURCE.table)
+    served_and_logged(online, spoil=24.0, at=NOON + MINUTE)
+    found = check_consistency(online, LIBRARY, "svc", nothing)
+    assert (found["values"], found["mismatches"], found["left_out"]) == (
+        35 + NULL_KEY_VALUES,
+        1,
+        31,
+    )
+    assert "erased from lake.src" in found["remarks"][0]
+
+
+@pytest.mark.parametrize("row", [EVENTS[2], {**EVENTS[2], "x": 3.0}])
+def test_a_backfill_neither_adds_nor_hides_mismatches(
+    online: Platform, row: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def check() -> tuple[int, int]:
+        found = check_consistency(online, LIBRARY, "svc", nothing)
+        return found["values"], found["mismatches"]
+
+    monkeypatch.setattr(spill, "MAX_BUFFERED_ROWS", 1)
+    served_and_logged(online, spoil=24.0)
+    register(online)
+    online.clock.advance(MINUTE)  # type: ignore[attr-defined]
+    online.lake().append(SOURCE.table, events_table(SOURCE, [row]))
+    assert check() == (35, 1)
+    explained = get_prediction_record(online, "r", has_recomputed=True)["features"]
+    assert {each["same"] for each in explained} == {True, None}
+    materialize(online, VIEW, NOON, nothing)  # the same cut, now with the row
+    served_and_logged(online, spoil=24.0, at=NOON + MINUTE)
+    assert check() == (70, 2)
+    materialize(online, VIEW, NOON, nothing)  # drops the first version
+    assert check() == (35 + NULL_KEY_VALUES, 1)
+
+
+@pytest.mark.parametrize(("values", "code"), [(0, 1), (1, 0)])
+def test_a_check_without_values_fails(
+    tondo: Tondo, monkeypatch: pytest.MonkeyPatch, values: int, code: int
+) -> None:
+    client = SimpleNamespace(check=lambda _: {"values": values, "mismatches": 0})
+    monkeypatch.setattr("tondo.app.data.commands.features.current_client", lambda: client)
+    assert tondo("features", "check", "svc").code == code

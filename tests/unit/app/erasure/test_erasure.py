@@ -42,7 +42,7 @@ from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.algebra.view import event_ids
-from tondo.features.offline.ingest import REPLACED_AT_KEY
+from tondo.features.offline.ingest import ERASED_AT_KEY
 from tondo.features.offline.training_set import (
     create_local_join,
     load_training_set,
@@ -126,7 +126,7 @@ def test_rows_of_others_stay(erased: Platform, before: Before, tmp_path: Path) -
 
 def test_what_was_served_before_is_not_compared_with_what_is_left(erased: Platform) -> None:
     """Otherwise each erasure would raise an alert of wrong features."""
-    assert int(erased.lake().describe("lake.taps").summary[REPLACED_AT_KEY]) > 0
+    assert int(erased.lake().describe("lake.taps").summary[ERASED_AT_KEY]) > 0
 
 
 def test_the_second_time_there_is_nothing_to_do(erased: Platform, tondo: Tondo) -> None:

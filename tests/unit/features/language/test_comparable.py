@@ -5,13 +5,16 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from tondo.features import Entity, FeatureView, Source, count
+from tondo.features import Entity, FeatureService, FeatureView, Source, count, ref
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import source_table_spec
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows, comparable_rows
+from tondo.features.online.comparable import comparable_rows
+from tondo.features.online.consistency import REQUEST_TIME_COLUMN, LoggedRows
 from tondo.features.online.served import Position
+from tondo.features.online.store import Version
+from tondo.features.online.view_ids import view_id
 from tondo.features.values.dtypes import to_arrow
 
 
@@ -30,3 +33,21 @@ def test_what_looks_back_to_events_that_are_gone_is_not_checked() -> None:
     plan = resolve(Library.from_definitions([view]), "v:*")
     checked = comparable_rows(plan, lake, logged, now).checked["v__n"]
     assert checked.tolist() == [False, True, False]
+
+
+def test_only_the_outputs_that_read_a_stale_view_are_left_out() -> None:
+    source = Source("s", table="lake.s", event_time="at", schema={"k": str, "at": "time"})
+    a, b = (
+        FeatureView(name, entity=Entity("k", key="k"), source=source, features={"n": count()})
+        for name in "ab"
+    )
+    service = FeatureService("svc", [a, b, b.as_("c", key={"k": ref("a:n").cast(str)})])
+    lake, spine = MemoryLake(), pa.table({"k": ["a"]})
+    lake.create(source_table_spec(source))
+    positions = {role: [Position(1, DAY)] for role in "abc"}
+    rows = LoggedRows(spine, {}, positions, {f"{role}__n": np.array([True]) for role in "abc"})
+    rows = comparable_rows(
+        resolve(Library(), service), lake, rows, DAY, [Version(view_id(a), 1, DAY)]
+    )
+    assert [name for name, mask in rows.checked.items() if mask.all()] == ["b__n"]
+    assert [*rows.left_out.values()] == [2]
