@@ -22,6 +22,7 @@
 enum { COUNT, INT_SUM, FLOAT_SUM, VARIANCE, MINIMUM, MAXIMUM, FIRST, LAST };
 
 /* `limits` has the maximum size of each nested map around the basic partial, or zero.
+ * `k` is the number of events to keep, or of values that a quantile keeps exact, or else 1.
  * `segment` is zero unless the window is shifted (see algebra/segments.py). */
 typedef struct { int64_t group, window, hop, segment, can_fail, kind, k, limits[MAX_DEPTH]; } Slot;
 typedef struct { const uint8_t *at, *end; } Span;
@@ -289,14 +290,69 @@ static int64_t merge_entries(const Slot *slot, int depth, Span a, Span b, Output
     return count;
 }
 
+/* ---- quantiles of many values; see Quantile in algebra/ranking.py ---- */
+
+#define KEPT_BITS 7
+#define MAX_ROUNDED 0x1.fcp1023
+#define MAX_BUCKETS 16384
+
+typedef union { uint64_t bits; double value; } Float;
+typedef struct { Float number; int64_t count; } Entry;
+
+static double round_within(double number, double minimum, double maximum) {
+    if (isfinite(number)) {
+        int exponent;
+        double fraction = frexp(fmax(-MAX_ROUNDED, fmin(number, MAX_ROUNDED)), &exponent);
+        number = ldexp(rint(fraction * (1 << KEPT_BITS)), exponent - KEPT_BITS);
+    }
+    return number < minimum ? minimum : number > maximum ? maximum : number;
+}
+
+/* Rewrites the map from `start` to the end of `out`, if it counts too many values to be exact. */
+static void round_entries(const Slot *slot, uint8_t *start, Output *out) {
+    static Entry entries[MAX_BUCKETS], rounded[MAX_BUCKETS + 2];
+    Span in = {start, out->at};
+    int64_t remaining = read_size(&in), size = 0, total = 0, nans = 0;
+    if (remaining > MAX_BUCKETS) declined = 1;
+    while (remaining-- && !declined) {
+        int tag = (int)read_fixed(&in, 1);
+        if (tag == 'f') {
+            entries[size].number.bits = read_fixed(&in, 8);
+            total += entries[size++].count = read_int(&in, 47);
+        } else if (tag == 'n') {
+            total += nans = read_int(&in, 47);
+        } else {
+            declined = 1;
+        }
+    }
+    if (declined || !size || total <= slot->k) return;
+    Float minimum = entries[0].number, maximum = entries[size - 1].number;
+    Entry *last = rounded;
+    *last = (Entry){minimum, 0};
+    for (Entry *entry = entries; entry < entries + size; entry++) {
+        if (!entry->count) continue;
+        double number = round_within(entry->number.value, minimum.value, maximum.value);
+        if (number != last->number.value) *++last = (Entry){{.value = number}, 0};
+        last->count += entry->count;
+    }
+    if (last->number.value != maximum.value) *++last = (Entry){maximum, 0};
+    out->at = start;
+    put_int(out, last + 1 - rounded + (nans > 0));
+    if (nans > 0) put_fixed(out, 'n', 1), put_int(out, nans);
+    for (Entry *entry = rounded; entry <= last; entry++)
+        put_fixed(out, 'f', 1), put_fixed(out, entry->number.bits, 8), put_int(out, entry->count);
+}
+
 /* `a` and `b` are results of read_partial. */
 static void merge_partials(const Slot *slot, int depth, Span a, Span b, Output *out) {
     if (slot->can_fail && !depth) merge_ints(&a, &b, out);
     if (is_map(slot, depth)) {
         int64_t count = merge_entries(slot, depth, a, b, NULL);
         if (count > slot->limits[depth]) declined = 1;
+        uint8_t *start = out->at;
         put_int(out, count);
         merge_entries(slot, depth, a, b, out);
+        if (slot->kind == COUNT && slot->k > 1 && !is_map(slot, depth + 1)) round_entries(slot, start, out);
     } else if (slot->kind >= FIRST) {
         merge_events(slot, a, b, out);
     } else if (slot->kind >= MINIMUM) {

@@ -32,7 +32,7 @@ from tondo.features.algebra.kinds import (
     MinMax,
 )
 from tondo.features.algebra.newest_events import NewestEvents, read_numbers
-from tondo.features.algebra.ranking import Quantile
+from tondo.features.algebra.ranking import Quantile, without_rounding
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import EXPIRED, finish_partial
 from tondo.features.durations import FOREVER
@@ -80,12 +80,14 @@ def create_finisher(slot: CompiledAggregation) -> Finisher:
 
 
 def _generic_finisher(algebra: Algebra) -> Finisher:
+    merge = without_rounding(algebra).merge
+
     def finish(buffers: list[bytes], offsets: list[int]) -> ValueAndState:
         merged_partial = None
         for i, data in enumerate(buffers):
             reader = BinaryReader(data, offsets[i])
             partial = algebra.read(reader)
-            merged_partial = partial if i == 0 else algebra.merge(merged_partial, partial)
+            merged_partial = partial if i == 0 else merge(merged_partial, partial)
             offsets[i] = reader.offset
         return finish_partial(algebra, merged_partial)
 

@@ -6,7 +6,7 @@ import struct
 
 from tondo.features.algebra.compiled import CompiledAggregation, Slots
 from tondo.features.algebra.kinds import IntSum
-from tondo.features.algebra.ranking import MAX_ROUNDED_VALUES
+from tondo.features.algebra.ranking import MAX_EXACT_VALUES, MAX_ROUNDED_VALUES, Quantile
 from tondo.features.compiled import native
 from tondo.features.language.aggregations import (
     MAX_DISTINCT_VALUES,
@@ -57,4 +57,5 @@ def pack_slot(slot: CompiledAggregation, group_index: int) -> bytes:
     kind = _INT_SUM if isinstance(slot.inner, IntSum) else _KINDS[spec.kind]
     limit = _MAP_LIMITS.get(spec.kind, 0)
     limits = (limit, 0) if spec.group is None else (MAX_GROUPS, limit)
-    return _SLOT_STRUCT.pack(*storage, slot.can_fail, kind, spec.k or 1, *limits)
+    k = MAX_EXACT_VALUES if isinstance(slot.inner, Quantile) else spec.k or 1
+    return _SLOT_STRUCT.pack(*storage, slot.can_fail, kind, k, *limits)

@@ -11,11 +11,20 @@ from typing import Any
 import numpy as np
 
 from tondo.features.algebra.bytes import BinaryReader
-from tondo.features.algebra.collections import OVERFLOW, BoundedMap, nan_to_none
+from tondo.features.algebra.collections import OVERFLOW, BoundedMap, Grouped, nan_to_none
 from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.kinds import Count, EventOrder, FirstLast, Partial, event_sort_key
+from tondo.features.algebra.kinds import (
+    Algebra,
+    Count,
+    EventOrder,
+    FirstLast,
+    Partial,
+    event_sort_key,
+)
 from tondo.features.language.aggregations import MAX_DISTINCT_VALUES
 
+MAX_EXACT_VALUES = 100
+"""A quantile of more values is rounded, except in a window of events."""
 _KEPT_BITS = 7
 """Rounding to these significant bits changes a value by less than 0.8 %, and no integer to 128."""
 _MAX_ROUNDED = math.ldexp(1 - 2.0**-_KEPT_BITS, 1_024)
@@ -58,7 +67,12 @@ class Mode(ValueCounts):
 
 
 class Quantile(ValueCounts):
-    """A linearly interpolated quantile. Partials count each value, rounded unless ``is_exact``."""
+    """A linearly interpolated quantile. Partials count each value.
+
+    Unless ``is_exact``, a partial of more than ``MAX_EXACT_VALUES`` values counts them rounded, and
+    clamped to their minimum and maximum. These two are always entries, if only with a count of 0.
+    A clamped value still rounds as the original does, so the order of merges does not matter.
+    """
 
     _bound, _entry_label = MAX_ROUNDED_VALUES, "distinct values"
 
@@ -68,21 +82,31 @@ class Quantile(ValueCounts):
         self.is_exact = is_exact
 
     def add(self, partial: Partial, value: float, order: EventOrder) -> Partial:
-        number = float(value)
-        if not self.is_exact and math.isfinite(number):
-            fraction, exponent = math.frexp(max(-_MAX_ROUNDED, min(number, _MAX_ROUNDED)))
-            number = math.ldexp(round(fraction * 2**_KEPT_BITS), exponent - _KEPT_BITS)
-        entry = number if number == number else None
-        return {**partial, entry: partial.get(entry, 0) + 1}
+        return self.merge(partial, {float(value) if value == value else None: 1})
 
-    def to_entries(self, values: Any) -> Floats:
-        """Returns the numbers that ``add`` would count for a column of non-null values."""
-        numbers: Floats = np.asarray(values).astype(np.float64, copy=False)
-        if self.is_exact:
-            return numbers
-        fractions, exponents = np.frexp(np.clip(numbers, -_MAX_ROUNDED, _MAX_ROUNDED))
-        rounded = np.ldexp(np.rint(fractions * 2**_KEPT_BITS), exponents - _KEPT_BITS)
-        return np.where(np.isfinite(numbers), rounded, numbers)
+    def count_entries(self, entries: Iterable[Any]) -> Partial:
+        counts = super().count_entries(entries)
+        return _round_entries(counts, counts) if self._is_rounded(counts) else counts
+
+    def merge(self, a: Partial, b: Partial) -> Partial:
+        counts = dict(self.entries(a))
+        for entry, count in self.entries(b).items():
+            counts[entry] = counts.get(entry, 0) + count
+        if not self._is_rounded(counts):
+            return counts
+        return _round_entries(counts, [*self._exact_entries(a), *self._exact_entries(b)])
+
+    def _enforce_limit(self, entries: dict[Any, Any]) -> Partial:
+        return entries  # rounding bounds them
+
+    def _is_rounded(self, counts: dict[Any, int]) -> bool:
+        return not self.is_exact and (
+            len(counts) > MAX_EXACT_VALUES or sum(counts.values()) > MAX_EXACT_VALUES
+        )
+
+    def _exact_entries(self, counts: dict[Any, int]) -> Iterable[Any]:
+        numbers = counts.keys() - {None} if None in counts else counts.keys()
+        return (min(numbers), max(numbers)) if numbers and self._is_rounded(counts) else numbers
 
     def of_numbers(self, numbers: list[float]) -> float:
         """Returns the exact quantile of one or more finite numbers, without counting them."""
@@ -101,7 +125,46 @@ class Quantile(ValueCounts):
         high = values[bisect_right(ends, math.ceil(position))]
         if low is None:
             return math.nan
+        if ends[-1] > MAX_EXACT_VALUES and not self.is_exact:
+            bounds = values[1 if None in counts else 0], values[-1]
+            low, high = _round_within(low, *bounds), _round_within(high, *bounds)
         return float(low if low == high else interpolate(low, high, position % 1))
+
+
+def without_rounding(algebra: Algebra) -> Algebra:
+    """Returns a faster algebra for merges. ``algebra`` can finish the result but not store it."""
+    if type(algebra) is Grouped and type(algebra.inner) is Quantile:
+        return Grouped(without_rounding(algebra.inner), is_count=False)
+    return Quantile(algebra.share, is_exact=True) if type(algebra) is Quantile else algebra
+
+
+def _round_entries(counts: dict[Any, int], entries: Iterable[Any]) -> dict[Any, int]:
+    """Rounds ``entries``, which include the extremes, in place. Returns ``counts``."""
+    removed = {entry: counts.pop(entry) for entry in {*entries} - {None}}
+    if removed:
+        minimum, maximum = min(removed), max(removed)
+        counts[minimum] = counts[maximum] = 0
+        for number, count in removed.items():
+            if count:
+                entry = _round_within(number, minimum, maximum)
+                counts[entry] = counts.get(entry, 0) + count
+    return counts
+
+
+def _round_within(number: Any, minimum: Any, maximum: Any) -> Any:
+    if -_MAX_ROUNDED < number < _MAX_ROUNDED:
+        fraction, exponent = math.frexp(number)
+        number = math.ldexp(round(fraction * (1 << _KEPT_BITS)), exponent - _KEPT_BITS)
+    elif math.isfinite(number):
+        number = math.copysign(_MAX_ROUNDED, number)
+    return minimum if number < minimum else maximum if number > maximum else number
+
+
+def round_numbers(numbers: Floats) -> Floats:
+    """Rounds a column as a quantile of many values does, without clamping. Keeps the order."""
+    fractions, exponents = np.frexp(np.clip(numbers, -_MAX_ROUNDED, _MAX_ROUNDED))
+    rounded = np.ldexp(np.rint(fractions * 2**_KEPT_BITS), exponents - _KEPT_BITS)
+    return np.where(np.isfinite(numbers), rounded, numbers)
 
 
 def interpolate(low: Any, high: Any, fraction: Any) -> Any:

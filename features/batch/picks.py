@@ -40,7 +40,7 @@ def min_or_max(kind: str, intervals: Intervals, values: pa.Array) -> AggregateRe
     return AggregateResult(_decode_keys(extreme_keys, is_covered, dictionary, values.type))
 
 
-def _flip_negative_bits(bits: Ints) -> Ints:
+def flip_negative_bits(bits: Ints) -> Ints:
     """Maps float bit patterns to order-preserving int64 keys. It is its own inverse."""
     return bits ^ ((bits >> 63) & _NON_SIGN_BITS)
 
@@ -52,7 +52,7 @@ def _decode_keys(
         return dictionary.take(pa.array(np.where(is_covered, keys, 0), mask=~is_covered))
     numbers: npt.NDArray[Any] = np.where(is_covered, keys, 0)
     if pa.types.is_floating(arrow_type):
-        return pa.array(_flip_negative_bits(numbers).view(np.float64), mask=~is_covered)
+        return pa.array(flip_negative_bits(numbers).view(np.float64), mask=~is_covered)
     if pa.types.is_boolean(arrow_type):
         return pa.array(numbers.astype(bool), mask=~is_covered)
     return pa.array(numbers, mask=~is_covered).cast(arrow_type)
@@ -109,7 +109,7 @@ def value_ranks(values: pa.Array) -> Ints:
     """
     if pa.types.is_floating(values.type):
         numbers = values.fill_null(0.0).to_numpy(zero_copy_only=False)
-        keys = _flip_negative_bits(numbers.view(np.int64))
+        keys = flip_negative_bits(numbers.view(np.int64))
         return np.where(np.isnan(numbers), covering.NO_VALUE, keys)
     return to_sort_keys(to_sortable_array(values))
 
@@ -127,7 +127,7 @@ def to_sort_keys(values: pa.Array, dictionary: pa.Array | None = None) -> Ints:
         values = values.cast(pa.int8())
     if pa.types.is_floating(values.type):
         values = pc.add(values.fill_null(0.0), 0.0)
-        return _flip_negative_bits(values.to_numpy(zero_copy_only=False).view(np.int64))
+        return flip_negative_bits(values.to_numpy(zero_copy_only=False).view(np.int64))
     return to_int64_array(values)
 
 

@@ -7,9 +7,9 @@ import pyarrow as pa
 
 from tondo.features.algebra.collections import bucket_midpoints
 from tondo.features.algebra.exact import Floats
-from tondo.features.algebra.ranking import Quantile, interpolate
+from tondo.features.algebra.ranking import MAX_EXACT_VALUES, Quantile, interpolate, round_numbers
 from tondo.features.batch import covering
-from tondo.features.batch.picks import value_ranks, values_at
+from tondo.features.batch.picks import flip_negative_bits, value_ranks, values_at
 from tondo.features.batch.queries import Intervals, Ints
 from tondo.features.batch.segments import split_into_segments
 from tondo.features.batch.selection import select_events
@@ -40,13 +40,16 @@ def quantile(
     positions = algebra.share * (counts[queries] - 1)
     ranks = positions.astype(np.int64)
     between = np.flatnonzero(positions != ranks)
+    inputs = np.asarray(values).astype(np.float64, copy=False) + 0.0
+    owners = np.append(queries, queries[between])
     numbers = _select_numbers(
-        intervals,
-        algebra.to_entries(values),
-        entities,
-        np.append(queries, queries[between]),
-        np.append(ranks, ranks[between] + 1),
+        intervals, inputs, entities, owners, np.append(ranks, ranks[between] + 1)
     )
+    if not algebra.is_exact and (is_rounded := counts[owners] > MAX_EXACT_VALUES).any():
+        # Rounding keeps the order, so only the selected numbers need it.
+        minima, maxima = -_maxima(intervals, -inputs) + 0.0, _maxima(intervals, inputs)
+        rounded = np.clip(round_numbers(numbers), minima[owners], maxima[owners])
+        numbers = np.where(is_rounded & ~np.isnan(numbers), rounded, numbers)
     low, high = numbers[between], numbers[len(queries) :]
     with np.errstate(all="ignore"):
         blend = interpolate(low, high, (positions - ranks)[between])
@@ -93,6 +96,13 @@ def _select_numbers(
     intervals, numbers, entities = intervals.chosen(used), numbers[used], entities[used]
     keys = _small_keys(pa.array(numbers))
     return numbers[select_events(intervals, entities, keys, queries, ranks)]
+
+
+def _maxima(intervals: Intervals, numbers: Floats) -> Floats:
+    """Returns each query's largest number, ignoring NaN. It is undefined if there is none."""
+    used = np.flatnonzero(intervals.first < intervals.end)
+    keys = covering.max_keys(intervals.chosen(used), value_ranks(pa.array(numbers[used])))
+    return flip_negative_bits(keys).view(np.float64)
 
 
 def _small_keys(values: pa.Array) -> Ints:

@@ -165,7 +165,7 @@ def _value_count_partials(runs: EventRuns) -> list[Partial]:
     algebra = runs.slot.inner
     assert isinstance(algebra, ValueCounts)
     if isinstance(algebra, Quantile):
-        values = algebra.to_entries(runs.numbers()).tolist()
+        values = runs.numbers().astype(np.float64).tolist()
     else:
         values = _python_values(runs, runs.rows)
     bounds = zip(runs.starts.tolist(), runs.ends.tolist(), strict=True)

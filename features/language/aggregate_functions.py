@@ -208,7 +208,8 @@ def approx_quantiles(value: Any, quantiles: Sequence[float]) -> Aggregation:
 def median(value: Any) -> Aggregation:
     """Computes the middle value, or the mean of the middle two.
 
-    It is exact over ``events(n)``. Otherwise each value is first rounded by less than 1%.
+    It is exact for up to 100 values, and over ``events(n)``. Otherwise each value is first rounded
+    by less than 1%, but not beyond the minimum or maximum.
     """
     return _build_aggregation("median", value)
 
@@ -217,7 +218,8 @@ def median(value: Any) -> Aggregation:
 def quantile(value: Any, quantile: float) -> Aggregation:
     """Computes a quantile, interpolating linearly between the two nearest values.
 
-    It is exact over ``events(n)``. Otherwise each value is first rounded by less than 1%.
+    It is exact for up to 100 values, and over ``events(n)``. Otherwise each value is first rounded
+    by less than 1%, but not beyond the minimum or maximum.
 
     Args:
         value: A numeric expression.

@@ -24,7 +24,7 @@ class AggregationKind:
         accepts: The types of the input, or None for every scalar type.
         keeps_unit: Whether the result has the unit of the input.
         returns_values: Whether the result consists of unchanged input values.
-        counts_values: Whether the state lists every distinct input value.
+        counts_values: Whether the state can list every distinct input value.
         is_large: Whether the state can be large, so that it is best read on its own.
         limit: What exceeds the limit on the state, and makes the value an error.
     """
@@ -40,7 +40,7 @@ class AggregationKind:
 
 _SELECTION = AggregationKind(keeps_unit=True, returns_values=True)
 _AVERAGE = AggregationKind("float", _NUMBERS_AND_FLAGS, keeps_unit=True)
-_QUANTILE = AggregationKind("float", _NUMBERS, keeps_unit=True, is_large=True)
+_QUANTILE = AggregationKind("float", _NUMBERS, keeps_unit=True, counts_values=True, is_large=True)
 
 KINDS: dict[str, AggregationKind] = {
     "count": AggregationKind("int"),

@@ -93,7 +93,7 @@ def _check_input(aggregation: Aggregation, dtype: DType, *, allow_time: bool) ->
     if kind in ("median", "quantile", "approx_quantiles") and dtype == "time":
         raise DefinitionError(
             f"{kind} does not support type time",
-            "Rounding would move a time by months. Over a number of events it is exact: "
+            "Rounding could move a time by months. Over a number of events it is exact: "
             "median(col('at').cast(int)).over(events(1000)).floor().cast(int).cast(datetime).",
         )
     if kind == "slope" and dtype == "time":

@@ -39,7 +39,7 @@ def test_kernels_accept_intervals_in_any_order(
     """Neither starts nor ends ascend, some intervals are empty, and entities span blocks."""
     monkeypatch.setattr(product_sums, "_BLOCK_ROWS", 8)
     slot = compile_aggregation("feature", spec, {"x": "float", "n": "int"}, None)
-    for seed, size in enumerate([0, 1, 30, 30, 60, 60, 120]):
+    for seed, size in enumerate([0, 1, 30, 30, 60, 60, 120, *[900] * 2 * (spec.kind == "median")]):
         rng = np.random.default_rng(seed)
         entities, times = np.sort(rng.integers(0, 4, size)), np.arange(size) * 17_001 - 200_000
         first, end = np.sort(rng.integers(0, 11, (2, size)), axis=0) + 10 * entities

@@ -19,11 +19,19 @@ from tondo.features.algebra.bytes import BinaryWriter
 from tondo.features.algebra.collections import Distinct, ValueHistogram
 from tondo.features.algebra.compiled import AggregationInput, CompiledAggregation, to_input_values
 from tondo.features.algebra.decay import Decayed
+from tondo.features.algebra.encoders import encode_integer
+from tondo.features.algebra.exact import Floats
 from tondo.features.algebra.kinds import Count, FirstLast, FloatSum, IntSum, MinMax, Variance
 from tondo.features.algebra.lists import to_sortable_array
 from tondo.features.algebra.moments import Moments, ProductSums
 from tondo.features.algebra.pairs import unpack_columns
-from tondo.features.algebra.ranking import MAX_ROUNDED_VALUES, Mode, Quantile
+from tondo.features.algebra.ranking import (
+    MAX_EXACT_VALUES,
+    MAX_ROUNDED_VALUES,
+    Mode,
+    Quantile,
+    round_numbers,
+)
 from tondo.features.algebra.view import event_sort_keys, to_micros_array
 from tondo.features.batch.cells.encoding import (
     Encoded,
@@ -34,10 +42,10 @@ from tondo.features.batch.cells.encoding import (
     encode_integers,
     encode_values,
 )
-from tondo.features.batch.cells.suffixes import Suffixes, encode_entries
+from tondo.features.batch.cells.suffixes import KeyRuns, Suffixes, encode_entries
 from tondo.features.batch.decay import eras_and_weights
 from tondo.features.batch.digits import scale_floats, scale_integers, square_exactly
-from tondo.features.batch.order import Ints, Mask, argsort_by_pair, run_starts, sort_tied_runs
+from tondo.features.batch.order import Ints, Mask, run_starts, sort_tied_runs
 from tondo.features.batch.product_sums import Inputs, scaled_products
 from tondo.features.definitions.sources import Source
 from tondo.features.language.aggregations import (
@@ -205,16 +213,22 @@ def _encode_min_max(events: _Selection, suffixes: Suffixes) -> Encoded:
     ranks = _rank(values)
     if events.slot.spec.kind == "max":
         ranks = np.where(ranks == 0, 0, size + 1 - ranks)  # NaN wins either way
-    best_first = np.argsort(ranks)
-    ranks[best_first] = np.arange(size)
-    # Later entities get larger offsets, so that a backward running minimum restarts at each one.
-    offsets = suffixes.segment_ids(size) * size
-    winners = best_first[np.minimum.accumulate((ranks + offsets)[::-1])[::-1] - offsets]
-    extremes = values.take(winners).take(pa.array(suffixes.starts, mask=suffixes.sizes == 0))
+    extremes = _lowest_ranked(values, ranks, suffixes)
     if events.slot.dtype == "float":
         # As in the algebra: merging makes every NaN the same, but a single value keeps its bits.
         extremes = pc.if_else(pc.and_(pc.is_nan(extremes), suffixes.sizes > 1), math.nan, extremes)
     return encode_values(extremes)
+
+
+def _lowest_ranked(values: pa.Array, ranks: Ints | Floats, suffixes: Suffixes) -> pa.Array:
+    """Returns each suffix's value with the lowest rank, or null. A rank of NaN is the highest."""
+    size, best_first = len(values), np.argsort(ranks)
+    places = np.empty_like(best_first)
+    places[best_first] = np.arange(size)
+    # Later entities get larger offsets, so that a backward running minimum restarts at each one.
+    offsets = suffixes.segment_ids(size) * size
+    winners = best_first[np.minimum.accumulate((places + offsets)[::-1])[::-1] - offsets]
+    return values.take(winners).take(pa.array(suffixes.starts, mask=suffixes.sizes == 0))
 
 
 def _oldest_first(events: _Selection, suffixes: Suffixes) -> tuple[_Selection, Suffixes]:
@@ -272,34 +286,68 @@ def _encode_groups(events: _Selection, suffixes: Suffixes) -> Encoded:
 
 def _encode_value_counts(events: _Selection, suffixes: Suffixes, *, limit: int) -> Encoded:
     values = events.values()
-    if isinstance(events.slot.inner, Quantile):
-        values = pa.array(events.slot.inner.to_entries(values))
     keys = pc.if_else(values.is_null(nan_is_null=True), pa.scalar(None, values.type), values)
     return _encode_map(events, suffixes, keys, _encode_count, limit)
+
+
+def _encode_quantile(events: _Selection, suffixes: Suffixes) -> Encoded:
+    numbers = np.asarray(events.values()).astype(np.float64)
+    starts, ends, is_rounded = suffixes.starts, suffixes.ends, suffixes.sizes > MAX_EXACT_VALUES
+    short = Suffixes(np.where(is_rounded, ends, starts), ends)
+    exact = _encode_map(events, short, _to_keys(numbers), _encode_count, MAX_ROUNDED_VALUES)
+    if not is_rounded.any():
+        return exact
+    long = Suffixes(np.where(is_rounded, starts, ends), ends)
+    return choose(is_rounded, _encode_rounded(numbers, long), exact)
+
+
+def _encode_rounded(numbers: Floats, suffixes: Suffixes) -> Encoded:
+    """Counts the rounded and clamped numbers. An extreme that none of them equals gets a 0."""
+    minima, maxima = extremes = np.array(
+        [np.asarray(_lowest_ranked(pa.array(numbers), x, suffixes)) for x in (numbers, -numbers)]
+    )
+    first_keys, last_keys = np.clip(round_numbers(extremes), minima, maxima)
+    needs_minimum, needs_maximum = first_keys > minima, last_keys < maxima
+    minimum_entries, maximum_entries = (
+        concatenate(encode_values(pa.array(x)), encode_integer(0)) for x in extremes
+    )
+    rounded = round_numbers(numbers)
+    runs = KeyRuns(suffixes, _rank(pa.array(rounded)))
+
+    def encode(owners: Ints, indexes: Ints) -> Encoded:
+        run_ids, ranges = runs.find(owners, indexes)
+        keys = np.clip(rounded[runs.last_rows[run_ids]], minima[owners], maxima[owners])
+        follows_minimum = needs_minimum[owners] & (keys == first_keys[owners])
+        return concatenate(
+            minimum_entries.take(pa.array(owners, mask=~follows_minimum)).fill_null(b""),
+            encode_values(_to_keys(keys)),
+            encode_integers(ranges.sizes),
+        )
+
+    return concatenate(
+        encode_integers(runs.sizes + needs_minimum + needs_maximum),
+        encode_entries(runs.sizes, encode),
+        choose(needs_maximum, maximum_entries, b""),
+    )
+
+
+def _to_keys(numbers: Floats) -> pa.Array:
+    return pa.array(numbers, mask=np.isnan(numbers))
 
 
 def _encode_map(
     events: _Selection, suffixes: Suffixes, keys: pa.Array, encode_inner: _Encoder, limit: int
 ) -> Encoded:
-    """Encodes a ``BoundedMap``. A *run* consists of one entity's events with the same map key."""
-    size = len(keys)
-    order, run_ids = argsort_by_pair(suffixes.segment_ids(size), _rank(keys))
-    events_by_run, run_positions = events.select(order), run_ids * size + order
-    run_ends = np.cumsum(np.bincount(run_ids))
-    last_rows = order[run_ends - 1]
-    encoded_keys = encode_values(keys.take(last_rows))
-    # A suffix has an entry for each run whose last event it contains.
-    runs_by_last_row = np.argsort(last_rows)
-    entries = suffixes.filter(np.bincount(last_rows, minlength=size) > 0)
+    """Encodes a ``BoundedMap``."""
+    runs = KeyRuns(suffixes, _rank(keys))
+    events_by_run = events.select(runs.order)
+    encoded_keys = encode_values(keys.take(runs.last_rows))
 
     def encode(owners: Ints, indexes: Ints) -> Encoded:
-        runs = runs_by_last_row[entries.starts[owners] + indexes]
-        runs = np.sort(owners * size + runs) - owners * size  # by key within each suffix
-        starts = np.searchsorted(run_positions, runs * size + suffixes.starts[owners])
-        partials = encode_inner(events_by_run, Suffixes(starts, run_ends[runs]))
-        return concatenate(encoded_keys.take(runs), partials)
+        run_ids, ranges = runs.find(owners, indexes)
+        return concatenate(encoded_keys.take(run_ids), encode_inner(events_by_run, ranges))
 
-    sizes = np.where(entries.sizes > limit, -1, entries.sizes)
+    sizes = np.where(runs.sizes > limit, -1, runs.sizes)
     return concatenate(encode_integers(sizes), encode_entries(np.maximum(sizes, 0), encode))
 
 
@@ -328,7 +376,7 @@ _ENCODERS: Mapping[type, _Encoder] = {
     Moments: _encode_statistic,
     Decayed: _encode_decayed,
     Mode: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),
-    Quantile: partial(_encode_value_counts, limit=MAX_ROUNDED_VALUES),
+    Quantile: _encode_quantile,
     MinMax: _encode_min_max,
     FirstLast: _encode_first_last,
     Distinct: partial(_encode_value_counts, limit=MAX_DISTINCT_VALUES),

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.cells.encoding import Encoded, concatenate_runs, prefix_sums
-from tondo.features.batch.order import Ints, Mask, run_starts
+from tondo.features.batch.order import Ints, Mask, argsort_by_pair, run_starts
 
 _BATCH_ENTRIES = 250_000
 """The approximate number of list or map entries to encode at a time."""
@@ -47,6 +47,35 @@ class Suffixes:
         is_end = np.zeros(event_count + 1, dtype=bool)
         is_end[self.ends] = True
         return np.cumsum(is_end[:-1])
+
+
+class KeyRuns:
+    """The entries of each suffix's map. A *run* consists of one entity's events with one map key.
+
+    Attributes:
+        order: The events, sorted by run.
+        last_rows: The last event of each run.
+        sizes: The number of entries in each suffix.
+    """
+
+    def __init__(self, suffixes: Suffixes, key_ranks: Ints) -> None:
+        size = len(key_ranks)
+        self.order, run_ids = argsort_by_pair(suffixes.segment_ids(size), key_ranks)
+        self._suffixes, self._positions = suffixes, run_ids * size + self.order
+        self._ends = np.cumsum(np.bincount(run_ids))
+        self.last_rows = self.order[self._ends - 1]
+        # A suffix has an entry for each run whose last event it contains.
+        self._by_last_row = np.argsort(self.last_rows)
+        self._entries = suffixes.filter(np.bincount(self.last_rows, minlength=size) > 0)
+        self.sizes = self._entries.sizes
+
+    def find(self, owners: Ints, indexes: Ints) -> tuple[Ints, Suffixes]:
+        """Returns the runs of a batch from ``encode_entries``, and their ranges in ``order``."""
+        size = len(self.order)
+        runs = self._by_last_row[self._entries.starts[owners] + indexes]
+        runs = np.sort(owners * size + runs) - owners * size  # by key within each suffix
+        starts = np.searchsorted(self._positions, runs * size + self._suffixes.starts[owners])
+        return runs, Suffixes(starts, self._ends[runs])
 
 
 def encode_entries(sizes: Ints, encode: Callable[[Ints, Ints], Encoded]) -> Encoded:

@@ -80,8 +80,8 @@ class EpochCheck:
             is_rounded = feature.kind in ("median", "quantile") and feature.event_count is None
             if is_rounded and (is_year or value.type is _ValueType.EPOCH):
                 findings.warn(
-                    f"takes the {feature.kind} of dates, which it rounds by up to 0.8 %: months or "
-                    "years. For an exact value, use over(events(1000))."
+                    f"takes the {feature.kind} of dates. With more than 100 values, it rounds them "
+                    "by up to 0.8 %: months or years. For an exact value, use over(events(1000))."
                 )
             value = (
                 value

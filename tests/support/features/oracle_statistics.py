@@ -50,8 +50,10 @@ def _quantile(spec: Aggregation, values: list[Any]) -> Any:
     if not values:
         return None
     ordered = sorted(map(float, values), key=_rank)
-    if spec.event_count is None:
-        ordered = [*map(_to_seven_bits, ordered)]
+    if spec.event_count is None and len(values) > 100:
+        numbers = [value for value in ordered if not math.isnan(value)]
+        rounded = [sorted([numbers[0], _to_seven_bits(x), numbers[-1]])[1] for x in numbers]
+        ordered = [math.nan] * (len(values) - len(numbers)) + rounded
     index, part = divmod((spec.quantiles or [0.5])[0] * (len(values) - 1), 1)
     low = ordered[int(index)]
     if not part or low == ordered[int(index) + 1]:

@@ -49,7 +49,7 @@ def compute(feature: Any, **columns: Any) -> Any:
 
 
 def test_statistics_match_pandas() -> None:
-    """A slope against time is per day, and only the quantile without events(n) is approximate."""
+    """A slope against time is per day."""
     rng = np.random.default_rng(0)
     x, n = pd.Series(rng.gamma(2, 20, 50)), pd.Series(rng.integers(0, 9, 50))
     scores = (x - x.mean()) / x.std(ddof=0)
@@ -72,7 +72,16 @@ def test_statistics_match_pandas() -> None:
         (f.last(N, k=4, distinct=True), [*n[::-1].unique()[:4]]),
     ]:
         assert compute(feature, x=x, n=n) == pytest.approx(expected, rel=1e-12), feature.kind
-    assert compute(f.median(X), x=x) == pytest.approx(x.median(), rel=0.008)
+
+
+def test_quantiles_are_exact_up_to_100_values() -> None:
+    """Above that they are rounded, but stay within the values."""
+    assert compute(f.quantile(N, 0.75) - f.quantile(N, 0.25), n=[1011, 1012, 1014, 1018]) == 3.25
+    latitudes = [40.71, 40.78, *[40.74] * 99]
+    assert compute(f.median(X), x=latitudes[:100]) == 40.74
+    assert compute(f.median(X), x=latitudes) == 40.71
+    assert compute(f.median(X).over(f.events(200)), x=latitudes) == 40.74
+    assert compute(f.median(X - 40.7) + 40.7, x=latitudes) == pytest.approx(40.74, abs=0.001)
 
 
 def test_weights_are_powers_of_two() -> None:
@@ -148,6 +157,7 @@ def test_erasure_finds_keys_in_modes_groups_and_windows_of_events() -> None:
         (f.mode(N), True, {"a": True}),
         (f.count().by(N.cast(str) + "/"), True, {"a": False}),
         (f.slope(X, N).over(f.events(5)), True, {}),
+        (f.median(N), True, {}),
         (f.slope(X, N), False, {}),
     ]:
         assert bool(cell_key_columns(lineage, view_of(feature))) == is_stored
