@@ -8,7 +8,7 @@ from collections.abc import Callable
 from datetime import date, timedelta
 from functools import cache
 from numbers import Integral, Real
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tondo.features.errors import DefinitionError
 
@@ -30,7 +30,9 @@ def to_plain_number(number: Any) -> Any:
     """Converts a duration to a plain ``int`` or ``float``; returns other values unchanged."""
     if isinstance(number, Duration):
         return int(number)
-    return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
+    if isinstance(number, DurationPower):
+        return number.exact
+    return float(number) if isinstance(number, ScaledDuration) else number
 
 
 def remove_float_noise(value: Any) -> Any:
@@ -62,16 +64,46 @@ def _sum(operation: _Operation, a: Any, b: Any) -> Any:
 def _multiply(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(to_plain_number(a), to_plain_number(b))
     length, factor = (a, b) if is_duration(a) else (b, a)
-    if is_duration(factor):  # an integer is too large to pass for a number of seconds
-        return DurationPower(result) if isinstance(result, float) else result
+    if is_duration(factor):
+        return _apply_to_powers(operation, a, b)
     return _with_scaled_unit(result, length, 1 / float(factor) if factor else 1)
 
 
 def _divide(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(to_plain_number(a), to_plain_number(b))
     if operation is operator.truediv and not is_duration(a) and 0 < abs(a) < SECOND:
-        return DurationPower(result)  # a larger number may be a length or a time in µs
+        return _apply_to_powers(operation, a, b)  # a larger number may be a length or a time in µs
     return result if is_duration(b) else _with_scaled_unit(result, a, float(b))
+
+
+def _get_power(number: Any) -> float:
+    """Returns the exponent of time in a number's unit, or NaN if the unit is unclear."""
+    if isinstance(number, DurationPower):
+        return number.power
+    return float(is_duration(number)) if _get_unit(number) == 1 else math.nan
+
+
+def _apply_to_powers(operation: _Operation, a: Any, b: Any) -> Any:
+    """Applies an operator whose operand or result is a power of a duration."""
+    result = _apply_without_unit(operation, a, b)
+    left, right = _get_power(a), _get_power(b)
+    if operation is operator.pow:
+        power = math.nan if right else left * float(b)
+    elif operation in (operator.add, operator.sub, operator.mod):
+        power = (left or right) if left == right or not (a and b) else math.nan
+    else:
+        sign = 1 if operation is operator.mul else -1
+        power = left + sign * right
+        factor = float(a or 1) if not left else float(b or 1) ** sign if not right else 1
+        if is_multiple(factor if power < 0 else 1 / (factor or 1), SECOND):
+            return result  # a manual conversion, as in hours(1) ** 2 / 1e12
+    if not power or not isinstance(result, Real):
+        return result
+    return _with_unit(result) if math.isclose(power, 1) else DurationPower(result, power)
+
+
+def _divmod(_: _Operation, a: Any, b: Any) -> Any:
+    return a // b, a % b
 
 
 def _with_scaled_unit(result: Any, length: Any, divisor: float) -> Any:
@@ -93,10 +125,15 @@ def _operator_methods(rule: Callable[..., Any], operation: _Operation) -> tuple[
 
     def apply(a: Any, b: Any, other: Any) -> Any:
         is_time = isinstance(other, date | timedelta) or _numpy_kind(other) in ("m", "M")
+        has_power = isinstance(a, DurationPower) or isinstance(b, DurationPower)
+        if is_time and (has_power or operation is operator.mul) and is_duration(as_duration(other)):
+            return operation(as_duration(a), as_duration(b))
         if is_time and operation not in (operator.mul, operator.pow):
             return operation(*(_as_operand(operand, other) for operand in (a, b)))
         if getattr(other, "shape", None) == () and other.dtype.kind not in "iuf":
             return _apply_without_unit(operation, a, b)
+        if has_power and rule in (_sum, _multiply, _divide):
+            return _apply_to_powers(operation, a, b) if isinstance(other, Real) else NotImplemented
         return rule(operation, a, b) if isinstance(other, Real) else NotImplemented
 
     return lambda a, b: apply(a, b, b), lambda b, a: apply(a, b, a)
@@ -137,33 +174,48 @@ class _Arithmetic:
         _operator_methods(_apply_without_unit, operator.eq)[0],
         _operator_methods(_apply_without_unit, operator.ne)[0],
     )
-    __divmod__, __rdivmod__ = _operator_methods(_apply_without_unit, divmod)
+    __divmod__, __rdivmod__ = _operator_methods(_divmod, divmod)
 
     def __hash__(self) -> int:
         return hash(to_plain_number(self))
 
-    __pow__ = _operator_methods(_apply_without_unit, operator.pow)[0]
+    __pow__ = _operator_methods(_apply_to_powers, operator.pow)[0]
 
-    def __neg__(self) -> Any:
-        return _with_unit(-to_plain_number(self), _get_unit(self))
+    def _with_value(self, number: Any) -> Any:
+        return _with_unit(number, _get_unit(self))
 
     def __pos__(self) -> Any:
         return self
 
+    def __neg__(self) -> Any:
+        return self._with_value(-to_plain_number(self))
+
     def __abs__(self) -> Any:
-        return _with_unit(abs(to_plain_number(self)), _get_unit(self))
+        return self._with_value(abs(to_plain_number(self)))
 
     def __floor__(self) -> Any:
-        return _with_unit(math.floor(to_plain_number(self)), _get_unit(self))
+        return self._with_value(math.floor(to_plain_number(self)))
 
     def __ceil__(self) -> Any:
-        return _with_unit(math.ceil(to_plain_number(self)), _get_unit(self))
+        return self._with_value(math.ceil(to_plain_number(self)))
 
     def __trunc__(self) -> Any:
-        return _with_unit(math.trunc(to_plain_number(self)), _get_unit(self))
+        return self._with_value(math.trunc(to_plain_number(self)))
 
     def __round__(self, digits: Any = None) -> Any:
-        return _with_unit(round(to_plain_number(self), digits), _get_unit(self))
+        return self._with_value(round(to_plain_number(self), digits))
+
+    if not TYPE_CHECKING:  # type checkers would accept every attribute
+
+        def __getattr__(self, name):
+            unit = name.removeprefix("total_")
+            if unit not in ("days", "hours", "minutes", "seconds", "milliseconds"):
+                raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+            raise _UnknownPart(f"a duration has no attribute {name!r}", f"Divide it by {unit}(1).")
+
+
+class _UnknownPart(DefinitionError, AttributeError):
+    """Raised for an attribute of ``timedelta``, in a way that keeps ``hasattr`` working."""
 
 
 class Duration(_Arithmetic, int):
@@ -197,38 +249,34 @@ class ScaledDuration(_Arithmetic, float):
         return self
 
 
-class DurationPower(float):
-    """An inverse or squared duration, such as ``100 / hours(1)``.
+class DurationPower(_Arithmetic, float):
+    """A power of a duration, such as ``100 / hours(1)`` or ``minutes(30) ** 2``, based on µs.
 
-    Expressions reject these values because they are implicitly based on microseconds.
+    It is a ``float`` so that a float on the left keeps the unit. ``exact`` is the plain number,
+    which may be an ``int``. ``power`` is the exponent of time, or NaN if that is unclear.
     """
 
-    __slots__ = ()
+    exact: Any
+    power: float
 
-    def __mul__(self, other: Any) -> Any:
-        return (
-            self._wrap_result(float(self) * to_plain_number(other), other)
-            if isinstance(other, Real)
-            else NotImplemented
-        )
+    def __new__(cls, value: Any, power: float = math.nan) -> DurationPower:
+        """Creates a value in microseconds raised to ``power``."""
+        self = float.__new__(cls, value)
+        self.exact = int(value) if isinstance(value, Integral) else float(value)
+        self.power = power
+        return self
 
-    __rmul__ = __mul__
+    def __int__(self) -> int:
+        return int(self.exact)
 
-    def __truediv__(self, other: Any) -> Any:
-        return self._wrap_result(float(self) / other, None)
-
-    def __neg__(self) -> DurationPower:
-        return DurationPower(-float(self))
-
-    @staticmethod
-    def _wrap_result(result: Any, other: Any) -> Any:
-        is_power = isinstance(result, float) and not is_duration(other)
-        return DurationPower(result) if is_power else result
+    def _with_value(self, number: Any) -> Any:
+        is_count = self.power < 0 and isinstance(number, int)  # as in ceil(elapsed_us / hours(1))
+        return number if is_count else DurationPower(number, self.power)
 
 
 def is_duration(value: Any) -> bool:
     """Returns whether a value is a duration, such as ``days(1)`` or ``hours(3) / 2``."""
-    return isinstance(value, _Arithmetic)
+    return isinstance(value, (Duration, ScaledDuration))
 
 
 def from_timedelta(length: timedelta) -> Duration:

@@ -112,6 +112,8 @@ def _functions() -> Iterator[str]:
     yield _table("Columns in the examples", ("column", "type", "value"), columns)
     families: dict[str, list[Sequence[str]]] = {}
     for function in FUNCTIONS.values():
+        if function.op == "try_cast":  # the row of cast() covers strict=False
+            continue
         if function.symbol or not function.builder.__name__.startswith("_"):
             family = function.builder.__module__.rpartition(".")[2]
             families.setdefault(family.capitalize(), []).append(_function(function))

@@ -17,6 +17,7 @@ import pyarrow as pa
 
 from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.entity_keys import event_keys
+from tondo.features.batch.bad_value_remarks import error_remarks, view_error_causes
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.mistakes.drafts import local_draft_warnings
@@ -89,7 +90,17 @@ def test_view(
     spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at, format)], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
+    failed = [n for n in result.columns if n in result.errors and result.errors[n].any()]
+    if failed:
+        causes = view_error_causes(plan)
+        _log_errors(view.name, {name: causes[f"{view.name}:{name}"] for name in failed})
     return {name: _first_value(column) for name, column in result.columns.items()}
+
+
+def _log_errors(view: str, causes: Mapping[str, tuple[str, ...]]) -> None:
+    by_ref = {f"{view}:{name}": each for name, each in causes.items()}
+    for remark in error_remarks(by_ref, dict.fromkeys(by_ref, 1), "1 row"):
+        _log.warning("%s", remark)
 
 
 def _log_warnings(view: FeatureView | RequestView) -> None:
@@ -145,7 +156,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     values = {n: _coerce_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     query_time = _parse_as_of(at)
     _log_warnings(view)
-    failed_columns: set[str] = set()
+    causes: dict[str, tuple[str, ...]] = {}
     units = Units(
         view.request,
         {name: _test_quantity(name, row[name], schema[f"@{name}"]) for name in referenced_features},
@@ -156,13 +167,14 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
         for ref, dtype in _guess_empty_dtypes(expr, schema, row).items():
             schema[ref], values[ref] = dtype, _coerce_value(ref, row[ref[1:]], dtype)
         schema[column], values[column] = infer_dtype(expr, schema), None
+        if inherited := [c for ref in feature_references(expr) for c in causes.get(ref, ())]:
+            causes[name] = tuple(dict.fromkeys(inherited))
+            continue
         try:
-            if failed_columns.isdisjoint(expr.names()):
-                values[column] = compile_row(expr, schema)(values, query_time)
-                continue
-        except ValueStateError:
-            pass
-        failed_columns.add(column)
+            values[column] = compile_row(expr, schema)(values, query_time)
+        except ValueStateError as error:
+            causes[name] = (error.what,)
+    _log_errors(view.name, causes)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _first_value(column) for name, column in columns.items()}
 

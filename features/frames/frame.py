@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
+import logging
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -113,7 +115,21 @@ def read_row(
         return rows[0]
     if (mapping := _to_mapping(row)) is None:
         raise BadInput(f"{name} must be a mapping, got {type(row).__name__}", _ROW_HINT)
-    return {_label_to_name(column): python_value(value) for column, value in mapping.items()}
+    values = {_label_to_name(column): python_value(value) for column, value in mapping.items()}
+    for column, value in values.items():
+        if is_nan(value) and (required_columns is None or column in required_columns):
+            _warn_once_about_nan(name, column)
+    return values
+
+
+@lru_cache(maxsize=1_024)
+def _warn_once_about_nan(name: str, column: str) -> None:
+    logging.getLogger("tondo").warning(
+        "%s[%r] is NaN, which in a dictionary is a float and not null. For a missing number, pass "
+        "None, or the pandas row itself instead of row.to_dict().",
+        name,
+        column,
+    )
 
 
 def _floor_to_micros(values: Any) -> Any:

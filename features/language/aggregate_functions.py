@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Any
@@ -20,6 +21,11 @@ def _build_aggregation(kind: str, value: Any, **options: Any) -> Aggregation:
 
 
 def _to_input(kind: str, value: Any) -> Expr:
+    if isinstance(value, str) and re.search(r"(Col|Ref)\(name=", value):
+        raise DefinitionError(
+            f"{kind}() got an expression that Python formatted as a string",
+            "Instead of an f-string or str(), write col('a') + '_' + col('b').cast(str).",
+        )
     if isinstance(value, str):
         is_complete = kind not in (
             "slope",
@@ -68,7 +74,7 @@ def _validate_k(kind: str, k: int) -> int:
     return k
 
 
-@explain_arguments("count(col('x'))")
+@explain_arguments("count(col('x')). To count different values, use distinct(col('x'))")
 def count(value: Any = None) -> Aggregation:
     """Counts events, or an expression's non-null values.
 

@@ -12,6 +12,7 @@ import numpy as np
 
 from tondo.features.durations import to_plain_number
 from tondo.features.errors import DefinitionError
+from tondo.features.language.attributes import raising_method
 from tondo.features.language.expressions import (
     Aggregated,
     Call,
@@ -43,6 +44,9 @@ _METHOD_HINTS = {
     "rolling": "Use over(), as in over(days(7)).",
     **dict.fromkeys(("group_by", "groupby"), "Use by(), as in by('origin')."),
 }
+_reject_arithmetic = raising_method(
+    "events() does not support arithmetic", "Compute the number first, as in events(n + 1)."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +54,9 @@ class EventCount:
     """A window of the newest ``count`` events. See ``events()``."""
 
     count: int
+
+    __add__ = __radd__ = __sub__ = __rsub__ = _reject_arithmetic
+    __mul__ = __rmul__ = __truediv__ = __rtruediv__ = __floordiv__ = __neg__ = _reject_arithmetic
 
 
 @explain_arguments("events(30)")
@@ -109,7 +116,7 @@ class Aggregation(Operand):
     def over(
         self, window: int | timedelta | EventCount, *, ending: int | timedelta | None = None
     ) -> Aggregation:
-        """Returns a copy that aggregates over a sliding window, replacing any existing window.
+        """Returns a copy that aggregates over a sliding window, replacing one of the same kind.
 
         Args:
             window: A length such as ``days(7)``, or a number of events such as ``events(30)``.
@@ -120,6 +127,18 @@ class Aggregation(Operand):
         if ending is not None and (window is None or isinstance(window, EventCount)):
             raise DefinitionError(
                 "ending= requires a time window", "For example: over(days(7), ending=days(28))."
+            )
+        other_window = self.window if isinstance(window, EventCount) else self.event_count
+        if other_window is not None:
+            raise DefinitionError(
+                f"{self.kind}() cannot have both a time window and a window of events",
+                "Keep one over(). For the newest values within a time window, reduce a list, as in "
+                "last(col('x'), k=3).over(days(2)).sum().",
+            )
+        if self.ending is not None and ending is None:
+            raise DefinitionError(
+                "a second over() would drop the ending= of the first",
+                "Pass both together, as in over(days(7), ending=days(28)).",
             )
         if isinstance(window, EventCount):
             return replace(self, window=None, ending=None, event_count=window.count)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from tondo.features.language.expressions import Col, Expr, Lit, QueryTime, Ref
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import Nulls
 from tondo.features.language.types import TypedCall, TypedExpr, annotate_types
 from tondo.features.values.dtypes import DType
@@ -53,7 +54,7 @@ def _compile(typed_expr: TypedExpr) -> RowFunction:
 def split_arguments(call: TypedCall) -> tuple[tuple[TypedExpr, ...], tuple[Any, ...]]:
     """Returns the arguments to evaluate for each row, and the implementations' parameters."""
     function, args = call.function, call.args
-    params = () if function.op == "cast" else call.node.params  # a cast's chose its overload
+    params = () if function.op in CAST_OPS else call.node.params  # a cast's chose its overload
     if (index := function.constants_from) is not None:
         args, params = args[:index], tuple(_compile(arg)({}, 0) for arg in args[index:])
     return args, (function.prepare(*params),) if function.prepare else params

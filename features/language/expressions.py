@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -40,7 +41,7 @@ from tondo.features.language.functions.strings import StringMethods
 from tondo.features.language.functions.vectors import cosine as cosine
 from tondo.features.language.functions.vectors import dot as dot
 from tondo.features.language.hints import METHOD_HINTS
-from tondo.features.language.uncalled import UncalledMethod, require_parentheses
+from tondo.features.language.uncalled import Uncalled, require_parentheses
 from tondo.features.values.checks import check_pandas_timedelta
 from tondo.features.values.dtypes import DType, dtype_of
 
@@ -211,21 +212,25 @@ class Lit(Expr):
     """A literal value. Timestamps are stored as epoch microseconds with the dtype ``time``.
 
     ``is_new`` is false for a constant that was read from storage, which must never be rejected.
+    ``is_date`` marks a new constant that was written as a date.
     """
 
     value: Scalar
     dtype: DType | None
     is_new: bool = field(default=False, init=False, compare=False, repr=False)
+    is_date: bool = field(default=False, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DurationLit(Lit):
     """A duration constant. ``unit`` is the size of its unit in µs.
 
-    ``unit`` is 0 for a constant such as ``100 / hours(1)``, which is not a duration.
+    ``unit`` is 0 for a constant such as ``100 / hours(1)``, which is not a duration. Until it is
+    stored, ``as_power`` holds the same value as a power of a duration, if there is one.
     """
 
     unit: int = 1
+    as_power: Expr | None = field(default=None, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -267,6 +272,7 @@ def _validate_name(kind: str, name: Any) -> str:
     raise DefinitionError(f"{kind}({name!r}) requires a name", f"For example: {kind}('some_name').")
 
 
+@explain_arguments("query_time()")
 def query_time() -> Expr:
     """Returns the query timestamp: the request time online, or the spine row's time offline."""
     return QueryTime()
@@ -275,10 +281,10 @@ def query_time() -> Expr:
 @explain_arguments("lit(1)")
 def lit(value: Any) -> Lit:
     """Creates a literal expression. Raises DefinitionError for unsupported values."""
-    if isinstance(value, UncalledMethod):
+    if isinstance(value, Uncalled):
         value.reject()
     if isinstance(value, DurationPower):
-        return DurationLit(float(value), "float", unit=0)
+        return _power_constant(value)
     check_pandas_timedelta(value)
     value = as_duration(value)
     if isinstance(value, np.generic) and not isinstance(value, np.datetime64):
@@ -291,6 +297,10 @@ def lit(value: Any) -> Lit:
         return Lit(None, None)
     if isinstance(value, datetime) and value.tzinfo is not None:
         return Lit(to_epoch_micros(value), "time")
+    if isinstance(value, date) and not isinstance(value, datetime):
+        midnight = lit(datetime(value.year, value.month, value.day, tzinfo=UTC))
+        object.__setattr__(midnight, "is_date", True)
+        return midnight
     if isinstance(value, str):
         return Lit(_validate_string(value), "str")
     if isinstance(value, (bool, float)) or (isinstance(value, int) and fits_int64(value)):
@@ -303,10 +313,28 @@ def lit(value: Any) -> Lit:
             f"{value.__name__} is a function, but is used as a value",
             f"Add parentheses: {value.__name__}().",
         )
+    if any(cls.__name__ in ("BaseOffset", "relativedelta") for cls in type(value).__mro__):
+        raise DefinitionError(
+            f"{value!r} is not supported in feature expressions",
+            "Use offset_by(), as in col('at').offset_by('1mo'), or a duration such as days(7).",
+        )
     raise DefinitionError(
         f"{value!r} is not supported as a constant in feature expressions",
         "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",
     )
+
+
+def _power_constant(value: DurationPower) -> DurationLit:
+    is_int = isinstance(value.exact, int) and fits_int64(value.exact)
+    constant = (
+        DurationLit(value.exact, "int", 0) if is_int else DurationLit(float(value), "float", 0)
+    )
+    if value and math.isfinite(value.power):
+        # Rounding keeps the platform's pow() out of the fingerprint.
+        root = float(f"{abs(float(value)) ** (1 / value.power):.14g}")
+        power = DurationLit(root, "float") ** value.power
+        object.__setattr__(constant, "as_power", power if value > 0 else -power)
+    return constant
 
 
 def fits_int64(value: int) -> bool:

@@ -17,6 +17,11 @@ JsonPath = list[tuple[str, int | None]]
 
 def parse_path(path: str) -> JsonPath:
     """Parses a path such as ``a.b[0]``, with or without ``$.``. Raises DefinitionError."""
+    if path.startswith("/"):
+        raise DefinitionError(
+            f"json_field({path!r}): JSON pointers are not supported",
+            f"Write {path[1:].replace('/', '.')!r}, or '[\"{path}\"]' for a key with slashes.",
+        )
     steps = (
         path[1:] if path.startswith(("$.", "$[")) else path if path.startswith("[") else f".{path}"
     )

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Aggregated, Call, Col, Expr, Lit, QueryTime, Ref
-from tondo.features.language.functions.casts import find_cast
+from tondo.features.language.functions.casts import CAST_OPS, LENIENT_CASTS, find_cast
 from tondo.features.language.functions.registry import FUNCTIONS, NUMBERS, Function, Overload, Unit
 from tondo.features.language.previous import reject_previous
 from tondo.features.values.dtypes import DType, element_dtype
@@ -75,8 +75,11 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
         for arg in expr.args:
             _reject_local_time(arg)
     args = tuple(annotate_types(arg, schema) for arg in expr.args)
-    if expr.op == "cast":  # the only function whose type is a parameter
-        return insert_cast(args[0], str(expr.params[0]))
+    if expr.op in CAST_OPS:  # the only functions whose type is a parameter
+        target = str(expr.params[0])
+        if expr.op == "try_cast" and (cast := LENIENT_CASTS.get((args[0].dtype, target))):
+            return TypedCall(node=expr, dtype=target, args=args, function=function, overload=cast)
+        return insert_cast(args[0], target)
     if function.is_reduction and isinstance(args[0], TypedCall) and args[0].node.op == "values":
         args = (*args[0].args, *args[1:])  # saves sorting the map
     return _resolve_overload(function, expr, args)

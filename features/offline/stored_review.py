@@ -13,11 +13,11 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import Times, to_micros_array
+from tondo.features.batch.bad_value_remarks import error_remarks, view_error_causes
 from tondo.features.definitions.joined import join_plan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
-from tondo.features.offline.bad_value_remarks import error_remarks, view_error_causes
 from tondo.features.offline.column_history import missing_history_remarks
 from tondo.features.offline.comparison import count_duplicate_rows
 from tondo.features.offline.events import open_event_table

@@ -10,14 +10,14 @@ from itertools import chain
 from tondo.features.algebra.encoders import encode_integer
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.definitions.plan import ViewPlan
-from tondo.features.definitions.views import FeatureView
-from tondo.features.offline.bad_value_remarks import (
+from tondo.features.batch.bad_value_remarks import (
     ErrorCauses,
     SizeLimit,
     error_remarks,
     view_error_causes,
 )
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell

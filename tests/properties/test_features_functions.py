@@ -76,7 +76,7 @@ def cases(op: str) -> list[tuple[tuple[DType, ...], tuple[Any, ...]]]:
     ]
     assert calls, "no example calls the function"
     combinations = [
-        (dtypes, (overload.result,) if op == "cast" else call.params)
+        (dtypes, (overload.result,) if op in ("cast", "try_cast") else call.params)
         for overload in function.overloads
         for dtypes in argument_types(overload)
         for call in [call for call in calls if len(call.args) == len(dtypes)] or calls

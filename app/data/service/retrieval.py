@@ -23,10 +23,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.times import format_time
+from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict, DamagedData
-from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
 from tondo.features.offline.join import snapshots_as_of

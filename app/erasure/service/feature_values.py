@@ -14,6 +14,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Call, Col, Expr, walk
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.previous import previous_nodes, without_previous
 
 KeyBearingColumns = dict[str, bool]
@@ -24,6 +25,7 @@ only by coincidence.
 """
 _SELECTING_OPS = frozenset(
     {"cast", "coalesce", "fill_null", "greatest", "if", "least", "max", "min", "mode"}
+    | {"set_intersection", "try_cast"}
     | {"lookup"}  # its default
     | {"concat_list", "drop_nulls", "gather", "get", "reverse", "slice", "sort", "unique", "values"}
 )
@@ -158,7 +160,7 @@ def _returns_numeric_key(expr: Expr, features: KeyBearingColumns) -> bool:
     """Whether a number that an expression returns can be the key, as in ``last(id, k=3)[0]``."""
     if not isinstance(expr, Call):
         return any(features.get(name) for name in feature_references(expr))
-    if expr.op == "cast":  # the keys of a map are strings, whatever it was grouped by
+    if expr.op in CAST_OPS:  # the keys of a map are strings, whatever it was grouped by
         inner = (node for node in walk(expr) if isinstance(node, Call) and node.op == "keys")
         if any(name in features for node in inner for name in feature_references(node)):
             return True

@@ -27,8 +27,8 @@ from tondo.app.installation.table_owners import (
 )
 from tondo.app.models.results import BatchPredictionResult
 from tondo.app.quotas.service.storage import StorageQuota
+from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (

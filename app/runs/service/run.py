@@ -51,9 +51,9 @@ from tondo.app.runs.service.trainers import (
 )
 from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import locate_user_errors
+from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.feature_text import format_feature
-from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.column_history import spine_history_remarks
 from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.stored_review import stored_data_remarks

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tondo.features.definitions.mistakes.features import definition_warnings
 from tondo.features.definitions.mistakes.units import UnitWarnings, bare_number_warnings
+from tondo.features.definitions.nested import feature_aggregations
+from tondo.features.definitions.views import FeatureView
+from tondo.features.durations import duration
+from tondo.features.values.windows import resolve_hop
 
 
 def draft_warnings(drafts: Iterable[Any], context: Iterable[Any] = ()) -> list[str]:
@@ -23,4 +27,16 @@ def draft_warnings(drafts: Iterable[Any], context: Iterable[Any] = ()) -> list[s
 
 def local_draft_warnings(view: Any) -> list[str]:
     """Returns the warnings about a view, including those that serializing it would hide."""
-    return [*draft_warnings([view]), *bare_number_warnings(view)]
+    return [*draft_warnings([view]), *bare_number_warnings(view), *_ending_warnings(view)]
+
+
+def _ending_warnings(view: Any) -> Iterator[str]:
+    for name, aggregation in feature_aggregations(view) if isinstance(view, FeatureView) else ():
+        if aggregation.window and aggregation.ending:
+            hop = resolve_hop(aggregation.window, view.hop)
+            if aggregation.ending % hop:
+                yield (
+                    f"FeatureView/{view.name}: {name} has ending={duration(aggregation.ending)}, "
+                    f"which is not a multiple of its hop, so the window ends up to {duration(hop)} "
+                    "earlier. Give the view a hop= that divides both the window and the ending."
+                )

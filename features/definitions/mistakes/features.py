@@ -16,6 +16,7 @@ from tondo.features.durations import duration
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import aggregations_in
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.previous import uses_previous
 
@@ -193,7 +194,7 @@ def _direct_problems(feature: Feature) -> Iterator[str]:
 def _is_accidental_constant(feature: Feature) -> bool:
     """Returns whether Python reduced the feature to a constant, as in ``col("x") is None``."""
     value = feature.of if isinstance(feature, Aggregation) else feature
-    while isinstance(value, Call) and value.op == "cast":
+    while isinstance(value, Call) and value.op in CAST_OPS:
         value = value.args[0]
     if not isinstance(value, Lit):
         return False

@@ -79,6 +79,8 @@ def _time_and_zone(value: Any) -> tuple[Expr, ...]:
     time = nodes.to_expr(value)
     if not isinstance(time, nodes.Call) or time.op not in FUNCTIONS:
         return (time,)
+    if time.op == "date":  # a date is midnight UTC, whichever zone it was taken in
+        return (time,)
     if time.op == "in_zone":
         return time.args
     index = FUNCTIONS[time.op].zone_argument
@@ -125,6 +127,11 @@ def _time_overload(
         return column(np.where(nulls, 0, times), *args)._replace(nulls=nulls)
 
     return Overload(signature, bounded_row, bounded_column, fails=fails)
+
+
+def _local_dates(times: Array, zones: pa.StringArray) -> Result:
+    local = local_times(times, zones)
+    return local._replace(values=local.values // DAY * DAY)
 
 
 def _format_local_time(time: int, zone: str, formatter: TimeFormatter) -> str:
@@ -290,6 +297,29 @@ class CalendarMethods:
         period begins after the gap. An hour that clocks repeat is two periods.
         """
         return call("truncate", *_time_and_zone(self), params=(_parse_period(every),))
+
+    @define(
+        _time_overload("time -> time", lambda t: t // DAY * DAY, lambda t: Result(t // DAY * DAY)),
+        _time_overload(
+            "time, str -> time",
+            lambda time, zone: local_time(time, zone) // DAY * DAY,
+            _local_dates,
+            _zone_failure,
+        ),
+        unit=Unit.TIME,
+        zone_argument=1,
+        examples={
+            "t.date()": "2024-03-10T00:00:00Z",
+            "t.in_zone('Pacific/Auckland').date()": "2024-03-11T00:00:00Z",
+            "t.in_zone(zone).date().day()": 10,
+        },
+    )
+    def date(self) -> Expr:
+        """Returns the calendar date, in UTC or in the zone of ``in_zone``, as midnight UTC.
+
+        Dates differ by whole days, and can be compared with ``datetime.date`` constants.
+        """
+        return call("date", *_time_and_zone(self))
 
     @define(
         _time_overload("time -> time", shift, lambda times, offset: Result(shift(times, offset))),

@@ -19,6 +19,7 @@ from tondo.features.language.columns import (
 from tondo.features.language.functions.building import (
     call,
     nodes,
+    require_choice,
     require_int,
 )
 from tondo.features.language.functions.registry import (
@@ -128,6 +129,25 @@ _OVERLOADS = (
 CASTS = {tuple(overload.signature.split(" -> ")): overload for overload in _OVERLOADS}
 
 
+def _null_on_failure(cast: Overload) -> Overload:
+    def row(value: Any) -> Any:
+        try:
+            return cast.row(value)
+        except ValueStateError:
+            return None
+
+    def column(values: Array) -> Any:
+        assert cast.column is not None
+        result = cast.column(values)
+        return Result(result.values, nulls=result.errors) if isinstance(result, Result) else result
+
+    return Overload(cast.signature, row, None if cast.column is None else column)
+
+
+LENIENT_CASTS = {types: _null_on_failure(cast) for types, cast in CASTS.items()}
+CAST_OPS = ("cast", "try_cast")
+
+
 def find_cast(value: Expr, source: DType, target: DType) -> Overload:
     """Returns a cast. Raises DefinitionError if there is none, or if it fails for a constant."""
     if (source, target) not in CASTS:
@@ -159,14 +179,21 @@ class CastMethods:
 
     __slots__ = ()
 
+    @define(
+        *LENIENT_CASTS.values(),
+        op="try_cast",
+        unit=Unit.CAST,
+        examples={"s.cast(float, strict=False)": None},
+    )
     @define(*_OVERLOADS, unit=Unit.CAST, examples={"n.cast(str)": "7"})
-    def cast(self, to: Any) -> Expr:
-        """Casts the value to another type. A failed conversion results in the ``error`` state.
+    def cast(self, to: Any, *, strict: bool = True) -> Expr:
+        """Casts the value to another type. A failure is an ``error``, or null if not ``strict``.
 
         Casts between timestamps and integers use epoch microseconds. For a column in epoch seconds,
         use ``(col("x") * 1_000_000).cast(datetime)``.
         """
-        return call("cast", self, params=(dtype_of(to),))
+        op = "cast" if require_choice("cast", strict, True, False) else "try_cast"
+        return call(op, self, params=(dtype_of(to),))
 
     @define(
         Overload(

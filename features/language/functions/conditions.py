@@ -171,7 +171,13 @@ class ConditionMethods:
     )
     def is_in(self, values: Iterable[Any], *more: Any) -> Expr:
         """Tests whether the value is in a list of constants. A null input returns null."""
-        if more or isinstance(values, nodes.Operand):
+        if isinstance(values, nodes.Operand):
+            raise DefinitionError(
+                "is_in() requires a list of constants, not an expression",
+                "Use contains(), as in col('tags').contains(col('x')) or, outside an aggregation, "
+                "last(x, k=2).contains(first(x)). For two lists, use set_intersection().",
+            )
+        if more:
             raise DefinitionError(
                 f"is_in({', '.join(map(repr, (values, *more)))}) requires a list",
                 "For example: is_in(['a', 'b']). To search a column of lists, use "

@@ -26,6 +26,7 @@ from tondo.features.language.columns import (
 from tondo.features.language.functions.building import (
     call,
     require_choice,
+    require_constants,
     require_int,
     require_operands,
     require_string,
@@ -132,6 +133,21 @@ def unique_values(values: Sequence[Any]) -> list[Any]:
 def _unique_lists(lists: pa.ListArray) -> pa.ListArray:
     rows = Segments.of(lists).drop_nulls()
     return rows.filter(rows.first_occurrences()).to_lists()
+
+
+def _intersect_values(values: Sequence[Any], others: Sequence[Any]) -> list[Any]:
+    members = set(unique_values(others))
+    return [value for value in unique_values(values) if value in members]
+
+
+def _intersect_lists(lists: pa.ListArray, others: pa.ListArray) -> pa.ListArray:
+    left, right = Segments.of(_unique_lists(lists)), Segments.of(others).drop_nulls()
+    # With each row of `right` put first, the common elements of `left` are repeats.
+    left_slots = np.arange(len(left.elements)) + left.spread(right.offsets[1:])
+    right_slots = np.arange(len(right.elements)) + right.spread(left.starts)
+    order = np.argsort(np.concatenate([left_slots, right_slots]), kind="stable")
+    both = Segments(pa.concat_arrays([left.elements, right.elements]), left.offsets + right.offsets)
+    return left.filter(~both.reorder(order).first_occurrences()[left_slots]).to_lists()
 
 
 class ListMethods:
@@ -298,6 +314,22 @@ class ListMethods:
     def unique(self) -> Expr:
         """Removes nulls and repeats from a list, keeping the first of each value."""
         return call("unique", self)
+
+    @define(
+        Overload("list<T>, list<T> -> list<T>", _intersect_values, _intersect_lists, SCALARS),
+        unit=Unit.SHARE,
+        hint="Use two lists of the same type.",
+        examples={
+            "xs.set_intersection(xs.tail(2))": [1.0, 4.0],
+            "m.keys().set_intersection(['a', 'b'])": ["a"],
+        },
+    )
+    def set_intersection(self, other: Any) -> Expr:
+        """Returns the elements of ``unique()`` that are also in the ``other`` list."""
+        if isinstance(other, list | tuple | set | frozenset):
+            constants = require_constants("set_intersection", other, "set_intersection(['a'])")
+            other = concat_list(sorted(constants, key=lambda constant: str(constant.value)))
+        return call("set_intersection", self, other)
 
     @define(
         Overload(

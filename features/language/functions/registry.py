@@ -14,6 +14,7 @@ from functools import cached_property, wraps
 from typing import Any, NamedTuple, TypeVar, cast
 
 from tondo.features.errors import DefinitionError
+from tondo.features.language.uncalled import UncalledFunction
 from tondo.features.values.dtypes import DType
 
 NUMBERS = ("int", "float")
@@ -211,7 +212,8 @@ def explain_arguments(example: str) -> Callable[[Builder], Builder]:
                     ) from None
                 raise
 
-        return cast("Builder", build)
+        is_method = "." in builder.__qualname__
+        return cast("Builder", build if is_method else UncalledFunction(build))
 
     return decorate
 

@@ -28,12 +28,12 @@ def aggregated_quantity(kind: str, inputs: Sequence[Quantity]) -> Quantity:
     if kind == "variance":
         return raise_to_power(inputs[0], 2)
     if kind in ("slope", "cov"):
-        quantity = _product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
+        quantity = product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
         return replace(quantity, is_per_day=inputs[1].kind is Kind.TIME)
     return inputs[0] if KINDS[kind].keeps_unit else UNKNOWN
 
 
-def _product_quantity(y: Quantity, x: Quantity, power: int) -> Quantity:
+def product_quantity(y: Quantity, x: Quantity, power: int) -> Quantity:
     """Returns the quantity of ``y · x**power``. A time counts as a number of days."""
     if Kind.PENDING in (y.kind, x.kind):
         return PENDING
@@ -41,4 +41,7 @@ def _product_quantity(y: Quantity, x: Quantity, power: int) -> Quantity:
         return raise_to_power(_DAYS if x.kind is Kind.TIME else x, power)
     if not x.has_unit:
         return y
-    return raise_to_power(y, 1 + power) if x == y else UNKNOWN
+    if x.unit != y.unit:
+        return UNKNOWN
+    base = replace(y, power=1, is_duration=x.is_duration or y.is_duration)
+    return raise_to_power(base, y.power + x.power * power)

@@ -10,13 +10,21 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, is_internal, public_name, unflatten
 from tondo.features.language.derivation import error_context, feature_references
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import Unit, unit_of
-from tondo.features.language.units.aggregated import aggregated_quantity
+from tondo.features.language.units.aggregated import aggregated_quantity, product_quantity
+from tondo.features.language.units.dates import check_dates
 from tondo.features.language.units.epochs import EpochCheck
-from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
+from tondo.features.language.units.findings import (
+    RATE_HINT,
+    Findings,
+    check_threshold,
+    unit_mismatch_error,
+)
 from tondo.features.language.units.legacy import is_legacy
-from tondo.features.language.units.map_keys import convert_lookup
+from tondo.features.language.units.map_keys import check_positions, convert_lookup
 from tondo.features.language.units.origins import Origins
+from tondo.features.language.units.powers import check_legacy_powers
 from tondo.features.language.units.products import ProductConverter, convert_by_ratios
 from tondo.features.language.units.quantities import (
     CONSTANT,
@@ -32,8 +40,13 @@ from tondo.features.language.units.quantities import (
     raise_to_power,
 )
 from tondo.features.language.units.scales import ScaleCheck
-from tondo.features.language.units.sums import add_to_time, is_rate_constant, unify_units
-from tondo.features.language.units.terms import Term, constant_value, with_args
+from tondo.features.language.units.sums import (
+    add_to_time,
+    is_rate_constant,
+    needs_conversion,
+    unify_units,
+)
+from tondo.features.language.units.terms import Term, constant_value, convert_to_seconds, with_args
 from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
@@ -64,7 +77,7 @@ class Units:
     def convert(self, expr: Expr) -> Expr:
         """Converts an expression to consistent units. Raises DefinitionError on a mismatch."""
         self._is_legacy = is_legacy(expr)
-        return self._convert_term(expr).expr
+        return self._convert_root(expr).expr
 
     def convert_all(
         self, view: str, features: Mapping[str, Feature], order: Sequence[str]
@@ -114,14 +127,30 @@ class Units:
 
     def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
         if isinstance(feature, Expr):
-            term = self._convert_term(feature)
+            term = self._convert_root(feature)
             return term.expr, term.quantity
-        terms = {id(expr): self._convert_term(expr) for expr in feature.expressions()}
+        terms = {id(expr): self._convert_root(expr) for expr in feature.expressions()}
+        if feature.against is not None:
+            pair = {id(expr): terms[id(expr)] for expr in (feature.of, feature.against)}
+            if needs_conversion([*pair.values()], self._current_findings):
+                terms |= {key: convert_to_seconds(term) for key, term in pair.items()}
         inputs = [terms[id(e)].quantity for e in (feature.of, feature.against) if e is not None]
         converted = feature.map_expressions(lambda expr: terms[id(expr)].expr)
         return converted, aggregated_quantity(feature.kind, inputs)
 
+    def _convert_root(self, expr: Expr) -> Term:
+        term = self._convert_term(expr)
+        if self._is_legacy:
+            check_legacy_powers(expr, self._convert_term)
+        elif term.quantity.needs_unit and term.quantity.power < 0:
+            self._current_findings.warn(f"is a rate per microsecond. {RATE_HINT}")
+        check_dates(term.expr, self._origins, self._current_findings)
+        check_positions(term.expr, self._origins, self._current_findings)
+        return term
+
     def _convert_term(self, expr: Expr) -> Term:
+        if isinstance(expr, DurationLit) and expr.as_power is not None and not self._is_legacy:
+            expr = expr.as_power
         if not isinstance(expr, Call):
             return Term(expr, self._leaf_quantity(expr))
         self._warn_about_untyped_columns(expr)
@@ -152,7 +181,13 @@ class Units:
             unit = Unit.COMPARE
         if unit in (Unit.PLAIN, Unit.POWER):
             self._current_findings.check_plain_argument(call.op, terms[-1])
+        if unit is Unit.POWER and constant_value(call.args[1]) is None:
+            self._current_findings.check_plain_argument(call.op, terms[0])
         if unit is Unit.DOT:
+            if not self._is_legacy and all(term.quantity.has_unit for term in terms):
+                if needs_conversion(terms, self._current_findings):
+                    raise unit_mismatch_error(terms)
+                return terms, product_quantity(terms[0].quantity, terms[1].quantity, 1)
             return terms, _dot_product_quantity(*terms)
         if unit not in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
             return terms, _result_quantity(call, terms[0].quantity)
@@ -228,11 +263,11 @@ def _dot_product_quantity(a: Term, b: Term) -> Quantity:
 
 def _result_quantity(call: Call, argument: Quantity) -> Quantity:
     """Infers the result unit of an operation whose arguments need no conversion."""
-    if call.op == "cast" and call.params[0] == "bool" and argument.has_unit:
+    if call.op in CAST_OPS and call.params[0] == "bool" and argument.has_unit:
         return COUNT
-    if call.op == "cast" and call.params[0] == "time":
+    if call.op in CAST_OPS and call.params[0] == "time":
         return TIME
-    if call.op == "cast" and argument.kind is Kind.TIME:
+    if call.op in CAST_OPS and argument.kind is Kind.TIME:
         return MICROSECONDS if call.params[0] == "int" else UNKNOWN
     unit = unit_of(call.op)
     if unit in (Unit.ROOT, Unit.SQUARE, Unit.POWER):

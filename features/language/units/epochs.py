@@ -9,6 +9,7 @@ from enum import Enum, auto
 from tondo.features.durations import MINUTE
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
@@ -120,7 +121,7 @@ class EpochCheck:
         )
 
     def _visit_call(self, call: Call, args: list[_InferredValue]) -> _InferredValue:
-        if call.op == "cast":
+        if call.op in CAST_OPS:
             return self._visit_cast(args[0], str(call.params[0]))
         unit = unit_of(call.op)
         if unit is Unit.TIME:

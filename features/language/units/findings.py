@@ -121,7 +121,7 @@ class Findings:
 
 def _is_unlabeled_duration(term: Term) -> bool:
     """Whether the term is a duration in µs whose input names do not indicate that unit."""
-    is_duration = term.kind is Kind.LENGTH and term.quantity.is_duration and term.quantity.unit == 1
+    is_duration = term.quantity.has_unit and term.quantity.is_duration and term.quantity.unit == 1
     return is_duration and not any(map(has_microsecond_suffix, term.expr.names()))
 
 

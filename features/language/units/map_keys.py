@@ -12,7 +12,7 @@ from datetime import datetime
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, when
+from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, walk, when
 from tondo.features.language.units.findings import Findings, unit_mismatch_error
 from tondo.features.language.units.origins import Origins
 from tondo.features.language.units.quantities import SECONDS, Origin, Quantity
@@ -56,13 +56,25 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
         )
     is_other_zone = expected.is_midnight and actual.zone not in ("", expected.zone)
     if is_other_zone or (expected.zone and isinstance(key, QueryTime)):
+        method = "date()" if expected.is_date else f"in_zone({expected.zone}).truncate(…)"
         findings.warn(
             "looks up a time that is not truncated like the map's keys, so it may find nothing. "
-            f"Use in_zone({expected.zone}).truncate(…) for both."
+            f"Use {method} for both."
         )
     if terms[1:] and converted_key is not None:
         terms[1] = Term(converted_key, keys[0])
     return True
+
+
+def check_positions(expr: Expr, origins: Origins, findings: Findings) -> None:
+    """Warns if the entries of a map with numeric keys are selected by position."""
+    for call in (node for node in walk(expr) if isinstance(node, Call)):
+        is_positional = call.op in ("get", "slice", "arg_max", "arg_min")
+        if is_positional and origins.trace(call.args[0]).is_in_text_order:
+            findings.warn(
+                "uses positions in a map whose numeric keys are sorted as strings, so 10 comes "
+                "before 9. Use get(key), gather(['9', '10']), or a key such as strftime('%F')."
+            )
 
 
 def _convert_unit(key: Term, expected: Quantity) -> Expr:

@@ -19,7 +19,7 @@ from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import Origin, Quantity
 from tondo.features.values.dtypes import DType
 
-_UTC = "'UTC'"
+UTC_NAME = "'UTC'"
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,18 +68,26 @@ class Origins:
             return quantities[expr.name].origin if expr.name in quantities else Origin()
         if not isinstance(expr, Call):
             return Origin()
+        if expr.op == "date":
+            return Origin(zone=UTC_NAME, is_midnight=True, is_date=True)
         if expr.op == "truncate":
             zone = expr.args[1] if expr.args[1:] else Lit("UTC", "str")
             name = repr(zone.value) if isinstance(zone, Lit) else "…"
             return Origin(zone=name, is_midnight=not _is_under_a_day(expr.params[0]))
         if expr.op in ("keys", "arg_max", "arg_min"):
             keys = self.trace(expr.args[0]).keys
-            return Origin(formatted_from=keys[0].origin.dtype if keys else "")
+            return Origin(
+                formatted_from=keys[0].origin.dtype if keys else "",
+                is_in_text_order=expr.op == "keys" and _has_numbers(keys),
+            )
         if shift := _as_shift(expr):
             return self.trace(shift[0])
         unit = unit_of(expr.op)
         if unit is Unit.KEEP or expr.op == "offset_by":
             origin = self.trace(expr.args[0])
+            if expr.op not in ("reverse", "drop_nulls", "unique"):
+                is_in_text_order = expr.op == "values" and _has_numbers(origin.keys)
+                origin = replace(origin, is_in_text_order=is_in_text_order)
             is_entry = expr.op in ("get", "values") and self.dtype(expr.args[0]).startswith("map<")
             return replace(origin, keys=origin.keys[1:]) if is_entry else origin
         if unit in (Unit.SHARE, Unit.CHOOSE) and expr.op not in ("add", "sub", "mod"):
@@ -95,7 +103,7 @@ class Origins:
             if not shift and not _reads_calendar_without_zone(call):
                 continue
             origin = self.trace(shift[0] if shift else call.args[0])
-            if origin.zone in ("", _UTC):
+            if origin.zone in ("", UTC_NAME):
                 continue
             if not shift:
                 findings.warn(
@@ -109,6 +117,10 @@ class Origins:
                 )
 
 
+def _has_numbers(keys: tuple[Quantity, ...]) -> bool:
+    return bool(keys) and keys[0].origin.dtype in ("int", "float")
+
+
 def _as_shift(call: Call) -> tuple[Expr, Expr] | None:
     """Returns the time and the duration in what ``time ± duration`` is converted to."""
     match call:
@@ -118,7 +130,7 @@ def _as_shift(call: Call) -> tuple[Expr, Expr] | None:
 
 
 def _reads_calendar_without_zone(call: Call) -> bool:
-    if call.op in ("truncate", "strftime", "offset_by"):
+    if call.op in ("date", "truncate", "strftime", "offset_by"):
         return len(call.args) == 1
     return call.op in FUNCTIONS and FUNCTIONS[call.op].calendar is not None
 

@@ -171,6 +171,12 @@ class ProductConverter:
                 size = abs(constant_value(constant) or 0)
                 if sign * time_quantity.power < 0 and is_multiple(size, MINUTE / 2):
                     self.findings.add_constants([constant])
+                elif sign * time_quantity.power == 1 and 0 < size < 1e-9 and math.log10(size) % 1:
+                    self.findings.warn(
+                        f"scales seconds by {size:.3g}, which looks like a float divided by a "
+                        "duration. That drops the unit: write x / days(4) * 0.7, not "
+                        "x * (0.7 / days(4))."
+                    )
 
 
 def convert_by_ratios(call: Call, convert: Callable[[Expr], Term], findings: Findings) -> Term:

@@ -65,6 +65,8 @@ class Origin:
         formatted_from: The original type of a string that was taken from a map's keys.
         zone: The zone in which a time was truncated, as messages show it.
         is_midnight: Whether it was truncated to a day or a longer period.
+        is_date: Whether it comes from ``date()``.
+        is_in_text_order: Whether a list is ordered by numeric keys that were sorted as strings.
         is_guess: Whether the type was inferred from a test value.
     """
 
@@ -73,6 +75,8 @@ class Origin:
     formatted_from: DType = ""
     zone: str = ""
     is_midnight: bool = False
+    is_date: bool = False
+    is_in_text_order: bool = False
     is_guess: bool = False
 
 

@@ -15,6 +15,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import describe_name, is_internal
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import looks_like_microseconds
 from tondo.features.language.units.names import (
@@ -77,7 +78,7 @@ class ScaleCheck:
             return scale
         if unit_of(expr.op) is Unit.TIME:
             return _TIMESTAMP_SCALE
-        if expr.op == "cast":
+        if expr.op in CAST_OPS:
             return self._visit_cast(scales[0], str(expr.params[0]))
         if (unit := unit_of(expr.op)) in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
             start = 1 if unit is Unit.CHOOSE else 0

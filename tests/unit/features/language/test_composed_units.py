@@ -17,12 +17,23 @@ NUMBERS = [
     ("(f.sum(gap) / 86_400)", 3.0), ("(f.sum(gap) / 3_600)", 72.0),
     ("(f.sum(x) / f.sum(gap) * days(1))", 16 / 3),
     ("f.last((-gap / days(7)).exp() * x)", 9 * math.exp(-1 / 7)),
+    ("(f.variance(n * gap) / days(1) ** 2)", 64 / 3),
+    ("(f.cov(n * gap, n * hours(1)) / (days(1) * hours(1)))", 64 / 3),
+    ("f.slope(n * gap, n * hours(1))", 24.0),
+    ("(f.last(n * gap, k=3).variance() / (0.5 * days(2) ** 2))", 32 / 3),
+    ("f.last((-gap ** 2 / (2 * hours(12) ** 2)).exp())", math.exp(-2)),
+    ("(f.sum(gap).sqrt() / days(3) ** 0.5)", 1.0), ("(f.sum(gap) * (2 / days(1)))", 6.0),
 ]  # fmt: skip
 INTERVALS = [
     ("(now - f.first(t))", timedelta(4)),
     ("f.mean(gap)", timedelta(1)),
     ("(f.last(t) - f.first(t))", timedelta(3)),
     ("f.last(n * hours(5))", timedelta(hours=10)),
+    ("f.mean(gap ** 2).sqrt()", timedelta(1)),
+    ("(f.sum(gap) ** 3 / days(3) ** 2)", timedelta(3)),
+    ("f.last(n * hours(1), k=3).median()", timedelta(hours=2)),
+    ("f.sum(gap).by('n').values().max()", timedelta(2)),
+    ("f.sum(n * hours(1)).by('s').get('a')", timedelta(hours=11)),
 ]
 DURATIONS = [("days(1)", timedelta(1)), ("days(7)", timedelta(7)), ("hours(3)", timedelta(hours=3))]
 Formula = tuple[str, str, Any]
@@ -59,7 +70,7 @@ def generate(rng: random.Random, parts: dict[str, str], depth: int, is_length: b
 
 def test_generated_formulas_equal_their_parts_and_timedelta_arithmetic() -> None:
     rng = random.Random(0)
-    for _ in range(40):
+    for _ in range(100):
         parts: dict[str, str] = {}
         composed, split, expected = generate(rng, parts, rng.randint(1, 3), False)
         values = view(composed=composed, split=split, **parts).test(ROWS, AT)
