@@ -53,7 +53,8 @@ def build_plan(maps: list[Any], key: Any, *outputs: str) -> ServicePlan:
         for name in "vw"
     ]
     entries = {f"v_{name}": f.ref(f"v:{name}").get(key) for name in features}
-    entries["other"] = f.ref("w:m0").get(N)
+    other_key = N if isinstance(maps[0].group, str) and maps[0].group == "g" else key
+    entries["other"] = f.ref("w:m0").get(other_key)
     request = f.RequestView("r", request={"g": int, "n": int}, features=entries)
     service = f.FeatureService("service", [request, *outputs])
     return f.resolve(f.Library.from_definitions([*views, service]), service)

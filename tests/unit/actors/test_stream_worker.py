@@ -29,6 +29,7 @@ class Partition:
     """A processor with nothing to read, whose log may be away; keeps up to when it has heard."""
 
     source = Source("taps", table="lake.taps", stream="taps", event_time="at")
+    follows_other_partitions = False
 
     def __init__(self) -> None:
         self.away = False

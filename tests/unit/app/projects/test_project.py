@@ -120,10 +120,10 @@ def test_what_a_project_raises_is_told_with_its_line(shop: Path, code: str, said
 @pytest.mark.parametrize(
     ("code", "hint"),
     [
-        ("from features import mean\nmean()", "mean() takes value."),
-        ("from features import first\nfirst()", "first() takes value; optionally k."),
-        ("from features import col\ncol('x').is_in()", "Expr.is_in() takes values."),
-        ("from features import Entity\nEntity('x', kye='k')", "Entity() takes name, key;"),
+        ("from features import mean\nmean()", "For example: mean(col('x'))."),
+        ("from features import first\nfirst()", "For example: first(col('x'), k=3)."),
+        ("from features import col\ncol('x').is_in()", "For example: n.is_in([5, 7])."),
+        ("from features import Entity\nEntity('x', kye='k')", "Entity() takes name; optionally"),
         ("def mean(x):\n    return x\nmean()", "Fix the error on this line"),
         ("'a' + 1", "Fix the error on this line"),
     ],

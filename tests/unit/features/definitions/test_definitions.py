@@ -91,7 +91,7 @@ WRONG: dict[str, tuple[Callable[[], object], str]] = {
     "v:asked: column 'dely' not found": (lambda: view(f.mean(f.col("dely"))), "delay"),
     # Types.
     "v:asked: > mixes float and time": (lambda: view(f.count().where(at > 1.5)), "seconds"),
-    "v:asked: - mixes int and list": (lambda: view(f.ref("few") - 1), "Use scalars"),
+    "v:asked: - does not accept list": (lambda: view(f.ref("few") - 1), "need scalars"),
     "'n' of type float": (lambda: replace(LANDINGS, sequence="n",
                                           schema={"at": datetime, "n": float}), "int or str"),
     "'delay' of type float": (lambda: replace(LANDINGS, event_id=("n", "delay")), "int or str"),
