@@ -19,6 +19,7 @@ from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import FUNCTIONS
 from tondo.features.language.previous import uses_previous
+from tondo.features.values.naming import short_name
 
 _COMPARISON_OPS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
 _BOOLEAN_OPS = {
@@ -100,6 +101,11 @@ def _quoted_columns(name: str, expressions: Iterable[Expr], source: Source) -> I
 def _option_problems(definition: object) -> Iterator[str]:
     for option, prerequisite in _ignored_options(definition):
         yield f"{option} has no effect without {prerequisite}. Set both, or remove {option}."
+    if isinstance(definition, FeatureView) and (column := _forgotten_key(definition)):
+        yield (
+            f"entity {definition.entity.name} has no key, so the features are over all rows. "
+            f"Set key={column!r}, or name the entity 'everyone' if that is intended."
+        )
     if isinstance(definition, FeatureView) and _may_count_requests_twice(definition):
         yield (
             "including_request() counts an event twice if it is streamed before its request "
@@ -130,6 +136,18 @@ def _option_problems(definition: object) -> Iterator[str]:
             )
         for name, rule in expectations.rows.items():
             yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
+
+
+def _forgotten_key(view: FeatureView) -> str | None:
+    """Returns the column that a keyless entity is named after. Feast would take it as the key."""
+    if view.entity.keys:
+        return None
+
+    def stem(name: str) -> str:
+        return name.lower().removesuffix("id").removesuffix("_").removesuffix("s")
+
+    entity = stem(short_name(view.entity.name))
+    return next((name for name in view.source.schema or () if stem(name) == entity), None)
 
 
 def _may_count_requests_twice(view: FeatureView) -> bool:

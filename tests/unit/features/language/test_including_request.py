@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pyarrow as pa
@@ -80,3 +81,12 @@ def test_a_request_needs_the_inputs_and_may_have_the_id(plan):
 def test_impossible_combinations_are_refused(feature, message):
     with pytest.raises(f.DefinitionError, match=message):
         view(a=feature.including_request())
+
+
+@pytest.mark.parametrize("event_id", [None, "id"])
+def test_a_stream_without_ids_gets_a_warning(event_id, caplog):
+    source = f.Source(
+        "s", table="lake.s", stream="s", event_time="at", event_id=event_id, schema=SCHEMA
+    )
+    replace(VIEW, source=source).test(ROWS, NOW, request={"x": 1})
+    assert ("counts an event twice" in caplog.text) == (event_id is None)

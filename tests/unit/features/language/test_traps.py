@@ -139,3 +139,11 @@ def test_functions_still_behave_like_functions() -> None:
         assert function != f.sum
     assert [*inspect.signature(f.last).parameters] == ["value", "k", "distinct"]
     assert str(inspect.getdoc(f.count)).startswith("Counts events")
+
+
+@pytest.mark.parametrize("entity", ["user", "users", "user_id", "everyone"])
+def test_a_forgotten_entity_key_is_reported(entity: str, caplog: pytest.LogCaptureFixture) -> None:
+    source = f.Source("s", table="lake.s", event_time="at", schema={"user_id": str, "at": "time"})
+    counts = f.FeatureView("v", entity=f.Entity(entity), source=source, features={"n": f.count()})
+    counts.test([{"user_id": "a", "at": AT}], AT)
+    assert ("Set key='user_id'" in caplog.text) == (entity != "everyone")
