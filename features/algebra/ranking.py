@@ -167,6 +167,11 @@ def round_numbers(numbers: Floats) -> Floats:
     return np.where(np.isfinite(numbers), rounded, numbers)
 
 
+def rounding_step(number: float) -> float:
+    """Returns the distance between rounded values near a finite number."""
+    return math.ldexp(1.0, math.frexp(number)[1] - _KEPT_BITS) if number else 0.0
+
+
 def interpolate(low: Any, high: Any, fraction: Any) -> Any:
     """Interpolates between floats or arrays. This form cannot overflow, and halves exactly."""
     return low * (1 - fraction) + high * fraction + 0.0

@@ -9,6 +9,7 @@ from tondo.features.algebra.decay import Decayed
 from tondo.features.algebra.moments import Moments
 from tondo.features.algebra.ranking import Quantile
 from tondo.features.batch import decay, distinct, groups, moments, picks, ranking
+from tondo.features.batch.coarse_quantiles import is_rounding_coarse
 from tondo.features.batch.queries import Ints
 from tondo.features.batch.sums import AggregateResult, count_events
 
@@ -60,6 +61,8 @@ def aggregate_values(
             )
         case "median" | "quantile":
             assert isinstance(algebra, Quantile)
+            if not algebra.is_exact and is_rounding_coarse(intervals, values.column):
+                values.report_coarse_quantile(slot.name)
             return ranking.quantile(algebra, intervals, values.column, values.entities)
         case "decayed_mean" | "decayed_sum":
             assert isinstance(algebra, Decayed)

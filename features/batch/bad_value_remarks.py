@@ -1,8 +1,8 @@
-"""Builds warnings about feature values that are NaN or could not be computed."""
+"""Builds warnings about feature values that are NaN, coarsely rounded or could not be computed."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -39,7 +39,22 @@ def bad_value_remarks(plan: ServicePlan, bad_values: BadValueCounts, row_count: 
             "sum, mean, min or max NaN, and fill_null() does not replace it. Load missing numbers "
             'as nulls, or skip NaN with .where(col("x") == col("x")).'
         )
-    return remarks
+    return remarks + rounding_remarks(bad_values.coarse)
+
+
+def rounding_remarks(refs: Collection[str]) -> list[str]:
+    """Returns a warning about these features' coarsely rounded quantiles, if there are any."""
+    if not refs:
+        return []
+    names = ", ".join(sorted(refs)[:_MAX_NAMES])
+    if len(refs) > _MAX_NAMES:
+        names += f" and {len(refs) - _MAX_NAMES} more"
+    return [
+        f"Rounding hides much of the variation in {names}. Above 100 values, median() and "
+        "quantile() round their inputs by up to 0.8 %, and these inputs are close together. "
+        'Subtract a typical value, as in median(col("x") - 1000) + 1000, or use '
+        "over(events(1000)), which is exact."
+    ]
 
 
 def error_remarks(

@@ -14,16 +14,18 @@ from tondo.features.batch.kernel import PointInTimeFeatures
 
 @dataclass(frozen=True, slots=True)
 class BadValueCounts:
-    """Counts of error and NaN values, keyed by ``view:feature``."""
+    """Counts of error and NaN values, and coarsely rounded features, by ``view:feature``."""
 
     errors: Counter[str] = field(default_factory=Counter)
     nans: Counter[str] = field(default_factory=Counter)
+    coarse: set[str] = field(default_factory=set)
 
     def __bool__(self) -> bool:
-        return bool(self.errors or self.nans)
+        return bool(self.errors or self.nans or self.coarse)
 
     def count(self, view: str, features: PointInTimeFeatures) -> None:
         """Counts the errors and NaNs in a view's computed features."""
+        self.coarse.update(f"{view}:{name}" for name in features.coarse)
         for name, mask in features.errors.items():
             if error_count := int(np.count_nonzero(mask)):
                 self.errors[f"{view}:{name}"] += error_count
@@ -36,3 +38,4 @@ class BadValueCounts:
         for other in others:
             self.errors.update(other.errors)
             self.nans.update(other.nans)
+            self.coarse.update(other.coarse)

@@ -39,6 +39,8 @@ class EventHistory:
 
     ``rows`` are indices into the original block. ``joined`` marks events that tie with the previous
     event and must be ordered by value. ``first`` is the first query that sees each event.
+    ``lag`` is the offset in µs from a query's as-of time to its row's own time.
+    ``coarse_quantiles`` collects the names of the aggregations that round too much.
     """
 
     rows: Ints
@@ -48,11 +50,19 @@ class EventHistory:
     first: Ints
     questions: SpineQueries
     _bounds: Ints
+    lag: int = 0
+    coarse_quantiles: set[str] = field(default_factory=set)
     _covering: dict[tuple[int | None, int | None], VisibleEvents] = field(default_factory=dict)
 
     @classmethod
     def build(
-        cls, codes: Ints, moments: EventTimings, questions: SpineQueries, *, inclusive: bool
+        cls,
+        codes: Ints,
+        moments: EventTimings,
+        questions: SpineQueries,
+        *,
+        inclusive: bool,
+        lag: int = 0,
     ) -> EventHistory:
         """Builds the history. ``codes`` holds each event's entity code, or −1 if not queried."""
         rows, codes, times, is_tied = sort_events(codes, moments)
@@ -66,7 +76,7 @@ class EventHistory:
             _delay_late_events(
                 first_queries, codes, times, moments.entered[rows], questions, inclusive
             )
-        return cls(rows, codes, times, is_tied, first_queries, questions, bounds)
+        return cls(rows, codes, times, is_tied, first_queries, questions, bounds, lag)
 
     def visible_events(self, window: int | None, hop: int | None) -> VisibleEvents:
         """Returns the events visible to at least one query. ``window`` and ``hop`` are in µs."""

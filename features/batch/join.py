@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from itertools import chain
 
@@ -84,7 +85,7 @@ def _join_spine(
     for views in lookup_rounds(plan):
         rows = with_computed_keys(plan, views, spine, time_column, stored_features)
         for view in views:
-            keys = kernel_inputs(plan, view, rows, time_column)
+            keys = kernel_inputs(plan, view, rows, time_column, inclusive)
             features = next(kernels_in_order)(keys, inclusive=inclusive, lag=plan.lag)
             features = with_key_errors(view, features, keys)
             if bad_values is not None:
@@ -130,12 +131,20 @@ def with_key_errors(
         return features
     is_error = keys.column(_KEY_ERROR_PREFIX + view.role).to_numpy()
     errors = {name: is_error | features.errors.get(name, False) for name in features.columns}
-    return PointInTimeFeatures(features.columns, errors)
+    return replace(features, errors=errors)
 
 
-def kernel_inputs(plan: ServicePlan, view: ViewPlan, spine: pa.Table, time_column: str) -> pa.Table:
-    """Returns the ``key_table``, plus the keys that the service looks up in the view's maps."""
+def kernel_inputs(
+    plan: ServicePlan, view: ViewPlan, spine: pa.Table, time_column: str, inclusive: bool = False
+) -> pa.Table:
+    """Returns the ``key_table``, plus the keys that the service looks up in the view's maps.
+
+    An inclusive join also gets the ``matching_fields`` that the spine has.
+    """
     table = key_table(view, spine, time_column, plan.lag)
+    for name, dtype in view.matching_fields.items() if inclusive else ():
+        if name in spine.column_names and name not in table.column_names:
+            table = table.append_column(name, spine_column(spine, name, dtype))
     for column, (key, fields) in find_lookups(plan, view).items():
         inputs = {name: spine_column(spine, name, dtype) for name, dtype in fields.items()}
         times = spine_column(spine, time_column, "time")

@@ -44,10 +44,14 @@ AS_OF_COLUMN = "__as_of"
 
 @dataclass(frozen=True, slots=True)
 class PointInTimeFeatures:
-    """Point-in-time feature columns, with masks for the values that could not be computed."""
+    """Point-in-time feature columns, with masks for the values that could not be computed.
+
+    ``coarse`` names the features that depend on a quantile that rounds too much.
+    """
 
     columns: dict[str, pa.Array]
     errors: dict[str, Mask]
+    coarse: frozenset[str] = frozenset()
 
 
 def features_as_of(
@@ -79,6 +83,7 @@ def features_as_of(
         event_codes, known_from = event_codes[is_queried], known_from[is_queried]
     events = with_previous(plan.view, events, plan.aggregations.values())
     timings = _event_timings(plan.view.source, events, known_from)
+    reduced_plan, coarse_quantiles = plan, set[str]()
     if has_only_latest_values(plan):
         timeline = Timeline(event_codes, timings, entity_count)
         ranges = timeline.search(
@@ -90,14 +95,16 @@ def features_as_of(
         )
     else:
         queries = SpineQueries(spine_codes, to_int64_array(times), has_query, entity_count)
-        history = EventHistory.build(event_codes, timings, queries, inclusive=inclusive)
+        history = EventHistory.build(event_codes, timings, queries, inclusive=inclusive, lag=lag)
+        coarse_quantiles = history.coarse_quantiles
         requests = RequestEvents(
-            plan, events, spine, history, lag, timings.entered if inclusive else None
+            plan, events, spine, history, timings.entered if inclusive else None
         )
-        plan, reductions = extract_reductions(plan)
-        results = _compute_aggregations(plan, events, history, requests, reductions, spine)
+        reduced_plan, reductions = extract_reductions(plan)
+        results = _compute_aggregations(reduced_plan, events, history, requests, reductions, spine)
     del spine_codes, event_codes, timings  # frees their memory before the results are computed
-    return _finish_features(plan, results, times, has_query, lag)
+    features = _finish_features(reduced_plan, results, times, has_query, lag)
+    return replace(features, coarse=_dependent_features(plan, coarse_quantiles))
 
 
 class LatestValueIndex:
@@ -155,6 +162,14 @@ def _finish_features(
     return PointInTimeFeatures(
         {n: columns[n] for n in names}, {n: errors[n] for n in names if n in errors}
     )
+
+
+def _dependent_features(plan: ViewPlan, aggregations: Iterable[str]) -> frozenset[str]:
+    names = set(aggregations)
+    for name, expr in plan.derived:
+        if names and not names.isdisjoint(feature_references(expr)):
+            names.add(name)
+    return frozenset(names.intersection(plan.features))
 
 
 def compute_derived_feature(

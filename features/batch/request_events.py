@@ -32,8 +32,7 @@ from tondo.features.values.dtypes import to_arrow
 class RequestEvents:
     """A spine's rows as events, in the order of ``history.questions``.
 
-    ``lag`` is the offset in µs from a query's as-of time to its row's own time. An inclusive join
-    passes ``visible_from``, the time (µs) from which each of ``events`` counts.
+    An inclusive join passes ``visible_from``, the time (µs) from which each of ``events`` counts.
     """
 
     def __init__(
@@ -42,12 +41,11 @@ class RequestEvents:
         events: pa.Table,
         spine: pa.Table,
         history: EventHistory,
-        lag: int,
         visible_from: Ints | None,
     ) -> None:
         self._plan, self._events, self._spine, self._history = plan, events, spine, history
         self._source, self._queries = plan.view.source, history.questions
-        self._lag, self._visible_from = lag, visible_from
+        self._visible_from = visible_from
 
     def aggregate(
         self, slots: Sequence[CompiledAggregation], inputs: AggregationInput, ttl: int | None
@@ -75,7 +73,7 @@ class RequestEvents:
         """The columns that the aggregations read, with one value per query."""
         time_columns = (self._source.event_time, self._source.available_at)
         names = own_columns(*self._plan.request_aggregations.values())
-        times = pa.array(self._queries.times + self._lag, to_arrow("time"))
+        times = pa.array(self._queries.times + self._history.lag, to_arrow("time"))
         return {
             **{name: self._spine_column(name) for name in names if name not in time_columns},
             **dict.fromkeys(time_columns, times),
@@ -112,7 +110,7 @@ class RequestEvents:
         return replace(
             history,
             codes=np.concatenate([history.codes, queries.codes]),
-            times=np.concatenate([history.times, queries.times]),
+            times=np.concatenate([history.times, queries.times + history.lag]),
             joined=is_tied,
         )
 
@@ -133,12 +131,17 @@ class RequestEvents:
         if self._visible_from is not None:
             # Without an id, a row's own event is one at the same instant with the same inputs.
             has_no_id = self._id_codes[boundary:] < 0
-            times = (self._source.event_time, self._source.available_at)
-            names = [n for n in own_columns(self._plan.aggregations[slot.name]) if n not in times]
-            instants = pa.array(np.concatenate([self._visible_from, self._queries.times]))
-            codes = _joint_codes([id_codes(instants), *self._column_codes(names).values()])
-            is_stored |= has_no_id & _sees_equal_code(events, codes, boundary)
+            is_stored |= has_no_id & _sees_equal_code(events, self._content_codes, boundary)
         return is_stored
+
+    @cached_property
+    def _content_codes(self) -> Ints:
+        """A code for the instant and the inputs of each event and then of each query."""
+        assert self._visible_from is not None
+        plan, spine_names = self._plan, self._spine.column_names
+        names = [name for name in plan.matching_columns if plan.request_field(name) in spine_names]
+        instants = pa.array(np.concatenate([self._visible_from, self._queries.times]))
+        return _joint_codes([id_codes(instants), *self._column_codes(names).values()])
 
     @cached_property
     def _id_codes(self) -> Ints:

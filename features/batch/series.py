@@ -229,8 +229,12 @@ class EventValues:
 
     @property
     def query_times(self) -> Ints:
-        """The time of each query of the spine (µs)."""
-        return self._history.questions.times
+        """Each query's own time (µs), which a service's lag does not shift."""
+        return self._history.questions.times + self._history.lag
+
+    def report_coarse_quantile(self, name: str) -> None:
+        """Records that an aggregation's rounding hides most of the variation in these values."""
+        self._history.coarse_quantiles.add(name)
 
     def in_order(self) -> EventValues:
         """Returns the events in the order of ``first`` and ``last``."""

@@ -17,7 +17,11 @@ import pyarrow as pa
 
 from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.entity_keys import event_keys
-from tondo.features.batch.bad_value_remarks import error_remarks, view_error_causes
+from tondo.features.batch.bad_value_remarks import (
+    error_remarks,
+    rounding_remarks,
+    view_error_causes,
+)
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, EARLIEST_VALID_FROM, VALID_FROM_COLUMN
 from tondo.features.definitions.mistakes.drafts import local_draft_warnings
@@ -90,6 +94,8 @@ def test_view(
     spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at, format)], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
+    for remark in rounding_remarks([f"{view.name}:{name}" for name in result.coarse]):
+        _log.warning("%s", remark)
     failed = [n for n in result.columns if n in result.errors and result.errors[n].any()]
     if failed:
         causes = view_error_causes(plan)

@@ -108,6 +108,23 @@ class ViewPlan(ByValue):
         """The optional fields with which a request names its own event."""
         return self._fields(self.view.source.id_columns if self.request_aggregations else ())
 
+    @property
+    def matching_columns(self) -> list[str]:
+        """The source columns by which an inclusive join finds the event of a row without an id.
+
+        They come from the whole view, so that a value does not depend on what else is selected.
+        """
+        if not self.request_aggregations:
+            return []
+        source = self.view.source
+        names = own_columns(*(a for a in self.view.aggregations.values() if a.includes_request))
+        return [name for name in names if name not in (source.event_time, source.available_at)]
+
+    @property
+    def matching_fields(self) -> dict[str, DType]:
+        """The spine columns besides the key that provide ``matching_columns``, if present."""
+        return self._fields(self.matching_columns)
+
     def _fields(self, columns: Collection[str]) -> dict[str, DType]:
         names = (name for name in columns if self.request_field(name) not in self.key_columns)
         return {name: self.view.source.columns[name] for name in names}
@@ -115,7 +132,7 @@ class ViewPlan(ByValue):
     @property
     def source_columns(self) -> tuple[str, ...]:
         """The distinct source columns that this plan reads."""
-        columns = self.view.columns_read(self.aggregations)
+        columns = (*self.view.columns_read(self.aggregations), *self.matching_columns)
         return tuple(dict.fromkeys((*columns, *self.view.source.deciding_columns(columns))))
 
 

@@ -16,6 +16,12 @@ from tondo.features.values.naming import did_you_mean
 LIST_AGGREGATIONS = frozenset({"count", "first", "last"})
 REVERSIBLE_AGGREGATIONS = ("count", "sum", "mean")
 """Aggregations that can subtract a canceled event exactly, without storing every event."""
+_AGE_HINT = "Aggregate a timestamp, then subtract it from query_time() in a derived feature."
+_PERIOD_HINT = (
+    "For recent events, use over(days(7)). For the current calendar period, group by it, as in "
+    "count().over(days(32)).by(col('at').truncate('month'))"
+    ".get(query_time().truncate('month'), default=0)."
+)
 
 
 def check_aggregation_inputs(aggregation: Aggregation) -> None:
@@ -30,7 +36,7 @@ def check_aggregation_inputs(aggregation: Aggregation) -> None:
         if uses_query_time(expression):
             raise DefinitionError(
                 "query_time() cannot be used inside an aggregation",
-                "Aggregate a timestamp, then subtract it from query_time() in a derived feature.",
+                _PERIOD_HINT if expression is aggregation.condition else _AGE_HINT,
             )
         refs = [name for name in expression.names() if name.startswith("@")]
         if refs:

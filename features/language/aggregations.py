@@ -44,6 +44,10 @@ _METHOD_HINTS = {
     "rolling": "Use over(), as in over(days(7)).",
     **dict.fromkeys(("group_by", "groupby"), "Use by(), as in by('origin')."),
 }
+_COMBINE_HINT = (
+    "Group by one column, or combine two, as in by(col('a') + '/' + col('b')). Add cast(str) to "
+    "a column that is not a string."
+)
 _reject_arithmetic = raising_method(
     "events() does not support arithmetic", "Compute the number first, as in events(n + 1)."
 )
@@ -183,6 +187,8 @@ class Aggregation(Operand):
     @explain_arguments("by('origin')")
     def by(self, column: str | Expr, *more: Never) -> Aggregation:
         """Groups the events by a column or an expression. The result is a map by group."""
+        if type(column) in (list, tuple):
+            raise DefinitionError("by() takes one column or expression, not a list", _COMBINE_HINT)
         if not isinstance(column, str | Expr):
             raise DefinitionError(
                 f"by({column!r}) requires a column name or an expression",
@@ -190,10 +196,7 @@ class Aggregation(Operand):
             )
         if self.group is not None:
             group = repr(self.group) if isinstance(self.group, str) else "an expression"
-            raise DefinitionError(
-                f"{self.kind}() is already grouped by {group}",
-                "Group by one column, or combine two, as in by(col('a') + '/' + col('b')).",
-            )
+            raise DefinitionError(f"{self.kind}() is already grouped by {group}", _COMBINE_HINT)
         aggregation = replace(self, group=column.name if isinstance(column, Col) else column)
         return aggregation.by(*more) if more else aggregation
 

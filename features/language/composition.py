@@ -97,7 +97,7 @@ def describe_name(name: str) -> str:
 def modify_aggregations(
     expr: Expr, method: str, modify: Callable[[Aggregation], Aggregation]
 ) -> Expr:
-    """Applies ``over`` or ``where`` to each aggregation. Raises DefinitionError if ambiguous."""
+    """Applies a modifier to each aggregation. Raises DefinitionError if ambiguous."""
     aggregations = aggregations_in(expr)
     if any(isinstance(node, Ref) for node in walk(expr)):
         raise DefinitionError(

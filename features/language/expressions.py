@@ -183,6 +183,13 @@ class Expr(Operand):
 
         return modify_aggregations(self, "where", lambda each: each.where(condition))
 
+    @explain_arguments("(sum(x) / count()).including_request()")
+    def including_request(self) -> Expr:
+        """Counts the request as one more event in each aggregation in the expression."""
+        from tondo.features.language.composition import modify_aggregations
+
+        return modify_aggregations(self, "including_request", lambda each: each.including_request())
+
     def names(self) -> tuple[str, ...]:
         """The distinct names the expression reads: ``x`` for a column, ``@x`` for a feature."""
         names = (

@@ -77,8 +77,10 @@ _EQUIVALENTS = {
 _HINTS = {
     **{names: f"Use {equivalent}." for names, equivalent in _EQUIVALENTS.items()},
     "by groupby group_by": "Group each aggregation, as in sum(col('x')).by('origin').",
-    "including_request": "Call it on each aggregation, as in sum(col('x')).including_request().",
+    "including_request": "Aggregate first, as in sum(col('x')).including_request().",
     "over where filter": ("Aggregate first, as in sum(col('x')).over(days(7)).where(…)."),
+    "rank dense_rank percent_rank": "There is no rank(). For the largest entry of a map or list, "
+    "use arg_max(). To order a map's values, use values().sort().",
     "str dt list arr": "Call the method directly, as in col('x').lower(), .hour() or .sum().",
     "when then otherwise mask": "Write when(…).then(…).otherwise(…).",
     "apply map_elements": "Features cannot run Python. Use methods such as lookup() and when().",

@@ -62,6 +62,7 @@ class JoinJob:
                 each.key_columns,
                 each.request_columns,
                 each.request_ids,
+                each.matching_fields,
                 _has_maps(each) and each.role,
             )
             for each in self.plan.views

@@ -62,7 +62,8 @@ def spine_parts(
         _check_columns(spine.column_names, types, time_column)
         yield from _repartition([spine])
         return
-    files, all_types = list_data_files([spine]), plan.optional_columns | types
+    matching_fields = {n: t for view in plan.views for n, t in view.matching_fields.items()}
+    files, all_types = list_data_files([spine]), matching_fields | plan.optional_columns | types
     rows = MultiFileTable.from_files(files, all_types, format or Format(), remarks)
     types |= {name: dtype for name, dtype in all_types.items() if name in rows.schema.names}
     if not (rows.schema.names or _has_rows(rows)):  # such as an empty list in JSON

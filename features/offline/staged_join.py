@@ -187,7 +187,7 @@ def partition_spine(
     counts: dict[str, list[int]] = {}
     for view in views:
         if (path := job.part_keys_path(view, part)) not in counts:
-            keys = kernel_inputs(job.plan, view, spine, job.time_column)
+            keys = kernel_inputs(job.plan, view, spine, job.time_column, job.inclusive)
             bucket_ids = assign_buckets(keys_to_table(lookup_keys(view, keys)), job.buckets)
             keys = keys.append_column(ROW_COLUMN, pa.array(np.arange(spine.num_rows)))
             counts[path] = write_partitioned(path, keys, bucket_ids, job.buckets)

@@ -160,7 +160,13 @@ def build_training_set(
         (staging_dir / RECORD_FILE).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
         if bad_values := report.bad_values:
             (staging_dir / _BAD_VALUES_FILE).write_bytes(
-                orjson.dumps({"errors": bad_values.errors, "nans": bad_values.nans})
+                orjson.dumps(
+                    {
+                        "errors": bad_values.errors,
+                        "nans": bad_values.nans,
+                        "coarse": sorted(bad_values.coarse),
+                    }
+                )
             )
         try:
             os.replace(staging_dir, destination)
@@ -189,7 +195,9 @@ def read_bad_values(folder: Path) -> BadValueCounts:
     path = folder / _BAD_VALUES_FILE
     try:
         counts = orjson.loads(path.read_bytes())
-        return BadValueCounts(Counter(counts["errors"]), Counter(counts["nans"]))
+        return BadValueCounts(
+            Counter(counts["errors"]), Counter(counts["nans"]), set(counts.get("coarse", ()))
+        )
     except FileNotFoundError:
         return BadValueCounts()
     except (orjson.JSONDecodeError, KeyError, TypeError) as error:

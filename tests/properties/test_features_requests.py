@@ -65,13 +65,15 @@ def sampled_plan(seed):
     return service_plan(including_request(view, KINDS[seed % 8 :: 8])).views[0]
 
 
-def check_kernel(plan, rows, requests, times, inclusive):
+def check_kernel(plan, rows, requests, times, inclusive, lag=0):
     source = plan.view.source
     spine = events_table(source, requests)
     spine = spine.append_column(AS_OF_COLUMN, pa.array(times, to_arrow("time")))
-    result = features_as_of(plan, events_table(source, rows), spine, inclusive=inclusive)
+    result = features_as_of(plan, events_table(source, rows), spine, inclusive=inclusive, lag=lag)
     for i, (request, q) in enumerate(zip(requests, times, strict=True)):
-        expected = answer(plan, rows, (request["a"], request["b"]), q, inclusive, request=request)
+        expected = answer(
+            plan, rows, (request["a"], request["b"]), q + lag, inclusive, lag, request
+        )
         for name, column in result.columns.items():
             (value, state), feature = expected[name], plan.view.features[name]
             assert (name in result.errors and result.errors[name][i]) == (state == "error"), feature
@@ -112,7 +114,7 @@ def test_stored_and_simultaneous_requests_match_oracle(seed):
     ]
     requests = rng.sample(rows, 10)
     times = [row["known"] + rng.choice([0, 0, 1, 8_000]) for row in requests]
-    check_kernel(plan, rows, requests, times, seed >= 12)
+    check_kernel(plan, rows, requests, times, seed >= 12, lag=700 * (8 <= seed < 16))
     check_reader(plan, rows, requests[:6], 2_000)
 
 

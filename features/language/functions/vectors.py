@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 FloatArray = npt.NDArray[np.float64]
 NumericSequence = Sequence[Any] | npt.NDArray[Any]
 """A Python list (from rows) or a NumPy array (from columns)."""
-_HINT = "Use two lists of numbers."
+_HINT = "Use two lists of numbers, or two maps of numbers."
 
 
 def _to_vector_pair(a: NumericSequence, b: NumericSequence) -> tuple[FloatArray, FloatArray] | None:
@@ -70,7 +70,7 @@ def _iter_vectors(lists: pa.ListArray) -> Iterator[NumericSequence]:
     return (numbers[start:end] for start, end in pairwise(lists.offsets.to_pylist()))
 
 
-def _product(function: Callable[[FloatArray, FloatArray], float | None]) -> Overload:
+def _products(function: Callable[[FloatArray, FloatArray], float | None]) -> list[Overload]:
     def row(a: NumericSequence, b: NumericSequence) -> float | None:
         pair = _to_vector_pair(a, b)
         return None if pair is None else function(*pair)
@@ -78,7 +78,14 @@ def _product(function: Callable[[FloatArray, FloatArray], float | None]) -> Over
     def column(a: pa.ListArray, b: pa.ListArray) -> pa.Array:
         return pa.array([*map(row, _iter_vectors(a), _iter_vectors(b))], pa.float64())
 
-    return Overload("list<float>|list<int>, list<float>|list<int> -> float", row, column)
+    def by_key(a: Mapping[str, Any], b: Mapping[str, Any]) -> float | None:
+        keys = sorted({*a, *b})  # the order of a sum affects its last bits
+        return row([a.get(key, 0) for key in keys], [b.get(key, 0) for key in keys])
+
+    return [
+        Overload("list<float>|list<int>, list<float>|list<int> -> float", row, column),
+        Overload("map<str,float>|map<str,int>, map<str,float>|map<str,int> -> float", by_key),
+    ]
 
 
 def _as_vector(value: Any) -> Any:
@@ -86,16 +93,25 @@ def _as_vector(value: Any) -> Any:
     return concat_list(*value) if isinstance(value, list | tuple) else value
 
 
-@define(_product(_dot), unit=Unit.DOT, hint=_HINT, examples={"dot(xs, [1, 0, 0.5, 0])": 5.0})
+@define(
+    *_products(_dot),
+    unit=Unit.DOT,
+    hint=_HINT,
+    examples={"dot(xs, [1, 0, 0.5, 0])": 5.0, "dot(m, m)": 29.0},
+)
 def dot(a: Any, b: Any) -> Expr:
-    """Computes the dot product of two numeric lists, or null if their lengths differ."""
+    """Computes the dot product of two numeric lists, or null if their lengths differ.
+
+    Two maps are aligned by key, and a missing key counts as 0.
+    """
     return call("dot", _as_vector(a), _as_vector(b))
 
 
-@define(_product(_cosine), hint=_HINT, examples={"cosine(xs, xs)": 1.0})
+@define(*_products(_cosine), hint=_HINT, examples={"cosine(xs, xs)": 1.0, "cosine(m, m)": 1.0})
 def cosine(a: Any, b: Any) -> Expr:
     """Computes the cosine similarity of two numeric lists, in [-1, 1].
 
-    The result is null if the lengths differ or either list is a zero vector.
+    The result is null if the lengths differ or either list is a zero vector. Two maps are aligned
+    by key, and a missing key counts as 0.
     """
     return call("cosine", _as_vector(a), _as_vector(b))

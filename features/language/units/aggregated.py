@@ -27,6 +27,8 @@ def aggregated_quantity(kind: str, inputs: Sequence[Quantity]) -> Quantity:
         return COUNT
     if kind == "variance":
         return raise_to_power(inputs[0], 2)
+    if kind == "cov" and any(each.kind is Kind.TIME for each in inputs):
+        return PENDING  # type checking rejects it
     if kind in ("slope", "cov"):
         quantity = product_quantity(inputs[0], inputs[1], -1 if kind == "slope" else 1)
         return replace(quantity, is_per_day=inputs[1].kind is Kind.TIME)

@@ -22,7 +22,7 @@ from tondo.features.language.units.findings import (
     unit_mismatch_error,
 )
 from tondo.features.language.units.legacy import is_legacy
-from tondo.features.language.units.map_keys import check_positions, convert_lookup
+from tondo.features.language.units.map_keys import check_positions, convert_key_cast, convert_lookup
 from tondo.features.language.units.origins import Origins
 from tondo.features.language.units.powers import check_legacy_powers
 from tondo.features.language.units.products import ProductConverter, convert_by_ratios
@@ -154,6 +154,7 @@ class Units:
         if not isinstance(expr, Call):
             return Term(expr, self._leaf_quantity(expr))
         self._warn_about_untyped_columns(expr)
+        expr = convert_key_cast(expr, self._origins)
         if unit_of(expr.op) is Unit.PRODUCT:
             if not self._is_legacy:
                 return convert_by_ratios(expr, self._convert_term, self._current_findings)

@@ -13,6 +13,8 @@ from tondo.features.language.units.origins import UTC_NAME, Origins
 from tondo.features.language.units.quantities import Origin
 from tondo.features.language.zones import local_time
 
+_KEYED_OPS = ("get", "contains", "dot", "cosine")
+
 
 def check_dates(expr: Expr, origins: Origins, findings: Findings) -> None:
     """Warns about misused midnights. Raises DefinitionError if a date constant meets a time."""
@@ -23,15 +25,16 @@ def check_dates(expr: Expr, origins: Origins, findings: Findings) -> None:
                 "applies in_zone() to a date, which is midnight UTC, so the day can change. Use "
                 "in_zone() only before date()."
             )
-        if call.op in ("sub", "get") or unit_of(call.op) in (Unit.COMPARE, Unit.SEARCH):
+        if call.op in ("sub", *_KEYED_OPS) or unit_of(call.op) in (Unit.COMPARE, Unit.SEARCH):
             _check_operands(call, origins, findings)
 
 
 def _check_operands(call: Call, origins: Origins, findings: Findings) -> None:
     constants = [arg for arg in call.args if isinstance(arg, Lit) and arg.dtype == "time"]
     operands = [origins.trace(arg) for arg in call.args if not isinstance(arg, Lit)]
-    if call.op in ("get", "contains"):
+    if call.op in _KEYED_OPS:
         operands = [each.keys[0].origin if each.keys else each for each in operands]
+    _check_calendar_parts(operands, findings)
     zones = [each.zone for each in operands if each.is_midnight and each.zone != UTC_NAME]
     if any(constant.is_date for constant in constants):
         # The origin of another view's feature may not be known yet.
@@ -53,6 +56,16 @@ def _check_operands(call: Call, origins: Origins, findings: Findings) -> None:
         _is_midnight_only_in_utc(constant, zones[0]) for constant in constants
     ):
         findings.warn(f"compares a local midnight with midnight UTC, which is another time. {hint}")
+
+
+def _check_calendar_parts(operands: list[Origin], findings: Findings) -> None:
+    utc_parts = {each.part for each in operands if not each.part_zone} - {"second"}
+    for each in operands:
+        if each.part in utc_parts and each.part_zone not in ("", UTC_NAME):
+            findings.warn(
+                f"compares a local {each.part}() with one in UTC. Put in_zone({each.part_zone}) "
+                "before both, or in_zone('UTC') to confirm."
+            )
 
 
 def _is_utc_midnight(origin: Origin) -> bool:

@@ -13,11 +13,13 @@ from datetime import datetime
 from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, walk, when
+from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.units.findings import Findings, unit_mismatch_error
 from tondo.features.language.units.origins import Origins
 from tondo.features.language.units.quantities import SECONDS, Origin, Quantity
 from tondo.features.language.units.terms import Term, convert_to_seconds
 from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import structural_key
 
 _KEY_PATTERNS = {
     "bool": "true|false",
@@ -67,14 +69,41 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
 
 
 def check_positions(expr: Expr, origins: Origins, findings: Findings) -> None:
-    """Warns if the entries of a map with numeric keys are selected by position."""
+    """Warns if the entries of a map are selected or paired in an unreliable way."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
+        if call.op in ("dot", "cosine"):
+            _check_pairing(call, origins, findings)
         is_positional = call.op in ("get", "slice", "arg_max", "arg_min")
         if is_positional and origins.trace(call.args[0]).is_in_text_order:
             findings.warn(
                 "uses positions in a map whose numeric keys are sorted as strings, so 10 comes "
                 "before 9. Use get(key), gather(['9', '10']), or a key such as strftime('%F')."
             )
+
+
+def _check_pairing(call: Call, origins: Origins, findings: Findings) -> None:
+    a, b = map(origins.trace, call.args)
+    if a.is_map_values and b.is_map_values and len({*map(structural_key, call.args)}) > 1:
+        findings.warn(
+            "pairs the values of two maps by position, although their keys can differ. Remove "
+            f"values(): {call.op}(a, b) aligns two maps by key."
+        )
+    keys = [each.keys[0].origin for each in (a, b) if each.keys]
+    dtypes = sorted({key.dtype for key in keys if not key.is_guess} - {"", "str"})
+    if len(dtypes) > 1:
+        findings.warn(
+            f"pairs maps with {' and '.join(dtypes)} keys, which do not match. Group both by the "
+            "same type."
+        )
+
+
+def convert_key_cast(call: Call, origins: Origins) -> Call:
+    """Lets a key that was a time be cast back. It is a string of microseconds, not of a date."""
+    if call.op not in CAST_OPS or call.params[0] != "time":
+        return call
+    if origins.trace(call.args[0]).formatted_from != "time":
+        return call
+    return Call(call.op, (Call(call.op, call.args, ("int",)),), call.params)
 
 
 def _convert_unit(key: Term, expected: Quantity) -> Expr:

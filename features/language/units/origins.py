@@ -20,6 +20,8 @@ from tondo.features.language.units.quantities import Origin, Quantity
 from tondo.features.values.dtypes import DType
 
 UTC_NAME = "'UTC'"
+_PART_KEEPING_OPS = frozenset({"cast", "try_cast", "add", "sub", "floordiv", "mod", "bins"})
+_AVERAGES = frozenset({"mean", "median", "quantile", "decayed_mean"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,8 @@ class Origins:
         origin = Origin()
         if feature.of is not None and KINDS[feature.kind].returns_values:
             origin = self.trace(feature.of)
+        elif feature.of is not None and feature.kind in _AVERAGES:
+            origin = _only_part(self.trace(feature.of))
         group = Col(feature.group) if isinstance(feature.group, str) else feature.group
         keys = tuple(
             replace(measure(key), origin=self.of(key, measure))
@@ -71,28 +75,40 @@ class Origins:
         if expr.op == "date":
             return Origin(zone=UTC_NAME, is_midnight=True, is_date=True)
         if expr.op == "truncate":
-            zone = expr.args[1] if expr.args[1:] else Lit("UTC", "str")
-            name = repr(zone.value) if isinstance(zone, Lit) else "…"
+            name = _zone_name(expr) or UTC_NAME
             return Origin(zone=name, is_midnight=not _is_under_a_day(expr.params[0]))
+        if expr.op == "strftime":
+            return Origin(part=expr.op, part_zone=_zone_name(expr))
+        if expr.op in FUNCTIONS and FUNCTIONS[expr.op].calendar is not None:
+            time = expr.args[0]
+            zone = _zone_name(time) if isinstance(time, Call) and time.op == "in_zone" else ""
+            return Origin(part=expr.op, part_zone=zone)
         if expr.op in ("keys", "arg_max", "arg_min"):
             keys = self.trace(expr.args[0]).keys
-            return Origin(
+            return replace(
+                _only_part(keys[0].origin) if keys else Origin(),
                 formatted_from=keys[0].origin.dtype if keys else "",
                 is_in_text_order=expr.op == "keys" and _has_numbers(keys),
             )
         if shift := _as_shift(expr):
             return self.trace(shift[0])
+        if expr.op in _PART_KEEPING_OPS and all(isinstance(arg, Lit) for arg in expr.args[1:]):
+            return _only_part(self.trace(expr.args[0]))
         unit = unit_of(expr.op)
         if unit is Unit.KEEP or expr.op == "offset_by":
             origin = self.trace(expr.args[0])
             if expr.op not in ("reverse", "drop_nulls", "unique"):
                 is_in_text_order = expr.op == "values" and _has_numbers(origin.keys)
-                origin = replace(origin, is_in_text_order=is_in_text_order)
+                origin = replace(
+                    origin, is_in_text_order=is_in_text_order, is_map_values=expr.op == "values"
+                )
             is_entry = expr.op in ("get", "values") and self.dtype(expr.args[0]).startswith("map<")
             return replace(origin, keys=origin.keys[1:]) if is_entry else origin
         if unit in (Unit.SHARE, Unit.CHOOSE) and expr.op not in ("add", "sub", "mod"):
             origins = map(self.trace, expr.args[unit is Unit.CHOOSE :])
-            return next((o for o in origins if o.keys or o.zone or o.formatted_from), Origin())
+            return next(
+                (o for o in origins if o.keys or o.zone or o.part or o.formatted_from), Origin()
+            )
         return Origin()
 
     def check_local_times(self, feature: Aggregation | Expr, findings: Findings) -> None:
@@ -115,6 +131,17 @@ class Origins:
                     "shifts a local midnight by a multiple of 24 hours, which misses midnight when "
                     f"clocks change. Use calendar days: in_zone({origin.zone}).offset_by('-1d')."
                 )
+
+
+def _zone_name(call: Call) -> str:
+    """Formats a calendar function's zone for messages, or returns "" if it has none."""
+    if not call.args[1:]:
+        return ""
+    return repr(zone.value) if isinstance(zone := call.args[1], Lit) else "…"
+
+
+def _only_part(origin: Origin) -> Origin:
+    return Origin(part=origin.part, part_zone=origin.part_zone)
 
 
 def _has_numbers(keys: tuple[Quantity, ...]) -> bool:

@@ -67,6 +67,9 @@ class Origin:
         is_midnight: Whether it was truncated to a day or a longer period.
         is_date: Whether it comes from ``date()``.
         is_in_text_order: Whether a list is ordered by numeric keys that were sorted as strings.
+        is_map_values: Whether a list has a map's values in the order of its keys.
+        part: The calendar function that a number or string comes from, such as ``hour``.
+        part_zone: The zone that was named for that function, if any.
         is_guess: Whether the type was inferred from a test value.
     """
 
@@ -78,6 +81,9 @@ class Origin:
     is_date: bool = False
     is_in_text_order: bool = False
     is_guess: bool = False
+    is_map_values: bool = False
+    part: str = ""
+    part_zone: str = ""
 
 
 @dataclass(frozen=True, slots=True)

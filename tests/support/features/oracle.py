@@ -93,7 +93,7 @@ def answer(
 ) -> dict[str, Answer]:
     """Every aggregation and derived feature of a plan; times are UTC µs, ``key`` in key order.
 
-    Aggregations are as of ``lag`` µs before q; derived features use q itself.
+    Aggregations are as of ``lag`` µs before q; decay and derived features use q itself.
     """
     if q is None or any(part is None for part in key):
         return dict.fromkeys((*plan.aggregations, *(n for n, _ in plan.derived)), NULL)
@@ -102,7 +102,9 @@ def answer(
     seen = q - lag
     events = _without_cancelled(plan, [row for row in events if _known(plan, row, seen, inclusive)])
     answers = {
-        name: _aggregate(plan, a, with_request(plan, a, events, key, request or {}, seen), seen)
+        name: _aggregate(
+            plan, a, with_request(plan, a, events, key, request or {}, seen, lag), seen, lag
+        )
         for name, a in plan.aggregations.items()
     }
     for name, expr in plan.derived:
@@ -172,7 +174,9 @@ def _known(plan: ViewPlan, row: Row, q: int, inclusive: bool) -> bool:
     return bool(latest <= q if inclusive else latest < q)
 
 
-def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> Answer:
+def _aggregate(
+    plan: ViewPlan, spec: Aggregation, events: list[Row], q: int, lag: int = 0
+) -> Answer:
     seen = bool(events)
     if spec.window is not None:
         events = in_time_window(plan, spec, events, q)
@@ -182,7 +186,7 @@ def _aggregate(plan: ViewPlan, spec: Aggregation, events: list[Row], q: int) -> 
     if _is_expired(plan, spec, [(row, 1) for row in events] if spec.event_count else taken, q):
         return None, "expired"
     try:
-        value = _value(plan, spec, taken, q)
+        value = _value(plan, spec, taken, q + lag)
     except ValueStateError:
         return None, "error"
     if not seen:

@@ -16,9 +16,15 @@ IS_REQUEST = "is request"
 
 
 def with_request(
-    plan: ViewPlan, spec: Aggregation, events: list[Row], key: Sequence[Any], request: Row, q: int
+    plan: ViewPlan,
+    spec: Aggregation,
+    events: list[Row],
+    key: Sequence[Any],
+    request: Row,
+    q: int,
+    lag: int = 0,
 ) -> list[Row]:
-    """The events that count at q, and the request if the aggregation includes it."""
+    """The events that count at q, and the request (at q + lag) if the aggregation includes it."""
     if not spec.includes_request:
         return events
     source = plan.view.source
@@ -29,8 +35,10 @@ def with_request(
     names: Sequence[str] = source.id_columns
     if not names or any(own[name] is None for name in names):
         candidates = [row for row in candidates if max(row[name] for name in times) == q]
-        names = [name for name in own_columns(spec) if name not in times]
+        including = [each for each in plan.view.aggregations.values() if each.includes_request]
+        names = [name for name in own_columns(*including) if name in request and name not in times]
     if any(all(repr(row[name]) == repr(own[name]) for name in names) for row in candidates):
         return events
+    q += lag
     own |= {IS_REQUEST: True, source.event_time: q, source.available_at: q + 1}
     return [*events, {**link_event(plan.view, own, events), source.available_at: q}]

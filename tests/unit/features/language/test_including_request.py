@@ -6,12 +6,16 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import tondo.features as f
 from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.plan import select_outputs
 from tondo.features.definitions.serial import from_data, to_data
+from tondo.features.offline import staged_join
+from tondo.features.offline.events import EventFile, EventFiles
+from tondo.features.offline.join_work import JoinJob
 from tondo.features.offline.spine import spine_parts
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.plan import request_shape
@@ -90,3 +94,53 @@ def test_a_stream_without_ids_gets_a_warning(event_id, caplog):
     )
     replace(VIEW, source=source).test(ROWS, NOW, request={"x": 1})
     assert ("counts an event twice" in caplog.text) == (event_id is None)
+
+
+def test_including_request_applies_to_each_aggregation_of_an_expression():
+    mean = (f.sum(X) / f.count()).including_request()
+    assert view(mean=mean).test(ROWS, NOW, request={"x": 9}) == {"mean": 4.0}
+    with pytest.raises(f.DefinitionError, match="requires an aggregation"):
+        X.including_request()
+
+
+def test_a_row_without_an_id_is_matched_on_the_columns_of_the_whole_view():
+    counts = view(all=f.count().including_request(), xs=f.count(X).including_request())
+    counts = replace(counts, source=replace(SOURCE, event_id=None))
+    plan = f.resolve(f.Library(), f.FeatureService("service", [counts]))
+    narrow_plan = select_outputs(plan, ["v__all"])  # like a task that was split by feature
+    events = {"s": pa.Table.from_pylist(ROWS).select(narrow_plan.views[0].source_columns)}
+    spine = pa.Table.from_pylist([ROWS[1], ROWS[1] | {"x": 60.0}])
+
+    def join(plan, spine):
+        return join_in_memory(plan, events, spine, "at", True).to_pydict()
+
+    assert join(plan, spine)["v__all"] == join(plan, spine)["v__xs"] == [2, 3]
+    assert join(narrow_plan, spine)["v__all"] == [2, 3]
+    assert join(narrow_plan, spine.drop_columns("x"))["v__all"] == [2, 2]
+
+
+def test_a_lag_does_not_shift_the_clock_of_decay():
+    total = f.decayed_sum(X, f.days(1))
+    decayed = view(
+        total=total,
+        by_key=total.by("k").get("a"),
+        own=total.including_request(),
+        mean=f.decayed_mean(X, f.days(1)).including_request(),
+    )
+    plan = f.resolve(f.Library(), f.FeatureService("service", [decayed], lag=f.hours(36)))
+    spine = pa.table({"k": ["a"], "x": [7.0], "at": [NOW]})
+    (row,) = join_in_memory(plan, {"s": pa.Table.from_pylist(ROWS)}, spine, "at").to_pylist()
+    assert [row[f"v__{name}"] for name in ("total", "by_key", "own", "mean")] == [0.5, 0.5, 7.5, 6]
+
+
+def test_split_tasks_match_a_row_with_the_same_event(tmp_path, monkeypatch):
+    monkeypatch.setattr(staged_join, "TASK_ROWS", 2)
+    counts = view(all=f.count().including_request(), xs=f.count(X).including_request())
+    counts = replace(counts, source=replace(SOURCE, event_id=None))
+    plan = f.resolve(f.Library(), f.FeatureService("service", [counts]))
+    pq.write_table(pa.Table.from_pylist(ROWS * 4), path := f"{tmp_path}/events.parquet")
+    spine, out = pa.Table.from_pylist([ROWS[1], ROWS[1] | {"x": 60.0}]), tmp_path / "out.parquet"
+    job, files = JoinJob(plan, "at", True, tmp_path, 2), {"s": EventFiles((EventFile(path, 8),))}
+    staged_join.staged_join(job, spine, files, out, staged_join.run_sequentially)
+    joined = pq.read_table(out).to_pydict()
+    assert joined["v__all"] == joined["v__xs"] == [8, 9]
