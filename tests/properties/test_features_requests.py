@@ -43,8 +43,9 @@ KINDS = [*engines.every_aggregation(), *WITH_PREVIOUS, f.max(f.col("a") + f.col(
 def including_request(view, aggregations):
     features = {"plain": f.count().over(6_000)}
     for i, aggregation in enumerate(aggregations):
+        unwindowed = replace(aggregation, window=None, ending=None, event_count=None)
         for j, window in enumerate([None, 6_000, f.events(1 + i % 4)]):
-            features[f"f{i}_{j}"] = aggregation.over(window).including_request()
+            features[f"f{i}_{j}"] = unwindowed.over(window).including_request()
     features["share"] = f.ref("plain") / f.count().including_request()
     features["twice"] = 2 * f.ref("share")
     return replace(view, features=features)
