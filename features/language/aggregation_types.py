@@ -52,7 +52,6 @@ def value_dtype(aggregation: Aggregation, schema: Mapping[str, DType]) -> DType:
     Two inputs have a type such as ``pair<float,time>``. Raises DefinitionError if an input, the
     filter or the group is invalid.
     """
-    check_aggregation_inputs(aggregation)
     if aggregation.condition is not None and infer_dtype(aggregation.condition, schema) != "bool":
         raise DefinitionError(
             "where() requires a boolean condition", "Pass a comparison like col('x') > 0."
