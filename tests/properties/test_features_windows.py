@@ -60,7 +60,9 @@ def with_windows(view, aggregations):
                 Duration(window), ending=Duration(ending)
             )
         for count in () if view.source.before_image else (1 + i % 2, 5):
-            features[f"events_{i}_{count}"] = aggregation.over(f.events(count))
+            features[f"events_{i}_{count}"] = replace(aggregation, window=None).over(
+                f.events(count)
+            )
     return replace(view, features=features)
 
 
