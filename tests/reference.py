@@ -128,6 +128,8 @@ def _function(function: Function) -> Sequence[str]:
     overloads = function.overloads
     if function.op == "lookup":  # its stored form takes the position of the key
         overloads = ()
+    if function.name == "cast":  # those of lists repeat those of scalars
+        overloads = tuple(each for each in overloads if "<" not in each.signature)
     return (
         f"`{function.symbol or usage.replace('=Ellipsis', '=…')}`",
         "<br>".join(map(_signature, overloads)),

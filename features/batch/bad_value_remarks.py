@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Mapping
 
 from tondo.features.batch.bad_values import BadValueCounts
@@ -15,10 +16,19 @@ from tondo.features.language.types import annotate_types, failure_causes
 from tondo.features.values.dtypes import DType
 
 _MAX_NAMES = 5
+_STRICT_FAILURES = {
+    "cast": "cannot be cast|is not (true or|a (whole )?number|an ISO)|has no time zone|0 nor 1",
+    "parse_time": "is not a time in",
+}
+"""Matches a method's possible causes, and the actual errors that a request view's test reports."""
 
 
 class SizeLimit(str):
     """The cause of an error that only occurs when a collection overflows."""
+
+
+class _EventFailure(str):
+    """The cause of an error inside an aggregation, which a filter on the events can avoid."""
 
 
 ErrorCauses = dict[str, tuple[str, ...]]
@@ -67,15 +77,29 @@ def error_remarks(
 
     ``total_label`` is a formatted row count, such as "9 rows".
     """
-    groups: dict[tuple[str, ...], dict[str, int]] = {}
+    groups: dict[tuple[tuple[str, ...], str], dict[str, int]] = {}
     for ref, count in errors.items():
-        groups.setdefault(causes[ref], {})[ref] = count
+        groups.setdefault((causes[ref], _error_hint(causes[ref])), {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total_label)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
-        "Correct the data, or filter out these events with .where()."
-        for reasons, counts in groups.items()
+        f"{hint}"
+        for (reasons, hint), counts in groups.items()
     ]
+
+
+def _error_hint(causes: Collection[str]) -> str:
+    hints = []
+    if any(isinstance(cause, _EventFailure) for cause in causes):
+        hints.append("Correct the data, or filter out these events with .where().")
+    elif not all(isinstance(cause, SizeLimit) for cause in causes):
+        hints.append("Correct the data, or handle these values with when().")
+    for method, pattern in _STRICT_FAILURES.items():
+        if any(re.search(pattern, cause) for cause in causes):
+            hints.append(f"With strict=False, {method}() returns null instead of failing.")
+    if any(isinstance(cause, SizeLimit) for cause in causes):
+        hints.append("To stay within the limit, use a shorter window or fewer distinct values.")
+    return " ".join(hints)
 
 
 def _format_counts(counts: Mapping[str, int], total_label: str) -> str:
@@ -120,14 +144,14 @@ def _plan_causes(plan: ServicePlan) -> ErrorCauses:
 def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) -> Iterator[str]:
     aggregation = without_previous(aggregation)
     for expr in aggregation.expressions():
-        yield from failure_causes(annotate_types(expr, columns))
+        yield from map(_EventFailure, failure_causes(annotate_types(expr, columns)))
     input_expr = aggregation.of
     if (
         aggregation.kind == "sum"
         and input_expr is not None
         and annotate_types(input_expr, columns).dtype == "int"
     ):
-        yield "a 64-bit integer overflow"
+        yield _EventFailure("a 64-bit integer overflow")
     if limit := KINDS[aggregation.kind].limit:
         yield SizeLimit(limit)
     if aggregation.group is not None:

@@ -36,7 +36,12 @@ from tondo.features.language.aggregation_types import (
     output_dtype,
 )
 from tondo.features.language.aggregations import Aggregation
-from tondo.features.language.composition import aggregations_in, flatten, public_name
+from tondo.features.language.composition import (
+    aggregation_hint,
+    aggregations_in,
+    flatten,
+    public_name,
+)
 from tondo.features.language.derivation import (
     check_expr_size,
     error_context,
@@ -144,7 +149,7 @@ class FeatureView(Computed, SuggestsAttributes):
         if columns:
             raise DefinitionError(
                 f"{self.name}:{name} reads the column {columns[0]!r} without an aggregation",
-                f"Use last(col({columns[0]!r})), or reference another feature with ref('…').",
+                aggregation_hint(feature, columns[0]),
             )
         other_refs = [operand[1:] for operand in feature.names() if ":" in operand]
         if other_refs:

@@ -8,8 +8,8 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.values.windows import default_hop
 
-MAX_ENDING_HOPS = 20_000
-"""An entity stores every hop until a shifted window has passed it. Two years of hours fit."""
+MAX_ENDING_HOPS = 120_000
+"""An entity stores each hop with events until the window passes it. A year of 5m hops fits."""
 
 
 def check_window(aggregation: Aggregation, source: Source) -> None:

@@ -18,6 +18,10 @@ from tondo.features.values.frozen import structural_key
 Feature = Aggregation | Expr
 _SEPARATOR = "#"
 
+_AGGREGATION_OF_METHOD = {"n_unique": "distinct"} | {
+    name: name for name in ("max", "mean", "median", "min", "quantile", "stddev", "sum", "variance")
+}
+
 
 def flatten(features: Mapping[str, Feature], *, share: bool = True) -> dict[str, Feature]:
     """Returns the features with every nested aggregation moved to an entry of its own.
@@ -124,3 +128,15 @@ def map_leaves(expr: Expr, function: Callable[[Expr], Expr]) -> Expr:
     args = tuple(map_leaves(arg, function) for arg in expr.args)
     is_unchanged = all(new is old for new, old in zip(args, expr.args, strict=True))
     return expr if is_unchanged else Call(expr.op, args, expr.params)
+
+
+def aggregation_hint(feature: Expr, column: str) -> str:
+    """Suggests how to aggregate a column that a feature reads directly."""
+    for node in walk(feature):
+        if isinstance(node, Call) and node.op in _AGGREGATION_OF_METHOD and column in node.names():
+            arguments = f"col({column!r})" + ", 0.9" * (node.op == "quantile")
+            return (
+                f"To aggregate events, use f.{_AGGREGATION_OF_METHOD[node.op]}({arguments}). "
+                f"The method .{node.op}() reduces one list or map."
+            )
+    return f"Use last(col({column!r})), or reference another feature with ref('…')."

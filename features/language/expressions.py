@@ -132,7 +132,7 @@ class Operand(
     __bool__ = raising_method(
         "an expression has no truth value",
         "Use & | ~ instead of and/or/not, and is_in([…]) instead of `in`. Put comparisons in "
-        "parentheses.",
+        "parentheses. Instead of Python's max() and min(), use greatest(a, b) and least(a, b).",
     )
     __contains__ = _unsupported_operator(
         "in", "Use contains(…) for strings, lists and maps, and is_in([…]) for constants."

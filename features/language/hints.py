@@ -47,6 +47,7 @@ _EQUIVALENTS = {
     "normalize date_trunc trunc": "truncate('day')",
     "try_cast to_numeric": "cast(float, strict=False)",
     "intersection intersect array_intersect": "set_intersection(other)",
+    "set_union union array_union": "concat_list(a, b).unique()",
     "month_start": "truncate('month')",
     "is_month_end month_end": "t.day() == t.days_in_month()",
     "dayofweek day_of_week isoweekday": "weekday(), in which Monday is 0",
@@ -81,6 +82,9 @@ _HINTS = {
     "over where filter": ("Aggregate first, as in sum(col('x')).over(days(7)).where(…)."),
     "rank dense_rank percent_rank": "There is no rank(). For the largest entry of a map or list, "
     "use arg_max(). To order a map's values, use values().sort().",
+    "set_difference set_symmetric_difference difference array_except": "There is no set "
+    "difference. To count the values that only a has, use "
+    "a.n_unique() - a.set_intersection(b).length().",
     "str dt list arr": "Call the method directly, as in col('x').lower(), .hour() or .sum().",
     "when then otherwise mask": "Write when(…).then(…).otherwise(…).",
     "apply map_elements": "Features cannot run Python. Use methods such as lookup() and when().",

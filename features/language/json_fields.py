@@ -10,7 +10,10 @@ import orjson
 
 from tondo.features.errors import DefinitionError
 
-_STEP = re.compile(r"""\.([^.\[\]*]+)|\[(-?[0-9]+)\]|\["([^"]*)"\]|\['([^']*)'\]""")
+_QUOTED = r""""(?:[^"\\]|\\["'\\])*"|'(?:[^'\\]|\\["'\\])*'"""
+_STEP = re.compile(rf"\.({_QUOTED})|\[({_QUOTED})\]|\[(-?[0-9]+)\]|\.([^.\[\]\"']+)")
+_OTHER_SYNTAX = re.compile(r"[*(){}?,|\\`<>=]|::|//|\s[-+/$]|^\s|\s$|^[$@#]$")
+"""What JSONPath, jq, JMESPath or SQL would not read as part of an unquoted key."""
 JsonPath = list[tuple[str, int | None]]
 """Each step as a key of an object and, if it is a number, as an index of an array."""
 
@@ -25,12 +28,17 @@ def parse_path(path: str) -> JsonPath:
     steps = (
         path[1:] if path.startswith(("$.", "$[")) else path if path.startswith("[") else f".{path}"
     )
-    if _STEP.sub("", steps):
+    matches = _STEP.findall(steps)
+    if _STEP.sub("", steps) or any(_OTHER_SYNTAX.search(bare) for *_, bare in matches):
         raise DefinitionError(
             f"json_field({path!r}): invalid path",
-            """Name one field, as in 'a.b', 'items[0].price' or '["key.with.dots"]'.""",
+            "Name one field, as in 'a.b' or 'items[0].price'. Quote a key that has symbols, as in "
+            """'a."http.status"'. Functions, filters, slices and wildcards are not supported.""",
         )
-    keys = ["".join(groups) for groups in _STEP.findall(steps)]
+    keys = [
+        index or bare or re.sub(r"\\(.)", r"\1", (dotted or bracketed)[1:-1])
+        for dotted, bracketed, index, bare in matches
+    ]
     return [(key, int(key) if re.fullmatch("-?[0-9]{1,18}", key) else None) for key in keys]
 
 

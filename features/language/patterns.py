@@ -9,6 +9,7 @@ from typing import Any
 from tondo.features.errors import DefinitionError
 
 _GROUP_REFERENCE = re.compile(r"\$\$|\\\\|\$\{(\w+)\}|\\g<(\w+)>|[$\\](\d{1,9})", re.ASCII)
+_OTHER_REFERENCE = re.compile(r"\$[A-Za-z_]\w*|\$[&{]|\\[A-Za-z$&]")
 
 
 class Pattern:
@@ -79,6 +80,12 @@ class Pattern:
         return substitute
 
     def _parse_template(self, template: str) -> Iterator[bytes | int]:
+        if other := _OTHER_REFERENCE.search(_GROUP_REFERENCE.sub(" ", template)):
+            raise DefinitionError(
+                f"the replacement {template!r} has the unsupported syntax {other[0]}",
+                r"Use $1 or ${name} for a group, $0 for the whole match, $$ for a dollar sign and "
+                r"\\ for a backslash.",
+            )
         end = 0
         for match in _GROUP_REFERENCE.finditer(template):
             yield template[end : match.start()].encode()

@@ -9,6 +9,7 @@ import math
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
 
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
@@ -22,6 +23,7 @@ _MONTHS = (
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _SHORTHANDS = {"%F": "%Y-%m-%d", "%T": "%H:%M:%S", "%R": "%H:%M", "%D": "%m/%d/%y"}
 _TOKEN = re.compile(r"%[-:.]?.?|[^%]+", re.DOTALL)
+_JAVA_CODE = re.compile(r"\b(yyyy|YYYY|MMM?|dd|DD|HH|HH24|hh|mm|MI|ss|SSS?)\b")
 _YEAR = 365 * DAY
 _UP_TO_12, _UP_TO_59 = "1[0-2]|0?[1-9]", r"[0-5]?\d"
 
@@ -140,6 +142,11 @@ def _split(format: str, *, for_parsing: bool) -> list[_Code | str]:
         raise DefinitionError(
             f"the time format {format!r} has no % codes", "For example: '%Y-%m-%d %H:%M:%S'."
         )
+    if other := _JAVA_CODE.search(" ".join(part for part in parts if isinstance(part, str))):
+        raise DefinitionError(
+            f"the time format {format!r} has the unsupported code {other[0]!r}",
+            "Use only % codes, as in '%Y-%m-%d %H:%M:%S.%f'.",
+        )
     if "minute" in fields and "year" in fields and fields <= {"year", "minute", "day"}:
         raise DefinitionError(
             f"the time format {format!r} has minutes (%M) in a date", "Use %m for the month."
@@ -179,6 +186,33 @@ class TimeFormatter:
         )
 
 
+def _check_complete(format: str, fields: set[str]) -> None:
+    """Rejects a format for which parsing would have to invent a part, or ignore one."""
+    if {"hour", "half_day"} <= fields or ("day_of_year" in fields and fields & {"month", "day"}):
+        raise DefinitionError(
+            f"the time format {format!r} has a part twice",
+            "Use either %H or %I with %p, and either %j or %m with %d.",
+        )
+    if "day_of_year" in fields:
+        fields = fields | {"month", "day"}
+    if "half_day" in fields:
+        fields = fields | {"hour"}
+    if "year" not in fields and fields & {"month", "day"}:
+        prefix = "%Y " if "month" in fields else "%Y-%m "
+        raise DefinitionError(
+            f"the time format {format!r} has a date without a year",
+            "Add the year to the text, as in "
+            f"(col('at').strftime({prefix!r}) + col('text')).parse_time({prefix + format!r}).",
+        )
+    order = ("year", "month", "day", "hour", "minute", "second", "microsecond")
+    for before, after in pairwise(index for index, name in enumerate(order) if name in fields):
+        if after > before + 1:
+            raise DefinitionError(
+                f"the time format {format!r} has the {order[after]} but no {order[after - 1]}",
+                "Add the missing part. A full format is '%Y-%m-%d %H:%M:%S.%f'.",
+            )
+
+
 class TimeParser:
     """Parses times. Parts that the format lacks are those of 1900-01-01 00:00, as in Python."""
 
@@ -201,6 +235,7 @@ class TimeParser:
                 f"the time format {format!r} has a weekday without a date",
                 "To number weekdays, use lookup({'Mon': 0, 'Tue': 1}).",
             )
+        _check_complete(format, fields)
         patterns = (
             f"({part.pattern})"
             if isinstance(part, _Code)

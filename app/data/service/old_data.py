@@ -6,6 +6,7 @@ from tondo.app.catalog.definitions import service_view_names
 from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.times import format_time
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.nested import feature_aggregations
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
 from tondo.features.offline.empty_features import format_names_with_verb
@@ -30,11 +31,19 @@ def stale_data_warnings(
     age_text = f"{age // DAY:,} days" if age >= 2 * DAY else _format_age(age)
     return [
         f"The newest event of {view.source.name} is {age_text} old ({format_time(newest_at)}), so "
-        f"{format_names_with_verb([f'{view.name}:{name}' for name in names])} empty for every "
-        f"{view.entity.name}. "
+        f"{_describe_effects(view, names)} for every {view.entity.name}. "
         "Load newer rows and materialize again. To serve historical data instead, set "
         'clock="replay" in the feature service.'
     ]
+
+
+def _describe_effects(view: FeatureView, names: list[str]) -> str:
+    with_request = {name for name, each in feature_aggregations(view) if each.includes_request}
+    refs: dict[str, list[str]] = {}
+    for name in names:
+        effect = "left with only the request" if name in with_request else "empty"
+        refs.setdefault(effect, []).append(f"{view.name}:{name}")
+    return " and ".join(f"{format_names_with_verb(refs[effect])} {effect}" for effect in refs)
 
 
 def _format_age(age: int) -> str:

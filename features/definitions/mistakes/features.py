@@ -44,7 +44,10 @@ _NULL_PROPAGATING_OPS = _COMPARISON_OPS | {
     "pow",
     "clip",
 }
-_PATTERN_SYNTAX = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$|\[\^?\w-\w|\][+*]")
+_PATTERN_SYNTAX = re.compile(
+    r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$|\[\^?\w-\w|\][+*]"
+    r"|\.\+|\(\?[i:P]|^\\[.|$+*?()\[bDWS]\+?$|\w\\\.\w|^\[[^\w\]]{2,}\]$|^ \+$|^[,;]\|[,; ]"
+)
 _EXPRESSION_REPR = re.compile(r"(Col|Ref)\(name=")
 
 
@@ -223,6 +226,13 @@ def _is_accidental_constant(feature: Feature) -> bool:
     return is_count or value.value == 0 or feature.kind == "mean"
 
 
+def _replaces_with_group(call: Call) -> bool:
+    if call.op != "replace":
+        return False
+    pattern, value = map(str, call.params[:2])
+    return "(" in pattern and re.search(r"[$\\]\d", value) is not None
+
+
 def _node_problems(node: Expr) -> Iterator[str]:
     if (
         isinstance(node, Lit)
@@ -238,7 +248,7 @@ def _node_problems(node: Expr) -> Iterator[str]:
     constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
     if node.op in _PATTERN_FUNCTIONS and (node.op != "replace" or node.params[2]):
         for text in (*node.params, *constants)[:1]:
-            if _PATTERN_SYNTAX.search(str(text)):
+            if _PATTERN_SYNTAX.search(str(text)) or _replaces_with_group(node):
                 yield (
                     f"matches {text!r} literally: {node.op}() does not support patterns. "
                     f"For a regular expression, use {_PATTERN_FUNCTIONS[node.op]}."

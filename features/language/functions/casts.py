@@ -27,7 +27,7 @@ from tondo.features.language.functions.registry import (
     Unit,
     define,
 )
-from tondo.features.values.dtypes import DType, dtype_of
+from tondo.features.values.dtypes import DType, dtype_of, element_dtype
 from tondo.features.values.integers import check_int64
 
 if TYPE_CHECKING:
@@ -43,7 +43,8 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 def _parse_bool(value: str) -> bool:
     if value in ("true", "false"):
         return value == "true"
-    raise ValueStateError(f"{value!r} is not true or false")
+    advice = " (use lower() before the cast)" if value.lower() in ("true", "false") else ""
+    raise ValueStateError(f"{value!r} is not true or false{advice}")
 
 
 def _parse_int(value: str) -> int:
@@ -108,6 +109,10 @@ def _failure(node: Call) -> str:
     return f"{describe_input(node)} that cannot be cast to {node.params[0]}"
 
 
+def _bool_failure(node: Call) -> str:
+    return f"{_failure(node)} (for 'True' or 'FALSE', use lower() first)"
+
+
 # Some of these never fail, but the layout of stored partials depends on `fails`.
 _OVERLOADS = (
     Overload("bool -> float", float, lambda a: a.astype(np.float64)),
@@ -119,14 +124,13 @@ _OVERLOADS = (
     Overload("int -> float", float, lambda a: a.astype(np.float64)),
     Overload("int -> str", str, _to_strings, fails=_failure),
     Overload("int -> time", int, lambda a: a, fails=_failure),
-    Overload("str -> bool", _parse_bool, fails=_failure),
+    Overload("str -> bool", _parse_bool, fails=_bool_failure),
     Overload("str -> float", _parse_float, fails=_failure),
     Overload("str -> int", _parse_int, fails=_failure),
     Overload("str -> time", _parse_time, fails=_failure),
     Overload("time -> int", int, lambda a: a),
     Overload("time -> str", _format_time, fails=_failure),
 )
-CASTS = {tuple(overload.signature.split(" -> ")): overload for overload in _OVERLOADS}
 
 
 def _null_on_failure(cast: Overload) -> Overload:
@@ -144,8 +148,29 @@ def _null_on_failure(cast: Overload) -> Overload:
     return Overload(cast.signature, row, None if cast.column is None else column)
 
 
-LENIENT_CASTS = {types: _null_on_failure(cast) for types, cast in CASTS.items()}
+def _for_lists(cast: Overload) -> Overload:
+    source, target = cast.signature.split(" -> ")
+    return Overload(
+        f"list<{source}> -> list<{target}>",
+        lambda values: [None if value is None else cast.row(value) for value in values],
+        fails=cast.fails,
+    )
+
+
+def _by_types(*scalar_casts: Overload) -> dict[tuple[str, ...], Overload]:
+    casts = (*scalar_casts, *map(_for_lists, scalar_casts))
+    return {tuple(cast.signature.split(" -> ")): cast for cast in casts}
+
+
+CASTS = _by_types(*_OVERLOADS)
+LENIENT_CASTS = _by_types(*map(_null_on_failure, _OVERLOADS))
 CAST_OPS = ("cast", "try_cast")
+
+
+def scalar_target(cast: Call) -> DType:
+    """Returns the type that a cast gives to a scalar, or to each element of a list."""
+    target = str(cast.params[0])
+    return element_dtype(target) if target.startswith("list<") else target
 
 
 def find_cast(value: Expr, source: DType, target: DType) -> Overload:
@@ -170,8 +195,13 @@ def _cast_hint(source: DType, target: DType) -> str:
         )
     if (source, target) == ("float", "time"):
         return "For seconds since 1970, use (col('x') * 1e6).floor().cast(int).cast(datetime)."
+    if (source, f"list<{target}>") in CASTS:
+        name = "datetime" if target == "time" else target
+        return f"To cast each element, use cast(list[{name}])."
     targets = sorted(to_type for from_type, to_type in CASTS if from_type == source)
-    return f"Supported casts: {', '.join(targets)}." if targets else "Only scalars can be cast."
+    if not targets:
+        return "Only scalars and lists of scalars can be cast."
+    return f"Supported casts: {', '.join(targets)}."
 
 
 class CastMethods:
@@ -185,12 +215,17 @@ class CastMethods:
         unit=Unit.CAST,
         examples={"s.cast(float, strict=False)": None},
     )
-    @define(*_OVERLOADS, unit=Unit.CAST, examples={"n.cast(str)": "7"})
+    @define(
+        *CASTS.values(),
+        unit=Unit.CAST,
+        examples={"n.cast(str)": "7", "lit('9,10').split(',').cast(list[int])": [9, 10]},
+    )
     def cast(self, to: Any, *, strict: bool = True) -> Expr:
         """Casts the value to another type. A failure is an ``error``, or null if not ``strict``.
 
         Casts between timestamps and integers use epoch microseconds. For a column in epoch seconds,
-        use ``(col("x") * 1_000_000).cast(datetime)``.
+        use ``(col("x") * 1_000_000).cast(datetime)``. ``cast(list[int])`` casts each element of a
+        list; if not ``strict``, only the elements that fail are null.
         """
         op = "cast" if require_choice("cast", strict, True, False) else "try_cast"
         return call(op, self, params=(dtype_of(to),))

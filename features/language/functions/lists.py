@@ -245,7 +245,10 @@ class ListMethods:
         examples={"m.keys()": ["7", "a"]},
     )
     def keys(self) -> Expr:
-        """Returns the keys of a map as strings, sorted as strings."""
+        """Returns the keys of a map as strings, sorted as strings.
+
+        To order numeric keys, cast them first, as in ``keys().cast(list[int]).max()``.
+        """
         return call("keys", self)
 
     @define(

@@ -10,7 +10,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import flatten, is_internal, public_name, unflatten
 from tondo.features.language.derivation import error_context, feature_references
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
-from tondo.features.language.functions.casts import CAST_OPS
+from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.aggregated import aggregated_quantity, product_quantity
 from tondo.features.language.units.dates import check_dates
@@ -264,12 +264,12 @@ def _dot_product_quantity(a: Term, b: Term) -> Quantity:
 
 def _result_quantity(call: Call, argument: Quantity) -> Quantity:
     """Infers the result unit of an operation whose arguments need no conversion."""
-    if call.op in CAST_OPS and call.params[0] == "bool" and argument.has_unit:
+    if call.op in CAST_OPS and scalar_target(call) == "bool" and argument.has_unit:
         return COUNT
-    if call.op in CAST_OPS and call.params[0] == "time":
+    if call.op in CAST_OPS and scalar_target(call) == "time":
         return TIME
     if call.op in CAST_OPS and argument.kind is Kind.TIME:
-        return MICROSECONDS if call.params[0] == "int" else UNKNOWN
+        return MICROSECONDS if scalar_target(call) == "int" else UNKNOWN
     unit = unit_of(call.op)
     if unit in (Unit.ROOT, Unit.SQUARE, Unit.POWER):
         exponent = {Unit.ROOT: 0.5, Unit.SQUARE: 2}.get(unit) or constant_value(call.args[1]) or 0

@@ -9,7 +9,7 @@ from enum import Enum, auto
 from tondo.features.durations import MINUTE
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
-from tondo.features.language.functions.casts import CAST_OPS
+from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
@@ -122,7 +122,7 @@ class EpochCheck:
 
     def _visit_call(self, call: Call, args: list[_InferredValue]) -> _InferredValue:
         if call.op in CAST_OPS:
-            return self._visit_cast(args[0], str(call.params[0]))
+            return self._visit_cast(args[0], scalar_target(call))
         unit = unit_of(call.op)
         if unit is Unit.TIME:
             return _InferredValue(_ValueType.TIME)

@@ -13,7 +13,7 @@ from datetime import datetime
 from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, Expr, Lit, QueryTime, walk, when
-from tondo.features.language.functions.casts import CAST_OPS
+from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.units.findings import Findings, unit_mismatch_error
 from tondo.features.language.units.origins import Origins
 from tondo.features.language.units.quantities import SECONDS, Origin, Quantity
@@ -27,6 +27,10 @@ _KEY_PATTERNS = {
     "float": r"-?(\d+\.(0|\d*[1-9])|[\d.]+e[-+]\d+|inf)|nan",
     "time": r"0|-?\d{11,}",
 }
+_ORDERING_OPS = frozenset({
+    "arg_max", "arg_min", "bins", "clip", "ge", "greatest", "gt", "le", "least", "lt", "max", "min",
+    "sort",
+})  # fmt: skip
 _HINTS = {
     "bool": "Use True, False or a condition.",
     "int": "Use a whole number, or add cast(int) to the key.",
@@ -69,16 +73,30 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
 
 
 def check_positions(expr: Expr, origins: Origins, findings: Findings) -> None:
-    """Warns if the entries of a map are selected or paired in an unreliable way."""
+    """Warns if the entries of a map are selected, ordered or paired in an unreliable way."""
     for call in (node for node in walk(expr) if isinstance(node, Call)):
         if call.op in ("dot", "cosine"):
             _check_pairing(call, origins, findings)
+        if call.op in _ORDERING_OPS:
+            _check_key_order(call, origins, findings)
         is_positional = call.op in ("get", "slice", "arg_max", "arg_min")
         if is_positional and origins.trace(call.args[0]).is_in_text_order:
             findings.warn(
                 "uses positions in a map whose numeric keys are sorted as strings, so 10 comes "
-                "before 9. Use get(key), gather(['9', '10']), or a key such as strftime('%F')."
+                "before 9. Use get(key), gather(['9', '10']), keys().cast(list[int]).sort(), or a "
+                "key such as strftime('%F')."
             )
+
+
+def _check_key_order(call: Call, origins: Origins, findings: Findings) -> None:
+    for arg in call.args:
+        dtype = origins.trace(arg).formatted_from
+        if dtype in ("int", "float") and origins.dtype(arg) in ("str", "list<str>"):
+            findings.warn(
+                "orders a map's numeric keys as strings, so 10 comes before 9. Cast them first, "
+                f"as in keys().cast(list[{dtype}]).max() or arg_max().cast({dtype})."
+            )
+            return
 
 
 def _check_pairing(call: Call, origins: Origins, findings: Findings) -> None:
@@ -99,11 +117,12 @@ def _check_pairing(call: Call, origins: Origins, findings: Findings) -> None:
 
 def convert_key_cast(call: Call, origins: Origins) -> Call:
     """Lets a key that was a time be cast back. It is a string of microseconds, not of a date."""
-    if call.op not in CAST_OPS or call.params[0] != "time":
+    if call.op not in CAST_OPS or scalar_target(call) != "time":
         return call
     if origins.trace(call.args[0]).formatted_from != "time":
         return call
-    return Call(call.op, (Call(call.op, call.args, ("int",)),), call.params)
+    integer_type = str(call.params[0]).replace("time", "int")
+    return Call(call.op, (Call(call.op, call.args, (integer_type,)),), call.params)
 
 
 def _convert_unit(key: Term, expected: Quantity) -> Expr:

@@ -92,6 +92,13 @@ class Origins:
             )
         if shift := _as_shift(expr):
             return self.trace(shift[0])
+        if unit_of(expr.op) is Unit.CAST and str(expr.params[0]).startswith("list<"):
+            origin = self.trace(expr.args[0])
+            return replace(
+                _only_part(origin),
+                is_in_text_order=origin.is_in_text_order,
+                is_map_values=origin.is_map_values,
+            )
         if expr.op in _PART_KEEPING_OPS and all(isinstance(arg, Lit) for arg in expr.args[1:]):
             return _only_part(self.trace(expr.args[0]))
         unit = unit_of(expr.op)

@@ -15,7 +15,7 @@ from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import describe_name, is_internal
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
-from tondo.features.language.functions.casts import CAST_OPS
+from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
 from tondo.features.language.units.findings import looks_like_microseconds
 from tondo.features.language.units.names import (
@@ -79,7 +79,7 @@ class ScaleCheck:
         if unit_of(expr.op) is Unit.TIME:
             return _TIMESTAMP_SCALE
         if expr.op in CAST_OPS:
-            return self._visit_cast(scales[0], str(expr.params[0]))
+            return self._visit_cast(scales[0], scalar_target(expr))
         if (unit := unit_of(expr.op)) in (Unit.SHARE, Unit.CHOOSE, Unit.COMPARE):
             start = 1 if unit is Unit.CHOOSE else 0
             scale = self._combine_scales(expr.op, expr.args[start:], scales[start:])

@@ -56,6 +56,14 @@ def test_windows_that_the_data_no_longer_reaches_are_named(lake: Lake, tmp_path:
     assert "100 days old" in remarks(101, cut=50)
 
 
+def test_a_feature_that_includes_the_request_is_not_empty(lake: Lake, tmp_path: Path) -> None:
+    week = f.count().over(f.days(7))
+    view = replace(VIEW, features={"a": week, "b": week.including_request() + 1})
+    events, version = NewestEvents(tmp_path, lambda: lake), Version("v", 1, 200 * DAY)
+    (warning,) = stale_data_warnings(LIBRARY, view, events, version, 200 * DAY)
+    assert "v:a is empty and v:b is left with only the request for every customer" in warning
+
+
 def test_old_data_is_expected_in_a_replay(lake: Lake, tmp_path: Path) -> None:
     """Its requests name their own time."""
     library = f.Library.from_definitions([f.FeatureService("s", [VIEW], clock="replay")])

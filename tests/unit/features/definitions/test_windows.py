@@ -54,7 +54,7 @@ def test_last_keeps_every_group_of_simultaneous_events():
 @pytest.mark.parametrize(
     ("feature", "options", "message"),
     [
-        (f.count().over(f.days(1), ending=f.days(834)), {}, "20,000 hops of 1h"),
+        (f.count().over(f.days(1), ending=f.days(5_001)), {}, "120,000 hops of 1h"),
         (f.count().over(f.days(7), ending=f.days(28)), {"keep": f.days(35)}, "more history"),
         (f.count().over(f.events(3)), {"keep": f.days(35)}, "events of any age"),
         (f.count().over(f.events(3)), {"before_image": "undo"}, "retracts"),
