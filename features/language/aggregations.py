@@ -187,7 +187,7 @@ class Aggregation(Operand):
     @explain_arguments("by('origin')")
     def by(self, column: str | Expr, *more: Never) -> Aggregation:
         """Groups the events by a column or an expression. The result is a map by group."""
-        if type(column) in (list, tuple):
+        if issubclass(type(column), list | tuple):
             raise DefinitionError("by() takes one column or expression, not a list", _COMBINE_HINT)
         if not isinstance(column, str | Expr):
             raise DefinitionError(

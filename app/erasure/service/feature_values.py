@@ -23,6 +23,7 @@ KeyBearingColumns = dict[str, bool]
 If False, only strings are matched, because numbers such as histogram counts would equal the key
 only by coincidence.
 """
+_MAP_KEY_OPS = frozenset({"arg_max", "arg_min", "keys"})
 _SELECTING_OPS = frozenset(
     {"cast", "coalesce", "fill_null", "greatest", "if", "least", "max", "min", "mode"}
     | {"set_intersection", "try_cast"}
@@ -161,7 +162,7 @@ def _returns_numeric_key(expr: Expr, features: KeyBearingColumns) -> bool:
     if not isinstance(expr, Call):
         return any(features.get(name) for name in feature_references(expr))
     if expr.op in CAST_OPS:  # the keys of a map are strings, whatever it was grouped by
-        inner = (node for node in walk(expr) if isinstance(node, Call) and node.op == "keys")
+        inner = (node for node in walk(expr) if isinstance(node, Call) and node.op in _MAP_KEY_OPS)
         if any(name in features for node in inner for name in feature_references(node)):
             return True
     args = {"if": expr.args[1:], "get": expr.args[:1]}.get(expr.op, expr.args)

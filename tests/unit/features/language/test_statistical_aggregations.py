@@ -162,6 +162,9 @@ def test_erasure_finds_keys_in_modes_groups_and_windows_of_events() -> None:
     ]:
         assert bool(cell_key_columns(lineage, view_of(feature))) == is_stored
         assert view_key_features(lineage, view_of(feature)) == returned
+    by_key = f.sum(X).by("n")
+    for key in (by_key.keys()[0], by_key.arg_max(), by_key.arg_min()):
+        assert view_key_features(lineage, view_of(key.cast(int)))["a"] is True
 
 
 def test_results_keep_their_units() -> None:
