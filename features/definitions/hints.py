@@ -29,7 +29,10 @@ _MODULE_HINTS = _expand(
         "percentile": "Use quantile(col('x'), 0.9).",
         "value_counts": "Use histogram(col('x')).",
         "latest last_k last_n collect_list": "Use last(col('x')), or last(col('x'), k=10).",
-        "ewm ewma ewm_mean": "Use decayed_mean(col('x'), half_life=days(7)).",
+        "ewm ewma ewm_mean": "Use decayed_mean(col('x'), half_life=days(7)). It decays with time, "
+        "not per row.",
+        "arg_max argmax max_by": "Use max(col('x')).by('shop').arg_max().",
+        "arg_min argmin min_by": "Use min(col('x')).by('shop').arg_min().",
         "rolling window Window": "Use over(), as in sum(col('x')).over(days(7)).",
         "rows": "Use events(), as in mean(col('x')).over(events(30)).",
         "weeks months years": "Use a number of days, such as days(7) or days(30).",

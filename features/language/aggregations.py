@@ -130,7 +130,9 @@ class Aggregation(Operand):
         context = f"{self.kind}().over({window!r})"
         if ending is not None and (window is None or isinstance(window, EventCount)):
             raise DefinitionError(
-                "ending= requires a time window", "For example: over(days(7), ending=days(28))."
+                "ending= requires a time window",
+                "For example: over(days(7), ending=days(28)). To skip the five newest values, "
+                "slice a list, as in last(col('x'), k=10)[5:].mean().",
             )
         other_window = self.window if isinstance(window, EventCount) else self.event_count
         if other_window is not None:

@@ -22,7 +22,9 @@ WINS_TIE_COLUMN = f"{HIDDEN_PREFIX} wins tie"
 _PREVIOUS, _WINS_TIE = "previous", "wins_tie"
 
 
-@explain_arguments("previous(col('x'), by='shop'). For older values, use last(col('x'), k=3)[2]")
+@explain_arguments(
+    "previous(col('x'), by='shop'). For older non-null values, use last(col('x'), k=3)[2]"
+)
 def previous(
     value: Expr,
     *,
@@ -47,7 +49,7 @@ def previous(
     if any(map(is_previous, walk(value))):
         raise DefinitionError(
             "previous() cannot be nested",
-            "For older values, read a list of the newest ones, as in last(col('x'), k=3)[2].",
+            "For older non-null values, read a list of the newest, as in last(col('x'), k=3)[2].",
         )
     columns = () if by is None else by if isinstance(by, list | tuple) else (by,)
     names = sorted({_column_name(column) for column in columns})
