@@ -73,7 +73,7 @@ _EQUIVALENTS = {
     "cumsum cum_sum expanding": "an aggregation without a window, such as sum(col('x'))",
     "shift lag diff pct_change": "previous() in an aggregation, as in last(x - previous(x))",
     "rolling rolling_mean rolling_sum": "a window, as in mean(col('x')).over(events(30))",
-    "ewm ewm_mean": "decayed_mean(col('x'), half_life=days(7)), which decays with time, not per row",
+    "ewm ewm_mean": "decayed_mean(col('x'), half_life=days(7)), which decays by time, not by row",
 }
 _HINTS = {
     **{names: f"Use {equivalent}." for names, equivalent in _EQUIVALENTS.items()},

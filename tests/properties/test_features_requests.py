@@ -129,7 +129,7 @@ def streamed_plan(source):
 def test_streamed_events_count_once(source, script, delay):
     plan = replace(streamed_plan(source), clock="replay")
     with stream_scripts.world(source, []) as world:
-        world.views = (plan.views[0].view,)
+        world.views = (plan.views[0].view, world.views[1])
         stream_scripts.played(world, script)
         rows, q = world.landed(source.table), world.clock.now() + delay
         requests = [{"x": 2.5, "n": 1}, *rows[-3:]]
