@@ -17,7 +17,6 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references, with_dependencies
 from tondo.features.language.expressions import Expr
-from tondo.features.language.previous import uses_previous
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import ByValue, FrozenMap
 
@@ -85,11 +84,8 @@ class ViewPlan(ByValue):
 
     @property
     def needs_latest_events(self) -> bool:
-        """Whether a feature is about a stream's last few events, which a cache would hide."""
-        return self.view.source.stream is not None and any(
-            each.includes_request or each.event_count or uses_previous(each)
-            for each in self.aggregations.values()
-        )
+        """Whether requests join a stream's events, so that a cache would hide a burst of them."""
+        return self.view.source.stream is not None and bool(self.request_aggregations)
 
     def request_field(self, column: str) -> str:
         """Returns the request or spine column that provides one of the source's columns."""

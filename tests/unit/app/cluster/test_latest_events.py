@@ -18,13 +18,13 @@ X, SCHEMA = f.col("x"), {"k": str, "x": float, "at": "time"}
 @pytest.mark.parametrize("stream", ["s", None])
 @pytest.mark.parametrize(
     "feature",
-    [f.count().including_request(), f.sum(X).over(f.events(3)), f.sum(X - f.previous(X)) + 1],
+    [f.count().including_request(), f.sum(X - f.previous(X)).including_request() + 1],
 )
 def test_only_these_views_are_read_again_after_a_flush(feature, stream):
     source = f.Source("s", table="lake.s", stream=stream, event_time="at", schema=SCHEMA)
     views = [
         f.FeatureView(name, entity=f.Entity("k", "k"), source=source, features={"n": each})
-        for name, each in (("latest", feature), ("other", f.last(X, k=2)))
+        for name, each in (("latest", feature), ("other", f.sum(X).over(f.events(3))))
     ]
     store, shared, clock = Mock(), Mock(), ManualClock(DAY)
     store.read.side_effect = shared.read.side_effect = lambda entities, _: [
