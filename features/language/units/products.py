@@ -174,8 +174,8 @@ class ProductConverter:
                 elif sign * time_quantity.power == 1 and 0 < size < 1e-9 and math.log10(size) % 1:
                     self.findings.warn(
                         f"scales seconds by {size:.3g}, which looks like a float divided by a "
-                        "duration. That drops the unit: write x / days(4) * 0.7, not "
-                        "x * (0.7 / days(4))."
+                        "duration. That drops the unit: write x / days(7) * 0.7, not "
+                        "x * (0.7 / days(7))."
                     )
 
 
