@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PreviousColumns:
-    """What ``previous()`` reads in a whole view, whichever features a plan selects.
+    """The columns that a view's ``previous()`` calls read, regardless of the selected features.
 
     Attributes:
         values: The columns read from previous events, by name. In this order, they break ties.

@@ -1,4 +1,4 @@
-"""What ``including_request()`` needs from a request, and from the stored state."""
+"""Validates ``including_request()``, and lists the fields and stored state that it needs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the rest of Tondo needs to know about each kind of aggregation.
+"""The properties of each kind of aggregation.
 
 A new kind needs a function in ``aggregate_functions``, a row here, an algebra in
 ``algebra.factories`` and a kernel in ``batch.aggregators``. All other tables are optional

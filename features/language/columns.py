@@ -41,7 +41,7 @@ class MaskedColumn:
 
 
 class Result(NamedTuple):
-    """What a column implementation returns if plain values are not enough.
+    """A column implementation's result, for cases that need more than an array of values.
 
     ``deferred`` marks the rare rows of a NumPy result that the row implementation must compute.
     """

@@ -13,7 +13,7 @@ from tondo.features.errors import DefinitionError
 _QUOTED = r""""(?:[^"\\]|\\["'\\])*"|'(?:[^'\\]|\\["'\\])*'"""
 _STEP = re.compile(rf"\.({_QUOTED})|\[({_QUOTED})\]|\[(-?[0-9]+)\]|\.([^.\[\]\"']+)")
 _OTHER_SYNTAX = re.compile(r"[*(){}?,|\\`<>=]|::|//|\s[-+/$]|^\s|\s$|^[$@#]$")
-"""What JSONPath, jq, JMESPath or SQL would not read as part of an unquoted key."""
+"""Syntax from JSONPath, jq, JMESPath or SQL, which is not allowed in an unquoted key."""
 JsonPath = list[tuple[str, int | None]]
 """Each step as a key of an object and, if it is a number, as an index of an array."""
 

@@ -52,7 +52,7 @@ class Unit(Enum):
 
 
 class Nulls(Enum):
-    """What a function's implementations receive."""
+    """How a function handles null arguments."""
 
     PROPAGATE = auto()
     """Plain values. The compilers return null if an argument is null."""

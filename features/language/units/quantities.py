@@ -58,7 +58,7 @@ class Scale:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """What is known about a feature's value besides its unit. An empty field is unknown.
+    """Inferred properties of a feature's value other than its unit. Empty fields are unknown.
 
     Attributes:
         keys: What a map's keys were before they became strings, from the outermost map inward.

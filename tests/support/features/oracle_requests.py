@@ -29,16 +29,18 @@ def with_request(
         return events
     source = plan.view.source
     times = (source.event_time, source.available_at)
-    own = {name: request.get(name) for name in source.columns}
-    own |= zip(plan.view.entity.keys, key, strict=True)
+    request_event = {name: request.get(name) for name in source.columns}
+    request_event |= zip(plan.view.entity.keys, key, strict=True)
     candidates = events if spec.window is None else in_time_window(plan, spec, events, q)
     names: Sequence[str] = source.id_columns
-    if not names or any(own[name] is None for name in names):
+    if not names or any(request_event[name] is None for name in names):
         candidates = [row for row in candidates if max(row[name] for name in times) == q]
         including = [each for each in plan.view.aggregations.values() if each.includes_request]
         names = [name for name in own_columns(*including) if name in request and name not in times]
-    if any(all(repr(row[name]) == repr(own[name]) for name in names) for row in candidates):
+    if any(
+        all(repr(row[name]) == repr(request_event[name]) for name in names) for row in candidates
+    ):
         return events
     q += lag
-    own |= {IS_REQUEST: True, source.event_time: q, source.available_at: q + 1}
-    return [*events, {**link_event(plan.view, own, events), source.available_at: q}]
+    request_event |= {IS_REQUEST: True, source.event_time: q, source.available_at: q + 1}
+    return [*events, {**link_event(plan.view, request_event, events), source.available_at: q}]

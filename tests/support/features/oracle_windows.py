@@ -35,10 +35,10 @@ def newest_events(
     """The events in a window of events, newest first, given the oracle's other rules."""
 
     def sort_key(row: Row) -> Any:
-        times, taken = order(plan, row, 0)[:3], take(plan, spec, [row])
-        if not taken:
+        times, inputs = order(plan, row, 0)[:3], take(plan, spec, [row])
+        if not inputs:
             return times, 0
-        value, group = taken[0][1], None
+        value, group = inputs[0][1], None
         if value is failed:
             return times, 3
         if spec.group is not None:

@@ -1,4 +1,4 @@
-"""What an erasure tells its user to do."""
+"""Tests the hints that an erasure prints."""
 
 import traceback
 

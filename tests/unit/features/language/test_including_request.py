@@ -1,4 +1,4 @@
-"""What ``including_request()`` asks of requests and spines, and what it refuses."""
+"""Tests the required fields and unsupported combinations of ``including_request()``."""
 
 from __future__ import annotations
 
