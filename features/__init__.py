@@ -6,6 +6,7 @@ from tondo.features.system.lazy import lazy_exports
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
+    from tondo.features.definitions.derivations import RayData, Select
     from tondo.features.definitions.expectations import Expect
     from tondo.features.definitions.library import Library, resolve
     from tondo.features.definitions.plan import ServicePlan
@@ -85,7 +86,9 @@ __all__ = [
     "NotFound",
     "Parquet",
     "Query",
+    "RayData",
     "RequestView",
+    "Select",
     "ServicePlan",
     "Source",
     "TondoError",
@@ -155,6 +158,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
             "language.previous": "previous",
             "durations": "Duration days hours milliseconds minutes seconds",
+            "definitions.derivations": "RayData Select",
             "definitions.expectations": "Expect",
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
             "TondoError Unavailable",

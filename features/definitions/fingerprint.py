@@ -6,10 +6,12 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
+from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.joined import joined_column, with_features
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import to_canonical_json, to_data
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.sql_text import sql_tokens
 from tondo.features.definitions.views import FeatureView, RequestView
 
 METADATA_FIELDS = frozenset({"description", "owner", "tags", "deprecated"})
@@ -89,12 +91,37 @@ def strip_metadata(data: Any) -> Any:
     return [strip_metadata(item) for item in data] if isinstance(data, list) else data
 
 
-def _source_data(view: FeatureView) -> Any:
-    source: Source = view.source
+def derivation_digest(source: Source) -> str:
+    """Hashes the code and the inputs of a derived source, and returns 12 hex digits."""
+    return hashlib.sha256(to_canonical_json(_derivation_data(source))).hexdigest()[:12]
+
+
+def _derivation_data(source: Source) -> Any:
+    """Omits the lookback, which changes no row, and input schemas, which may be inferred later."""
+    derived = source.derived
+    assert derived is not None, source.name
+    inputs = [
+        (name, {k: v for k, v in _source_options(input).items() if k not in ("schema", "joins")})
+        for name, input in source.inputs.items()
+    ]
+    if isinstance(derived, Select):
+        return {"sql": sql_tokens(derived.sql), "inputs": dict(inputs), "times": source.times}
+    return {"code": derived.code.digest, "inputs": inputs, "times": source.times}
+
+
+def _source_options(source: Source) -> dict[str, Any]:
     ignored_fields = _LAYOUT_FIELDS | _FORMAT_FIELDS if source.at is None else _LAYOUT_FIELDS
     data = {k: v for k, v in strip_metadata(to_data(source)).items() if k not in ignored_fields}
     if source.before_image is None:
         del data["before_image"]  # keeps the fingerprints from before this field existed
+    if source.derived is not None:
+        data["derived"] = derivation_digest(source)
+    return data
+
+
+def _source_data(view: FeatureView) -> Any:
+    source: Source = view.source
+    data = _source_options(source)
     used_columns = set(view.columns_read())
     if source.schema is not None:
         data["schema"] = sorted(

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from tondo.features.definitions.derivations import map_inputs
 from tondo.features.definitions.fingerprint import matches_fingerprint, strip_metadata
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import (
@@ -93,6 +94,10 @@ class Library:
         of it. While a schema is unknown, only names are checked. ``within`` returns the context in
         which a definition is checked, for example to add its location to errors.
         """
+        for source in self.sources():
+            if source.derived is not None:
+                with within(source):
+                    self._check_table_is_not_shared(source)
         checked_roles: set[str] = set()
         for service in self.services():
             with within(service):
@@ -103,6 +108,14 @@ class Library:
                     self._validate_service(
                         f"request view {view.name!r}", FeatureService(view.name, [view])
                     )
+
+    def _check_table_is_not_shared(self, source: Source) -> None:
+        for other in self.sources():
+            if other.table == source.table and other.name != source.name:
+                raise DefinitionError(
+                    f"derived source {source.name!r} shares {source.table} with {other.name!r}",
+                    "Give the derived source a table of its own.",
+                )
 
     def _validate_service(self, context: str, service: FeatureService) -> set[str]:
         """Validates a service and returns the role names of its views."""
@@ -252,7 +265,7 @@ class Library:
 
 def _dependencies(definition: Definition) -> list[Definition]:
     if isinstance(definition, Source):
-        return [join.view for join in definition.joined_views]
+        return [*definition.inputs.values(), *(join.view for join in definition.joined_views)]
     if isinstance(definition, FeatureView):
         return [definition.entity, definition.source]
     if isinstance(definition, FeatureService):
@@ -269,6 +282,7 @@ def _is_equivalent(a: Definition, b: Definition) -> bool:
 def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
     """Recursively fills in missing source schemas in a definition or service member."""
     if isinstance(definition, Source):
+        definition = map_inputs(definition, lambda input: _with_schema(input, schemas))
         if definition.joins:
             definition = replace(
                 definition, joins=[_with_schema(join, schemas) for join in definition.joins]

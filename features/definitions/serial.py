@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from tondo.features.definitions.derivations import CapturedFunction, RayData, Select
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.plan import (
     ComputedKey,
@@ -55,6 +56,7 @@ _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
+    | {"lookback", "timeout"}
 )
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 
@@ -201,6 +203,7 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
         "aggregation", Aggregation, {name: name for name in _BASIC_AGGREGATION_FIELDS}
     ),
     Call: _build_stored_form("call", Call),
+    CapturedFunction: _build_stored_form("captured_function", CapturedFunction),
     Col: _build_stored_form("col", Col),
     ComputedKey: _build_stored_form("computed_key", ComputedKey, "schema"),
     Entity: _StoredForm("entity", Entity, {**_METADATA_FIELDS, "key": "keys", "type": "types"}),
@@ -211,9 +214,11 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     Lit: _build_stored_form("lit", Lit),
     OutputFeature: _build_stored_form("output", OutputFeature),
     QueryTime: _build_stored_form("query_time", QueryTime),
+    RayData: _build_stored_form("ray_data", RayData, "inputs"),
     Ref: _build_stored_form("ref", Ref),
     RequestPlan: _build_stored_form("request_plan", RequestPlan, "schema"),
     RequestView: _build_stored_form("request_view", RequestView, "request", "features"),
+    Select: _build_stored_form("select", Select, "inputs"),
     ServicePlan: _StoredForm(
         "plan", _decode_plan, _build_stored_form("", ServicePlan).fields, _PLAN_MAP_FIELDS
     ),
@@ -226,11 +231,12 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     ViewRole: _build_stored_form("role", ViewRole, "key"),
     **{kind: _build_stored_form(kind.__name__.lower(), kind) for kind in EXTERNAL_TYPES},
 }
-_KEY_FIELDS = {FeatureView: "key", ServicePlan: "computed_keys"}
+_KEY_FIELDS = {FeatureView: "key", ServicePlan: "computed_keys", Source: "derived"}
 """Fields that earlier releases would ignore. Setting one changes the stored name, so they fail."""
 _KEYED_FORMS: dict[type, _StoredForm] = {
     FeatureView: _build_stored_form("keyed_view", FeatureView, "features", "key"),
     ServicePlan: replace(_FORMS_BY_TYPE[ServicePlan], name="keyed_plan"),
+    Source: replace(_FORMS_BY_TYPE[Source], name="derived_source"),
 }
 _FORMS_BY_TYPE |= {cls: _without(_FORMS_BY_TYPE[cls], name) for cls, name in _KEY_FIELDS.items()}
 _FORMS_BY_NAME = {form.name: form for form in (*_FORMS_BY_TYPE.values(), *_KEYED_FORMS.values())}

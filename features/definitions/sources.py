@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.features.definitions.creations import record_creation
+from tondo.features.definitions.derivations import RayData, Select, check_derived_source
 from tondo.features.definitions.expectations import Expect
 from tondo.features.definitions.facts import ARRIVAL_COLUMN, VALID_FROM_COLUMN
 from tondo.features.definitions.hints import SuggestsAttributes
@@ -143,6 +144,7 @@ class Source(ByValue, SuggestsAttributes):
         optional: Columns that a file may omit.
         duplicates_within: A row is a duplicate only if a copy with its ``event_id`` became
             available at most this long (µs) before it. None means at any earlier time.
+        derived: A ``Select`` or ``RayData`` that computes the rows from other sources.
     """
 
     name: str
@@ -174,6 +176,7 @@ class Source(ByValue, SuggestsAttributes):
     read_as: Mapping[str, Mapping[str, str | None]] | None = None
     optional: Sequence[str] | None = None
     duplicates_within: int | None = None
+    derived: Select | RayData | None = None
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
@@ -214,6 +217,8 @@ class Source(ByValue, SuggestsAttributes):
         self._set_format()
         self._set_expect()
         self._set_joins()
+        if self.derived is not None:
+            check_derived_source(self)
         if self.schema is not None:
             self._set_schema(self.schema)
         record_creation(self)
@@ -484,6 +489,8 @@ class Source(ByValue, SuggestsAttributes):
         """The column types by name. Raises DefinitionError if the schema is not yet known."""
         if self.schema is None:
             hint = f"or ingest {self.table!r} first" if self.at is None else "as plan suggests"
+            if self.derived is not None:
+                hint = f"or run `tondo features derive {self.name}` first"
             raise DefinitionError(
                 f"source {self.name!r} has no schema", f"Declare schema={{…}}, {hint}."
             )
@@ -498,6 +505,11 @@ class Source(ByValue, SuggestsAttributes):
     def joined_views(self) -> tuple[ViewRole, ...]:
         """The views that are joined to the source's rows."""
         return tuple(self.joins or ())  # type: ignore[arg-type]  # all are roles by now
+
+    @property
+    def inputs(self) -> Mapping[str, Source]:
+        """The sources that this one is derived from, by the names that its code uses."""
+        return {} if self.derived is None else self.derived.inputs  # type: ignore[return-value]
 
     def join_keys(self, columns: Collection[str]) -> list[str]:
         """Returns the key columns needed to look up the joined features in ``columns``."""

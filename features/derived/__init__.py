@@ -1,0 +1,1 @@
+"""Derived tables: sources that are computed from other sources with SQL or Ray Data."""
