@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from tondo.features.language.functions.lists import concat_list
     from tondo.features.language.functions.numbers import atan2
     from tondo.features.language.previous import previous
+    from tondo.features.language.python_functions import function
     from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
 
 __all__ = [
@@ -111,6 +112,7 @@ __all__ = [
     "dot",
     "events",
     "first",
+    "function",
     "geo_distance",
     "greatest",
     "histogram",
@@ -157,6 +159,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "corr cov decayed_mean decayed_sum kurtosis median mode quantile skew slope",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
             "language.previous": "previous",
+            "language.python_functions": "function",
             "durations": "Duration days hours milliseconds minutes seconds",
             "definitions.derivations": "RayData Select",
             "definitions.expectations": "Expect",

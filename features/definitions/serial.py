@@ -37,6 +37,7 @@ from tondo.features.language.expressions import (
     Ref,
 )
 from tondo.features.outside.places import EXTERNAL_TYPES
+from tondo.features.user_code.specs import FunctionSpec, Parameter, ResultField
 from tondo.features.values.checks import BareNumber
 from tondo.features.values.frozen import FrozenMap
 
@@ -213,6 +214,9 @@ _FORMS_BY_TYPE: dict[type, _StoredForm] = {
     DurationLit: _build_stored_form("lit", DurationLit),
     Lit: _build_stored_form("lit", Lit),
     OutputFeature: _build_stored_form("output", OutputFeature),
+    FunctionSpec: _build_stored_form("python_function", FunctionSpec),
+    Parameter: _build_stored_form("python_parameter", Parameter),
+    ResultField: _build_stored_form("python_result", ResultField),
     QueryTime: _build_stored_form("query_time", QueryTime),
     RayData: _build_stored_form("ray_data", RayData, "inputs"),
     Ref: _build_stored_form("ref", Ref),

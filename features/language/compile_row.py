@@ -13,6 +13,7 @@ from tondo.features.language.expressions import Col, Expr, Lit, QueryTime, Ref
 from tondo.features.language.functions.casts import CAST_OPS
 from tondo.features.language.functions.registry import Nulls
 from tondo.features.language.types import TypedCall, TypedExpr, annotate_types
+from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.dtypes import DType
 
 RowFunction = Callable[[Mapping[str, Any], int], Any]
@@ -54,7 +55,8 @@ def _compile(typed_expr: TypedExpr) -> RowFunction:
 def split_arguments(call: TypedCall) -> tuple[tuple[TypedExpr, ...], tuple[Any, ...]]:
     """Returns the arguments to evaluate for each row, and the implementations' parameters."""
     function, args = call.function, call.args
-    params = () if function.op in CAST_OPS else call.node.params  # a cast's chose its overload
+    is_bound = function.op in CAST_OPS or function.op == PYTHON_OP  # they chose the overload
+    params = () if is_bound else call.node.params
     if (index := function.constants_from) is not None:
         args, params = args[:index], tuple(_compile(arg)({}, 0) for arg in args[index:])
     return args, (function.prepare(*params),) if function.prepare else params

@@ -47,6 +47,7 @@ from tondo.features.values.dtypes import DType, dtype_of
 
 if TYPE_CHECKING:
     from tondo.features.language.aggregations import Aggregation, EventCount
+    from tondo.features.user_code.specs import FunctionSpec
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -251,7 +252,7 @@ class Call(Expr):
 
     op: str
     args: tuple[Expr, ...]
-    params: tuple[Scalar, ...] = ()
+    params: tuple[Scalar | FunctionSpec, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -18,6 +18,8 @@ from tondo.features.language.expressions import (
     Ref,
 )
 from tondo.features.language.previous import is_previous, node_by, node_within
+from tondo.features.language.python_calls import spec_of
+from tondo.features.user_code.specs import PYTHON_OP
 
 
 def format_feature(feature: Aggregation | Expr) -> str:
@@ -75,6 +77,9 @@ def _format_expression(expr: Expr) -> str:
         return repr(expr.value)
     assert isinstance(expr, Call)
     parts = [_format_expression(argument) for argument in expr.args]
+    if expr.op == PYTHON_OP:
+        spec, field = spec_of(expr), expr.params[1]
+        return f"{spec.name}@{spec.digest[:8]}({', '.join(parts)})" + (f".{field}" if field else "")
     if is_previous(expr):
         by, within = node_by(expr), node_within(expr)
         options = f", by=[{', '.join(by)}]" if by else ""

@@ -87,7 +87,7 @@ _HINTS = {
     "a.n_unique() - a.set_intersection(b).length().",
     "str dt list arr": "Call the method directly, as in col('x').lower(), .hour() or .sum().",
     "when then otherwise mask": "Write when(…).then(…).otherwise(…).",
-    "apply map_elements": "Features cannot run Python. Use methods such as lookup() and when().",
+    "apply map_elements": "Use methods such as lookup() and when(), or write an @f.function.",
     **{
         f"{unit} total_{unit}": f"Divide a time difference by {unit}(1)."
         for unit in ("days", "hours", "minutes", "seconds")

@@ -10,6 +10,8 @@ from tondo.features.language.expressions import Aggregated, Call, Col, Expr, Lit
 from tondo.features.language.functions.casts import CAST_OPS, LENIENT_CASTS, find_cast
 from tondo.features.language.functions.registry import FUNCTIONS, NUMBERS, Function, Overload, Unit
 from tondo.features.language.previous import reject_previous
+from tondo.features.language.python_calls import PYTHON_FUNCTION, parameter_types, python_overload
+from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.dtypes import DType, element_dtype
 from tondo.features.values.naming import did_you_mean
 
@@ -65,7 +67,7 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
         )
     reject_previous(expr)  # aggregations replace it before they are checked
     assert isinstance(expr, Call)
-    function = FUNCTIONS.get(expr.op)
+    function = PYTHON_FUNCTION if expr.op == PYTHON_OP else FUNCTIONS.get(expr.op)
     if function is None:
         raise DefinitionError(
             f"function {expr.op!r} not found",
@@ -75,6 +77,12 @@ def annotate_types(expr: Expr, schema: Mapping[str, DType]) -> TypedExpr:
         for arg in expr.args:
             _reject_local_time(arg)
     args = tuple(annotate_types(arg, schema) for arg in expr.args)
+    if function is PYTHON_FUNCTION:
+        dtypes = parameter_types(expr, [arg.dtype for arg in args])
+        overload, args = python_overload(expr, dtypes), tuple(map(insert_cast, args, dtypes))
+        return TypedCall(
+            node=expr, dtype=overload.result, args=args, function=function, overload=overload
+        )
     if expr.op in CAST_OPS:  # the only functions whose type is a parameter
         target = str(expr.params[0])
         if expr.op == "try_cast" and (cast := LENIENT_CASTS.get((args[0].dtype, target))):

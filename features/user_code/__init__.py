@@ -1,0 +1,1 @@
+"""Captures users' Python code, and runs it in separate processes."""

@@ -1,0 +1,51 @@
+"""Captures a function, with everything that it uses, as source text.
+
+Only what the function can reach is included, so other edits to its file keep its digest.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from tondo.features.errors import DefinitionError
+from tondo.features.user_code.bundles import MAX_CODE_BYTES, Bundle, build_manifest
+from tondo.features.user_code.capture.module_writer import ModuleWriter
+from tondo.features.user_code.capture.resources import check_requirements, collect_files
+from tondo.features.user_code.capture.values import LOAD_HINT
+from tondo.features.user_code.locations import remember_bundle
+from tondo.features.user_code.specs import Files
+
+_MODULE = "captured_code"
+
+
+def capture(
+    function: Callable[..., Any],
+    *,
+    load: Callable[..., Any] | None = None,
+    files: Files = (),
+    requirements: Sequence[str] = (),
+    constants: Mapping[str, Any] | None = None,
+) -> Bundle:
+    """Builds a function's bundle. Raises DefinitionError if something cannot be captured.
+
+    ``constants`` are fixed arguments by name. The entry point takes the others by position.
+    """
+    writer = ModuleWriter()
+    entry = writer.reference(function)
+    parameters = inspect.signature(function).parameters.values()
+    if constants is not None and (constants or any(p.kind is p.KEYWORD_ONLY for p in parameters)):
+        entry = writer.add_adapter(entry, parameters, constants)
+    load_entry = None if load is None else f"{_MODULE}:{writer.reference(load)}"
+    code = {f"{_MODULE}.py": writer.finish(), **writer.imports.project_modules}
+    if sum(len(text.encode()) for text in code.values()) > MAX_CODE_BYTES:
+        raise DefinitionError(
+            f"its code and constants exceed the limit of {MAX_CODE_BYTES / 1e6:g} MB", LOAD_HINT
+        )
+    data_files = collect_files(files, function)
+    pins = check_requirements([*check_requirements(requirements), *writer.requirements])
+    manifest = build_manifest(f"{_MODULE}:{entry}", load_entry, pins, code, data_files)
+    bundle = Bundle(manifest, code, data_files, frozenset(writer.imports.libraries))
+    remember_bundle(bundle)
+    return bundle
