@@ -109,7 +109,7 @@ def _read_file(
     # One file, not a dataset: folders named like key=value must not become columns.
     files, path = resolve_file_system(file.path)
     parquet = pq.ParquetFile(path, filesystem=files)
-    columns_by_stored_name = _match_stored_names(columns, set(parquet.schema_arrow.names))
+    columns_by_stored_name = match_stored_names(columns, set(parquet.schema_arrow.names))
     table = parquet.read(list(columns_by_stored_name), use_threads=file.rows > _SMALL_FILE_ROWS)
     table = table.rename_columns([columns_by_stored_name[name] for name in table.column_names])
     for name in set(columns).difference(table.column_names):  # added after the file was written
@@ -123,7 +123,7 @@ def _read_file(
     return table if mask.all() else table.filter(pa.array(mask))
 
 
-def _match_stored_names(columns: Sequence[str], stored_names: set[str]) -> dict[str, str]:
+def match_stored_names(columns: Sequence[str], stored_names: set[str]) -> dict[str, str]:
     """Maps a file's column names to the requested columns, omitting those that it lacks."""
     names = {name if name in stored_names else _escape_name(name): name for name in columns}
     return {stored: name for stored, name in names.items() if stored in stored_names}

@@ -7,10 +7,10 @@ from typing import Any
 
 import pyarrow as pa
 from pyiceberg.exceptions import NoSuchTableError
-from pyiceberg.expressions import BooleanExpression
+from pyiceberg.expressions import AlwaysTrue, BooleanExpression
 from pyiceberg.io.pyarrow import ArrowScan, schema_to_pyarrow
 from pyiceberg.schema import Schema
-from pyiceberg.table import StaticTable, Table
+from pyiceberg.table import FileScanTask, StaticTable, Table
 from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.types import NestedField
 
@@ -31,14 +31,18 @@ from tondo.features.outside.table import (
     ExternalTable,
     wrap_driver_errors,
 )
+from tondo.features.reading.piece import row_ranges
 
 
 class IcebergEvents(ExternalTable):
     """An Iceberg table, loaded from a catalog or a metadata file."""
 
-    def __init__(self, source: Source, location: Iceberg) -> None:
+    def __init__(
+        self, source: Source, location: Iceberg, tasks: Sequence[FileScanTask] | None = None
+    ) -> None:
         super().__init__(source)
         self._place = location
+        self._tasks = tasks  # set by `split`
 
     def schema(self) -> pa.Schema:
         """Returns the table's current schema."""
@@ -75,17 +79,32 @@ class IcebergEvents(ExternalTable):
         if snapshot == 0:
             return
         table = self._table()
-        fields = {field.name: field for field in _readable_fields(table, snapshot)}
-        schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        external_schema = ExternalSchema.from_source(self.source, schema)
+        fields, external_schema = self._match_fields(table, snapshot)
         projection = Schema(*(fields[name] for name in external_schema.required_columns(types)))
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
         with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
-            for task in table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files():
+            for task in self._tasks or self._plan_files(table, snapshot, row_filter):
                 for batch in scan.to_record_batches([task]):
                     yield external_schema.cast(batch, types, self._remarks)
+
+    def split(
+        self, snapshot: int, where: Sequence[Condition], max_rows: int
+    ) -> list[tuple[ExternalTable, int]]:
+        """Divides a snapshot's matching data files among readers."""
+        if snapshot == 0:
+            return []
+        table = self._table()
+        fields, external_schema = self._match_fields(table, snapshot)
+        row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
+        tasks = self._plan_files(table, snapshot, row_filter)
+        counts = [task.file.record_count for task in tasks]
+        parts = (slice(part.start, part.stop) for part in row_ranges(counts, max_rows))
+        return [
+            (IcebergEvents(self.source, self._place, tasks[part]), sum(counts[part]))
+            for part in parts
+        ]
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -94,11 +113,8 @@ class IcebergEvents(ExternalTable):
         if snapshot == 0:
             return NullCounts()
         table = self._table()
-        fields = {field.name: field for field in _readable_fields(table, snapshot)}
-        schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
-        external_schema = ExternalSchema.from_source(self.source, schema)
-        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
-            tasks = list(table.scan(snapshot_id=snapshot).plan_files())
+        fields, external_schema = self._match_fields(table, snapshot)
+        tasks = self._plan_files(table, snapshot, AlwaysTrue())
         if not external_schema.preserves_nulls(columns) or any(task.delete_files for task in tasks):
             return super().null_counts(snapshot, columns)
         counts = NullCounts(sum(task.file.record_count for task in tasks))
@@ -109,6 +125,20 @@ class IcebergEvents(ExternalTable):
                 return super().null_counts(snapshot, columns)
             counts.nulls[name] = sum(filter(None, file_null_counts))
         return counts
+
+    def _match_fields(
+        self, table: Table, snapshot: int
+    ) -> tuple[dict[str, NestedField], ExternalSchema]:
+        fields = {field.name: field for field in _readable_fields(table, snapshot)}
+        schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
+        return fields, ExternalSchema.from_source(self.source, schema)
+
+    def _plan_files(
+        self, table: Table, snapshot: int, row_filter: BooleanExpression
+    ) -> list[FileScanTask]:
+        with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
+            tasks = table.scan(row_filter=row_filter, snapshot_id=snapshot).plan_files()
+            return [FileScanTask(task.file, task.delete_files) for task in tasks]
 
     def _table(self) -> Table:
         location = self._place

@@ -15,13 +15,14 @@ from dataclasses import replace
 from functools import cached_property, reduce
 from operator import and_
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition, filter_rows, to_arrow_expression
 from tondo.features.offline.null_counts import NullCounts
@@ -40,19 +41,30 @@ from tondo.features.reading.files import (
     is_partition,
     parse_partition_values,
 )
-from tondo.features.reading.piece import FileBatch
+from tondo.features.reading.piece import FileBatch, row_ranges
 from tondo.features.reading.table import TypedRows, cast_batch
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 from tondo.features.values.frozen import FrozenMap
 
 _CHECKSUM_BITS = 22
 _MAX_LISTED_FILES = 5
+_ESTIMATED_ROW_BYTES = 20
 _DATA_FILE_SUFFIXES = ("", ".parquet", ".parq", ".pq")
 _CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
+class _FileVersion(NamedTuple):
+    path: str
+    size: int
+    mtime_ms: int
+
+
 class ParquetEvents(ExternalTable):
     """A folder of Parquet files, read with the same conversions as ingestion."""
+
+    def __init__(self, source: Source, files: Sequence[_FileVersion] = ()) -> None:
+        super().__init__(source)
+        self._files = files  # set by `split`
 
     def schema(self) -> pa.Schema:
         """Returns the newest file's schema, plus the partition columns as strings."""
@@ -76,16 +88,26 @@ class ParquetEvents(ExternalTable):
         self, snapshot: int, types: ColumnTypes, where: Sequence[Condition]
     ) -> Iterator[pa.Table]:
         """Yields a snapshot's rows, pruning files by partition and row groups by statistics."""
-        files = self._snapshot_files(snapshot)
-        ExternalSchema.from_source(self.source, self._file_schema(files[-1])).required_columns(
-            types
-        )
+        files = [*map(self._check_unchanged, self._files)] or self._files_with(snapshot, types)
         for file in map(self._file, files):
             if self._partition_matches(file, where):
                 with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
                     rows = TypedRows.from_file(file, types, self.source.format)
                     rows = replace(rows, remarks=self._remarks)
                     yield from rows.tables(self._matching_row_groups(rows, where))
+
+    def split(
+        self, snapshot: int, where: Sequence[Condition], max_rows: int
+    ) -> list[tuple[ExternalTable, int]]:
+        """Divides the files of the matching partitions among readers."""
+        files = [
+            _FileVersion(info.path, info.size, _mtime_ms(info))
+            for info in self._files_with(snapshot, self.source.columns)
+            if self._partition_matches(self._file(info), where)
+        ]
+        counts = [file.size // _ESTIMATED_ROW_BYTES for file in files]
+        parts = (slice(part.start, part.stop) for part in row_ranges(counts, max_rows))
+        return [(type(self)(self.source, files[part]), sum(counts[part])) for part in parts]
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -244,11 +266,31 @@ class ParquetEvents(ExternalTable):
             if _mtime_ms(file) <= snapshot >> _CHECKSUM_BITS
         ]
         if not files or _compute_snapshot_id(files) != snapshot:
-            raise NotFound(
-                f"files in {self.address} were changed or removed after the snapshot was taken",
-                "Earlier snapshots stay readable only if existing files are left unchanged.",
-            )
+            raise self._changed_files_error()
         return files
+
+    def _files_with(self, snapshot: int, types: ColumnTypes) -> list[FileInfo]:
+        """Lists a snapshot's files. Raises Conflict if the newest one lacks a column."""
+        files = self._snapshot_files(snapshot)
+        schema = ExternalSchema.from_source(self.source, self._file_schema(files[-1]))
+        schema.required_columns(types)
+        return files
+
+    def _check_unchanged(self, file: _FileVersion) -> FileInfo:
+        filesystem, _ = self._location
+        with wrap_driver_errors(self.address, _CONNECTION_HINT):
+            info = filesystem.get_file_info(file.path)
+        # Object stores may report milliseconds in a listing, but only seconds for one file.
+        tolerance_ms = 0 if isinstance(filesystem, LocalFileSystem) else 999
+        if info.size != file.size or abs(_mtime_ms(info) - file.mtime_ms) > tolerance_ms:
+            raise self._changed_files_error()
+        return info
+
+    def _changed_files_error(self) -> NotFound:
+        return NotFound(
+            f"files in {self.address} were changed or removed after the snapshot was taken",
+            "Earlier snapshots stay readable only if existing files are left unchanged.",
+        )
 
 
 def _top_level_schema(reader: Any) -> pa.Schema:

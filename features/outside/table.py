@@ -266,6 +266,16 @@ class ExternalTable(ABC):
         longer exists.
         """
 
+    def split(
+        self, snapshot: int, where: Sequence[Condition], max_rows: int
+    ) -> list[tuple[ExternalTable, int]]:
+        """Divides a snapshot into picklable readers, each with an estimate of its row count.
+
+        Each reader yields only its share of the rows that may match ``where``. By default, there
+        is a single one.
+        """
+        return [(self, self.null_counts(snapshot, ()).rows)]
+
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
     ) -> NullCounts:
