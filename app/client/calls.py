@@ -10,13 +10,16 @@ from tempfile import TemporaryDirectory
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from tondo.app.errors import Usage
 from tondo.features.system.boundary import boundary
 
 if TYPE_CHECKING:
+    from tondo.app.access.roles import Identity
     from tondo.app.catalog.resources import Resource
     from tondo.app.catalog.results import (
         ResourceDocument,
     )
+    from tondo.app.installation.compose import Platform
     from tondo.app.operations.declaring import Operation
     from tondo.features.definitions.views import FeatureView
 
@@ -62,6 +65,13 @@ class OperationClient(ABC):
     @abstractmethod
     def _applied_views(self) -> Sequence[FeatureView]:
         """Returns all applied feature views, including earlier versions."""
+
+    def _direct_access(self, action: str) -> tuple[Platform, Identity]:
+        """Returns the platform and the caller, for work that reads the installation's files."""
+        raise Usage(
+            f"cannot {action} over a remote connection: it needs the platform's storage",
+            "Use tondo.open() in a job: ray job submit --working-dir . -- python script.py",
+        )
 
     @contextmanager
     def _scratch_directory(self) -> Iterator[Path]:

@@ -12,7 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from tondo.app.access.roles import ALL_PROJECTS, Role
+from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.names import STORED
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
@@ -182,6 +182,14 @@ class JobStore(Remote):
         platform = _submitter_platform(self._submitter)
         run_in_process(platform, load_run_request(platform.home.training / run), advance)
         return self._to_finished_run(self.run(run))
+
+    def _direct_access(self, action: str) -> tuple[Platform, Identity]:
+        from tondo.app.api.callers import Callers
+
+        self._check_home(action, "Do this in the job's driver, without --entrypoint-* resources.")
+        platform = _submitter_platform(self._submitter)
+        caller = Callers(platform).authenticate_job(job_token())
+        return platform, replace(caller, project=self._connection.project)
 
     def _check_home(self, action: str, hint: str) -> None:
         if not _has_full_home(self._submitter):

@@ -156,6 +156,9 @@ class Store(Installation):
             ).project
         )
 
+    def _direct_access(self, action: str) -> tuple[Platform, Identity]:
+        return self._platform, self._identity
+
     def _is_job_driver(self) -> bool:
         return in_ray_job()
 

@@ -28,6 +28,7 @@ from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     import pyarrow as pa
+    import ray.data
 
     from tondo.app.client.feature_arguments import FeatureSelection
     from tondo.app.data.operations import features as feature_operations
@@ -365,6 +366,36 @@ class DataMethods(OperationClient):
         return as_result(
             self._run_long_operation(join_operations.rebuild_set, "rebuild", out=out, id=id)
         )
+
+    def dataset(
+        self,
+        table: str,
+        *,
+        columns: str | Iterable[str] | None = None,
+        since: TimestampLike | None = None,
+        until: TimestampLike | None = None,
+        as_of: TimestampLike | None = None,
+        split: str | None = None,
+    ) -> ray.data.Dataset:
+        """Returns a lazy Ray dataset of a table's current snapshot, in no particular order.
+
+        It works with ``tondo.open()``, also inside a Ray job, but not over a remote connection.
+
+        Args:
+            table: A source's name, for the rows that features count, without duplicates and late
+                rows; a lake table such as ``"lake.orders"``, for all stored rows; or the id of a
+                training set.
+            columns: The columns to read (default: all).
+            since: Only read rows with an event time at or after this time.
+            until: Only read rows with an event time before this time.
+            as_of: Read the table as it was at this time.
+            split: The split of a training set to read, such as ``"train"``.
+        """
+        platform, caller = self._direct_access("open a dataset")
+        from tondo.app.data.service.datasets import RowSelection, open_dataset
+
+        times = map(format_time_arg, (since, until, as_of))
+        return open_dataset(platform, caller, table, RowSelection.parse(columns, split, *times))
 
     def tables(self) -> Listing[ListedTable]:
         """Lists the lake's tables with their sizes and snapshot counts."""

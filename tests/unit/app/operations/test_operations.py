@@ -80,7 +80,15 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "write_predictions": ("f:1", "r.csv", "out.csv"),
 }
 """Methods with arguments that they cannot do without."""
-OTHERS = {"await_training", "join", "predict_rows", "start_training", "_why_here", "write_report"}
+OTHERS = {
+    "await_training",
+    "dataset",
+    "join",
+    "predict_rows",
+    "start_training",
+    "_why_here",
+    "write_report",
+}
 """Methods that ask for nothing by themselves, or need a real answer."""
 LOADING = {"GET /definitions"}
 """The methods of these load projects, and know their folders."""
