@@ -51,6 +51,7 @@ from tondo.features.language.derivation import (
 )
 from tondo.features.language.expressions import Expr, reject_incomplete_when, to_expr, walk
 from tondo.features.language.previous import reject_previous, uses_previous, without_previous
+from tondo.features.language.python_calls import RecordCall
 from tondo.features.language.units import Quantity, Units, has_microsecond_suffix
 from tondo.features.values.checks import (
     as_name_tuple,
@@ -320,6 +321,8 @@ def _validate_features(view: str, features: Any) -> FrozenMap[Feature]:
         validate_name("feature", name)
         with error_context(f"{view}:{name}"):
             reject_incomplete_when(feature)
+            if isinstance(feature, RecordCall):
+                to_expr(feature)  # explains that a field must be selected
         if not isinstance(feature, (Aggregation, Expr)):
             raise DefinitionError(
                 f"feature {view}:{name} has unsupported type {type(feature).__name__}",

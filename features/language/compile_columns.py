@@ -31,6 +31,8 @@ from tondo.features.language.columns import (
 from tondo.features.language.compile_row import bind_parameters, split_arguments
 from tondo.features.language.expressions import Col, Expr, Lit, QueryTime, Ref, uses_query_time
 from tondo.features.language.functions.registry import Nulls
+from tondo.features.language.guards import GUARDING_OPS, unneeded_rows
+from tondo.features.language.python_calls import PYTHON_FUNCTION, python_calls
 from tondo.features.language.types import NULL, TypedCall, TypedExpr, annotate_types
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
@@ -49,7 +51,7 @@ class Column:
 Environment = Mapping[str, MaskedColumn]
 ColumnFunction = Callable[[Mapping[str, pa.Array], pa.Array], Column]
 _Evaluator = Callable[[Environment, int], MaskedColumn]
-_QUERY_TIME_KEY = "\0q"
+_QUERY_TIME_KEY, _SKIPPED_KEY = "\0q", "\0skipped"
 
 
 def compile_columns(expr: Expr, schema: Mapping[str, DType]) -> ColumnFunction:
@@ -104,7 +106,39 @@ def _compile(tree: TypedExpr) -> _Evaluator:
     assert isinstance(tree, TypedCall)
     args, params = split_arguments(tree)
     evaluators, operation = [_compile(arg) for arg in args], _compile_operation(tree, params)
+    if tree.function is PYTHON_FUNCTION:
+        return partial(_evaluate_python_call, operation, evaluators)
+    if tree.node.op in GUARDING_OPS and next(python_calls(tree.node), None) is not None:
+        return partial(_evaluate_guarded, tree.node.op, operation, evaluators)
     return lambda cells, size: operation(*(evaluate(cells, size) for evaluate in evaluators))
+
+
+def _evaluate_guarded(
+    op: str,
+    operation: Callable[..., MaskedColumn],
+    evaluators: Sequence[_Evaluator],
+    cells: Environment,
+    size: int,
+) -> MaskedColumn:
+    args = [evaluators[0](cells, size)]
+    for evaluate in evaluators[1:]:
+        is_skipped = unneeded_rows(op, args)
+        if _SKIPPED_KEY in cells:
+            is_skipped = is_skipped | cells[_SKIPPED_KEY].errors
+        args.append(evaluate({**cells, _SKIPPED_KEY: replace(args[0], errors=is_skipped)}, size))
+    return operation(*args)
+
+
+def _evaluate_python_call(
+    operation: Callable[..., MaskedColumn],
+    evaluators: Sequence[_Evaluator],
+    cells: Environment,
+    size: int,
+) -> MaskedColumn:
+    first, *others = (evaluate(cells, size) for evaluate in evaluators)
+    if _SKIPPED_KEY in cells:  # an error prevents the call, and the guard discards that error
+        first = replace(first, errors=first.errors | cells[_SKIPPED_KEY].errors)
+    return operation(first, *others)
 
 
 def _compile_column_read(name: str) -> _Evaluator:

@@ -12,6 +12,7 @@ from tondo.features.language.derivation import error_context, feature_references
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.functions.casts import CAST_OPS, scalar_target
 from tondo.features.language.functions.registry import Unit, unit_of
+from tondo.features.language.python_calls import spec_of
 from tondo.features.language.units.aggregated import aggregated_quantity, product_quantity
 from tondo.features.language.units.dates import check_dates
 from tondo.features.language.units.epochs import EpochCheck
@@ -47,6 +48,7 @@ from tondo.features.language.units.sums import (
     unify_units,
 )
 from tondo.features.language.units.terms import Term, constant_value, convert_to_seconds, with_args
+from tondo.features.user_code.specs import PYTHON_OP
 from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
@@ -177,6 +179,11 @@ class Units:
             call, terms, self._origins, self._current_findings
         ):
             return terms, terms[0].quantity if call.op == "get" else COUNT
+        if call.op == PYTHON_OP:
+            for term in terms:
+                self._current_findings.check_plain_argument(spec_of(call).name, term)
+            result = next(each for each in spec_of(call).results if each.name == call.params[1])
+            return terms, TIME if "time" in result.dtype else UNKNOWN
         unit = unit_of(call.op)
         if unit is Unit.SEARCH and len(terms) > 1:
             unit = Unit.COMPARE

@@ -270,15 +270,19 @@ class ModuleWriter:
         else:
             node.name, node.decorator_list = name, list(decorators)
             moved, prefix = self._relocate(node, scope), ""
-        # Defaults were evaluated when the function was defined, perhaps in a loop.
-        keywords = {key: write(value) for key, value in (function.__kwdefaults__ or {}).items()}
-        syntax.set_defaults(moved.args, [*map(write, function.__defaults__ or ())], keywords)
+        self._write_defaults(moved.args, function)
         self._statements.append(prefix + ast.unparse(moved))
         if function.__name__ != name:
             self._assign(f"{name}.__name__", repr(function.__name__))
         for attribute, value in vars(function).items():
             if not attribute.startswith("__") and attribute != "cache_parameters":
                 self._assign(f"{name}.{attribute}", write(value))
+
+    def _write_defaults(self, arguments: ast.arguments, function: FunctionType) -> None:
+        """Writes the values that the defaults had when the function was defined, as in a loop."""
+        write = self._values.write
+        keywords = {key: write(value) for key, value in (function.__kwdefaults__ or {}).items()}
+        syntax.set_defaults(arguments, [*map(write, function.__defaults__ or ())], keywords)
 
     def _define_callable(self, name: str, value: Any) -> None:
         """Defines a method, or a function that a library's decorator has wrapped."""
@@ -315,7 +319,8 @@ class ModuleWriter:
         scope = (
             _Scope.of(methods) if methods else _Scope(variables, {}, variables.get("__file__", ""))
         )
-        constants = _class_constants(cls)
+        constants = _class_constants(cls, node)
+        defaults = _take_method_defaults(node, methods)
         for key, statement in syntax.class_assignments(node):
             if key in constants:
                 statement.value = ast.Constant(None)
@@ -324,6 +329,9 @@ class ModuleWriter:
         for key, statement in syntax.class_assignments(moved):
             if key in constants:
                 statement.value = ast.Name(write(constants[key]))
+        moved_methods = [each for each in moved.body if isinstance(each, ast.FunctionDef)]
+        for index, method in defaults.items():
+            self._write_defaults(moved_methods[index].args, method)
         self._statements.append(ast.unparse(moved))
         if cls.__name__ != name:
             self._assign(f"{name}.__name__", repr(cls.__name__))
@@ -365,11 +373,33 @@ def _library_decorator(wrapper: Any) -> ast.expr | None:
     return decorators[-1] if decorators else None
 
 
-def _class_constants(cls: type) -> dict[str, Any]:
+def _take_method_defaults(
+    node: ast.ClassDef, methods: list[FunctionType]
+) -> dict[int, FunctionType]:
+    """Removes the defaults of these methods from a class, and returns the methods by position."""
+    methods_by_line = {source.function_node(method).lineno: method for method in methods}
+    methods_by_position = {}
+    for index, statement in enumerate(
+        each for each in node.body if isinstance(each, ast.FunctionDef)
+    ):
+        if statement.lineno in methods_by_line:
+            syntax.set_defaults(statement.args, [], {})
+            methods_by_position[index] = methods_by_line[statement.lineno]
+    return methods_by_position
+
+
+def _class_constants(cls: type, node: ast.ClassDef) -> dict[str, Any]:
     """Returns a class's data attributes, which are captured by value like other variables."""
+    dataclass_fields = {  # field(default=…) leaves only its default in the class
+        name
+        for name, statement in syntax.class_assignments(node)
+        if isinstance(statement.value, ast.Call)
+        and ast.unparse(statement.value.func).endswith("field")
+    }
     return {
         name: value
         for name, value in vars(cls).items()
         if type(value) in (bool, int, float, str, list, tuple, set, frozenset, dict)
         and not name.startswith("__")
+        and name not in dataclass_fields
     }

@@ -8,7 +8,9 @@ import copy
 import dis
 import inspect
 import linecache
+import os
 import sys
+import tokenize
 from collections.abc import Iterator
 from functools import lru_cache
 from types import CodeType, FunctionType
@@ -27,7 +29,9 @@ def file_tree(filename: str) -> ast.Module:
 
 
 def _read(filename: str) -> str:
-    linecache.checkcache(filename)
+    if os.path.isfile(filename):  # linecache can miss an edit that keeps the size
+        with tokenize.open(filename) as stream:
+            return stream.read()
     return "".join(linecache.getlines(filename))
 
 
