@@ -1,0 +1,16 @@
+"""Predicts whether a customer accepts an offer."""
+
+from tondo.features import days
+from tondo.training import CanvasModel, Gates, RollingSplit, Spine
+
+MODEL = CanvasModel(
+    family="baskets.offers",
+    service="acceptance",
+    spine=Spine(table="lake.offers", time="shown_at", label="accepted"),
+    split=RollingSplit(train=days(30), validate=days(7), test=days(7)),
+    framework="xgboost",
+    rounds=40,
+    metric="auc",
+    gates=Gates(min_primary=0.7),
+    description="The probability that a customer accepts an offer.",
+)

@@ -1,0 +1,5 @@
+apiVersion: tondo/v1
+kind: Project
+metadata:
+  name: baskets
+  description: Will a customer accept an offer?
