@@ -47,6 +47,8 @@ ONLY_HERE_MAY = {
     "features/values/yaml_text": {"yaml"},
     "features/system/fibers": {"greenlet"},
     "features/system/process_tree": {"psutil"},
+    "features/system/supervised_process": {"psutil"},
+    "features/user_code/child/containers": {"pandas"},
     "features/offline/iceberg": {"pyiceberg", "sqlalchemy"},
     "features/outside/delta": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},

@@ -1,4 +1,4 @@
-"""Installs a custom-code model's requirements into a per-machine cache."""
+"""Installs the requirements of user code into a per-machine cache."""
 
 from __future__ import annotations
 
@@ -15,14 +15,12 @@ from pathlib import Path
 
 from tondo.features.errors import BadInput
 
-_INSTALL_HINT = "Check the model's requirements, and that this machine can reach a package index."
 
-
-def install_requirements(requirements: Sequence[str]) -> Path | None:
+def install_requirements(requirements: Sequence[str], owner: str = "function") -> Path | None:
     """Installs requirements and returns the folder to prepend to the import path.
 
     Returns None if they are already installed. The folder is created atomically in the user's
-    cache. Raises BadInput if installation fails.
+    cache. Raises BadInput if installation fails, with a hint that names the kind of ``owner``.
     """
     if all(map(_is_installed, requirements)):
         return None
@@ -32,7 +30,7 @@ def install_requirements(requirements: Sequence[str]) -> Path | None:
         folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
             staging_folder = Path(scratch, "packages")
-            _install(requirements, staging_folder)
+            _install(requirements, staging_folder, owner)
             try:
                 staging_folder.rename(folder)
             except OSError:  # another process was faster
@@ -54,7 +52,7 @@ def _cache_folder() -> Path:
     return Path(cache_home, "tondo", "packages")
 
 
-def _install(requirements: Sequence[str], folder: Path) -> None:
+def _install(requirements: Sequence[str], folder: Path, owner: str) -> None:
     uv = shutil.which("uv", path=os.pathsep.join((str(Path(sys.executable).parent), os.defpath)))
     install_command = (
         [uv, "pip", "install", "--python", sys.executable] if uv else _PIP_INSTALL_COMMAND
@@ -67,7 +65,10 @@ def _install(requirements: Sequence[str], folder: Path) -> None:
     )
     if result.returncode:
         last_line = result.stderr.strip().rpartition("\n")[2]
-        raise BadInput(f"{', '.join(requirements)} cannot be installed: {last_line}", _INSTALL_HINT)
+        raise BadInput(
+            f"{', '.join(requirements)} cannot be installed: {last_line}",
+            f"Check the {owner}'s requirements, and that this machine can reach a package index.",
+        )
 
 
 _PIP_INSTALL_COMMAND = [sys.executable, "-m", "pip", "install", "--disable-pip-version-check"]
