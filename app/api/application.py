@@ -35,6 +35,7 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.routes import routes as monitoring_routes
 from tondo.app.streams.routes import routes as stream_routes
+from tondo.app.user_code.routes import routes as code_routes
 
 _PUBLIC_PAGES = (f"{CONSOLE_PATH}/{page}" for page in ("enter", "live.js", "sign-in"))
 PUBLIC_PATHS = frozenset({f"{API_PREFIX}/v1/sign-on", *_PUBLIC_PAGES})
@@ -52,6 +53,7 @@ ROUTE_GROUPS = (
     *_operation_routes(),
     discovery_routes,
     files.routes,
+    code_routes,
     metrics.routes,
     stream_routes,
     monitoring_routes,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity
 from tondo.app.installation.settings import Settings
-from tondo.app.runs.service.code_uploads import authorize_code_upload
+from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.serving.errors import Forbidden
 
 _CODE_UPLOAD_ROUTES = {

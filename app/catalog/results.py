@@ -96,10 +96,11 @@ class ResourceChange(ResourceAction):
 
 
 class ResourceDiff(ResourceAction):
-    """A resource's changed fields and changed nested definitions (``parts``)."""
+    """A resource's changed fields, nested definitions (``parts``) and functions (``code``)."""
 
     fields: list[FieldDifference]
     parts: list[str]
+    code: NotRequired[list[str]]
 
 
 class ChangeSet(TypedDict):

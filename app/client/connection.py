@@ -94,10 +94,16 @@ class Connection:
         if not file.is_file():
             raise NotFound(f"file {file} not found", "Pass a file path, not a table or folder.")
         with file.open("rb") as source:
-            first_chunk = source.read(_PART)
-            file_id: str = self._send_bytes("POST", "/files", first_chunk, name=file.name)["file"]
-            while chunk := source.read(_PART):
-                self._send_bytes("PATCH", f"/files/{file_id}", chunk, at=source.tell() - len(chunk))
+            return self.send_chunks(file.name, iter(lambda: source.read(_PART), b""))
+
+    def send_chunks(self, name: str, chunks: Iterator[bytes]) -> str:
+        """Uploads a file with one request per chunk, and returns its ID."""
+        first_chunk = next(chunks, b"")
+        file_id: str = self._send_bytes("POST", "/files", first_chunk, name=name)["file"]
+        offset = len(first_chunk)
+        for chunk in chunks:
+            self._send_bytes("PATCH", f"/files/{file_id}", chunk, at=offset)
+            offset += len(chunk)
         return file_id
 
     def upload_rows(self, path: Path) -> str:

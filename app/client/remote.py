@@ -18,6 +18,7 @@ from tondo.app.catalog.definitions import extract_views
 from tondo.app.catalog.names import project_qualified_views
 from tondo.app.catalog.resources import read_document
 from tondo.app.client.arrow_tables import prepare_input_files
+from tondo.app.client.code_uploads import upload_code
 from tondo.app.client.connection import Connection
 from tondo.app.client.installation import Installation
 from tondo.app.errors import BadInput, NotFound, Unavailable
@@ -58,6 +59,7 @@ class Remote(Installation):
         method, path, body, query = operation.request(**arguments)
         if operation.signature.return_annotation is Page:
             return self._connection.get_html(path, **query)
+        upload_code(self._connection, body)
         return self.ask(method, path, body, **query)
 
     _start_operation = _run_operation
@@ -82,6 +84,7 @@ class Remote(Installation):
             check_output(Path(out))  # fail early, before minutes of work
         elif out and not Path(out).absolute().parent.is_dir():
             raise BadInput(f"folder {Path(out).absolute().parent} not found", "Create it first.")
+        upload_code(self._connection, arguments.get("request"))
         with (
             progress(title) as on_progress,
             self._upload_inputs(operation, files or {}) as upload_ids,

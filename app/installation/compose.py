@@ -41,6 +41,7 @@ from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
 from tondo.features.offline.lake_location import LakeLocation, previous_locations
 from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.user_code.locations import register_store
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
 
@@ -58,6 +59,7 @@ if TYPE_CHECKING:
     from tondo.features.stream.topics.place import TopicAddress
     from tondo.features.stream.topics.reader import TopicReader
     from tondo.features.system.storage import Storage
+    from tondo.features.user_code.store import CodeStore
     from tondo.serving.tracing.tracer import RequestTracer
     from tondo.training.artifacts import ArtifactStore
     from tondo.training.gallery import Gallery
@@ -89,6 +91,10 @@ class Platform:
     project: str = ""
     config: str = ""
     identity: Identity | None = None
+
+    def __post_init__(self) -> None:
+        # Definitions hold only digests, and are evaluated far below any code that has a platform.
+        register_store(self._code_location)
 
     @property
     def home(self) -> Home:
@@ -352,6 +358,17 @@ class Platform:
         from tondo.training.artifacts import LocalArtifacts
 
         return LocalArtifacts(self.home.artifacts)
+
+    def code_store(self) -> CodeStore:
+        """Opens the store of code bundles."""
+        from tondo.features.user_code.store import CodeStore
+
+        return CodeStore(self._code_location)
+
+    @property
+    def _code_location(self) -> str:
+        url, folder = self.settings.storage.url.rstrip("/"), self.home.code
+        return f"{url}/{folder.name}" if url else str(folder.absolute())
 
     def _remote_folders(self, folder: Path) -> StoredFolders:
         """Returns the object storage counterpart of a home folder, with a local cache."""

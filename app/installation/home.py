@@ -68,6 +68,10 @@ class Home:
     """The list of optional services to start with the platform."""
     artifacts = _HomePath("artifacts")
     """Content-addressed model packages."""
+    code = _HomePath("code")
+    """The code bundles of Python functions and derived tables."""
+    code_uploads = _HomePath("run/code-uploads")
+    """Receipts that show who uploaded which code bundles."""
     copies = _HomePath("copies")
     """This node's object storage cache; fetched again if missing."""
     keys = _HomePath("keys/keys.json")

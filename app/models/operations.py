@@ -39,12 +39,13 @@ from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.models.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.service.versions import search as search_versions
 from tondo.app.models.service.versions import version_lineage as lineage_of
+from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import NewFile, Page, Scope, file_field, operation
 from tondo.app.operations.permissions import filter_visible, require_role, require_visible
 from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.operations.requests import OutputType, Written
 from tondo.app.runs.results import TrainingResult
-from tondo.app.runs.service.code_uploads import authorize_code_upload, unpack_project
+from tondo.app.runs.service.code_uploads import unpack_project
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.times import parse_as_of, parse_duration, parse_time
 from tondo.features.system.progress import ProgressCallback

@@ -151,6 +151,7 @@ def format_diff(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str
         lines.append(_format_heading(change))
         if change["action"] != "delete":
             lines += [f"    {line}" for line in format_differences(change["fields"])]
+        lines += [f"    {line}" for line in change.get("code", ())]
         lines += [f"    through {part}" for part in change["parts"]]
     lines += [f"! {warning}" for warning in warnings]
     return "\n".join(lines) or "no difference"

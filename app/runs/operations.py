@@ -14,12 +14,13 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
+from tondo.app.operations.code_permission import authorize_code_upload
 from tondo.app.operations.declaring import Scope, file_field, operation
 from tondo.app.operations.permissions import require_role, require_visible, scope_to_caller
 from tondo.app.operations.project_lookup import projects_by_family, resource_project
 from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
-from tondo.app.runs.service.code_uploads import authorize_code_upload, unpack_project
+from tondo.app.runs.service.code_uploads import unpack_project
 from tondo.app.runs.service.model_files import (
     find_project_dir,
     latest_uploaded_project,

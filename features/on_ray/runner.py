@@ -21,6 +21,7 @@ from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.offline.spine import EVENT_TIME
 from tondo.features.system.compute_time import count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.locations import with_stores
 
 Work = TypeVar("Work")
 Result = TypeVar("Result")
@@ -55,7 +56,7 @@ class RayRunner:
             return []
         name = f"{self._job}:{stage}".replace(" ", "-")
         dataset = ray.data.range(len(work), override_num_blocks=len(work))
-        run_batch = _batch_function(name, task, list(work))
+        run_batch = _batch_function(name, with_stores(task), list(work))
         dataset = dataset.map_batches(run_batch, batch_size=None, **self._options)
         dataset.set_name(name)
         indexed_results = sorted(self._iter_results(stage, dataset, len(work)), key=itemgetter(0))

@@ -16,6 +16,7 @@ from tondo.features.errors import TondoError
 from tondo.features.offline.staged_join import Result, Work
 from tondo.features.system.compute_time import ComputeTime, count, with_compute_time
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.locations import with_stores
 
 _TASKS_PER_CPU = 2
 """Queued tasks let the autoscaler see the demand, but too many would delay other jobs."""
@@ -37,7 +38,7 @@ class TaskRunner:
         """Runs ``task`` on each work item and returns the results in order."""
         name = f"{self._job}:{stage}".replace(" ", "-")
         submit = ray.remote(_run_task).options(name=name, scheduling_strategy="SPREAD").remote
-        task_ref, remaining_work = ray.put(task), enumerate(work)
+        task_ref, remaining_work = ray.put(with_stores(task)), enumerate(work)
         running: dict[Any, int] = {}
         results: dict[int, Result] = {}
         try:

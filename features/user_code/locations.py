@@ -1,15 +1,27 @@
-"""Finds bundles by digest, and unpacks them on this machine."""
+"""Finds bundles by digest: among those captured in this process, or in an installation's store."""
 
 from __future__ import annotations
 
 import os
-import tempfile
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import count
 from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from tondo.features.errors import NotFound
-from tondo.features.user_code.bundles import DIGEST_PATTERN, Bundle, unpack_archive
+import orjson
 
+from tondo.features.errors import Conflict, DamagedData, NotFound, TondoError, Unavailable
+
+if TYPE_CHECKING:
+    from tondo.features.user_code.bundles import Bundle
+
+Result = TypeVar("Result")
+_STORES_VARIABLE = "_TONDO_CODE_STORES"
+_MAX_PASSED_STORES = 16
 _CAPTURED: dict[str, Bundle] = {}
+_STORES: dict[str, int] = {}
+_REGISTRATIONS = count()
 
 
 def remember_bundle(bundle: Bundle) -> None:
@@ -22,16 +34,73 @@ def captured_bundle(digest: str) -> Bundle | None:
     return _CAPTURED.get(digest)
 
 
+def register_store(location: str) -> None:
+    """Lets this process fetch bundles from the ``CodeStore`` at an absolute path or URL."""
+    _STORES[location] = next(_REGISTRATIONS)
+
+
+def store_variables() -> dict[str, str]:
+    """Returns the environment variables that give a child process or job this process's stores."""
+    return {_STORES_VARIABLE: orjson.dumps(_store_locations()[:_MAX_PASSED_STORES]).decode()}
+
+
+def with_stores(task: Callable[..., Result]) -> Callable[..., Result]:
+    """Wraps a task, so that it has this process's stores wherever it runs."""
+    return partial(_call_with_stores, _store_locations(), task)
+
+
 def bundle_folder(digest: str) -> Path:
-    """Returns the folder of an unpacked bundle. Raises NotFound."""
-    cache_home = os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache"
-    folder = Path(cache_home, "tondo", "code", digest)
-    if DIGEST_PATTERN.fullmatch(digest) and folder.exists():
-        return folder
-    bundle = captured_bundle(digest)
-    if bundle is None:
-        raise NotFound(f"code bundle {digest[:12]} not found", "Apply the project again.")
-    with tempfile.NamedTemporaryFile() as archive:
-        bundle.write_archive(Path(archive.name))
-        unpack_archive(Path(archive.name), digest, folder)
-    return folder
+    """Returns the folder of a verified, unpacked bundle, which may take a download.
+
+    Raises NotFound, DamagedData or Unavailable, or Conflict if a captured file has changed.
+    """
+    from tondo.features.user_code.bundles import DIGEST_PATTERN
+    from tondo.features.user_code.unpacking import cached_folder
+
+    if not DIGEST_PATTERN.fullmatch(digest):
+        raise missing_bundle_error(digest)
+    return cached_folder(digest, partial(_unpack, digest))
+
+
+def missing_bundle_error(digest: str) -> NotFound:
+    """Returns the error for a bundle that no store has."""
+    return NotFound(
+        f"code bundle {digest[:12]} not found",
+        "Apply the project's Python files again, or restore a backup.",
+    )
+
+
+def _unpack(digest: str, folder: Path) -> None:
+    from tondo.features.user_code.listings import open_captured
+    from tondo.features.user_code.unpacking import unpack_bundle
+
+    errors: list[TondoError] = []
+    if bundle := captured_bundle(digest):
+        try:
+            return unpack_bundle(*open_captured(bundle), folder)
+        except (Conflict, DamagedData) as error:  # a store may have the files as they were
+            errors.append(error)
+    from tondo.features.user_code.store import CodeStore
+
+    for store in map(CodeStore, _store_locations()):
+        try:
+            if listing := store.listing(digest):
+                return unpack_bundle(listing, store.open_file, folder)
+        except (DamagedData, Unavailable) as error:
+            errors.append(error)
+    raise errors[0] if errors else missing_bundle_error(digest)
+
+
+def _store_locations() -> list[str]:
+    """Returns the known stores, the most recently used first."""
+    inherited_locations = orjson.loads(os.environ.get(_STORES_VARIABLE, "[]"))
+    locations = sorted(_STORES.copy(), key=_STORES.__getitem__, reverse=True)
+    return list(dict.fromkeys([*locations, *inherited_locations]))
+
+
+def _call_with_stores(
+    locations: Sequence[str], task: Callable[..., Result], /, *arguments: Any, **options: Any
+) -> Result:
+    for location in reversed(locations):
+        register_store(location)
+    return task(*arguments, **options)

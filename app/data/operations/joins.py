@@ -33,6 +33,7 @@ from tondo.app.operations.declaring import NewFile, Scope, file_field, operation
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.operations.requests import DefinitionsField, OutputType, Written, parse_optional_time
 from tondo.app.times import parse_as_of, parse_duration, parse_time
+from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -116,6 +117,7 @@ def create_set(
             raise BadInput("a training set always uses the latest data", "Remove as_of.")
         plan, options = _plan_join(platform, who, request)
         splits = _parse_splits(tuple(plan.key_columns), request)
+    store_plan_functions(platform, [plan])
     training_set = retrieval.create_set(platform, plan, options, splits, advance)
     record_training_set_creator(platform, who, training_set["id"])
     return training_set

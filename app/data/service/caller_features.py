@@ -15,6 +15,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.change_permissions import ChangePermissions
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.projects.service.permissions import resolve_resources
+from tondo.app.user_code.service.access import prepare_unapplied_code
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.resolution import to_feature_service
@@ -25,6 +26,7 @@ def build_caller_library(platform: Platform, identity: Identity, definitions: li
     if not definitions:
         return platform.library()
     resources = resolve_resources(platform, identity, definitions)
+    prepare_unapplied_code(platform, identity, [resource.spec for resource in resources])
     with platform.catalog() as catalog:
         superseded_views = catalog.replaced("FeatureView")
     visible_views = [each for each in superseded_views if identity.may(Role.VIEWER, each.project)]

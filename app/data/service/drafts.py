@@ -18,6 +18,7 @@ from tondo.app.data.service.draft_sources import DraftSources, with_distinct_sou
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import mask_not_found, scope_to_caller
+from tondo.app.user_code.service.access import check_draft_code, prepare_unapplied_code
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ServicePlan
@@ -61,6 +62,9 @@ def plan_drafts(
     platform = scope_to_caller(platform, caller)
     references = _References(platform, caller, library, is_applied)
     drafts = [_parse_draft(document) for document in documents]
+    draft_data = [to_data(draft) for draft in drafts]
+    check_draft_code(platform, caller, draft_data)
+    prepare_unapplied_code(platform, caller, draft_data)
     named_services = {
         each: references.find_service(each)
         for each in drafts

@@ -34,6 +34,8 @@ from tondo.app.projects.service.leftovers import leftover_warnings
 from tondo.app.projects.service.loading.paths import check_against_tables, load_path
 from tondo.app.projects.service.references import unknown_reference_warnings
 from tondo.app.projects.service.unmatched_names import unmatched_name_warnings
+from tondo.app.user_code.service.access import check_resource_code
+from tondo.app.user_code.service.changes import applying_code, with_code_diffs, with_code_notes
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -59,7 +61,8 @@ class PlannedChange:
         """Returns a field-level diff for each changed resource."""
         with self.platform.catalog() as catalog:
             current_resources = [stored.resource for stored in catalog.list()]
-        return diff_planned_changes(self.planned["changes"], current_resources, self.resources)
+        diffs = diff_planned_changes(self.planned["changes"], current_resources, self.resources)
+        return with_code_diffs(self.platform, self.resources, diffs)
 
     def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
         """Updates the catalog and adds new source columns to their tables.
@@ -78,7 +81,8 @@ class PlannedChange:
         full_reason = ": ".join(filter(None, (self.why, reason)))
         metadata = {"actor": whoami(), "planned_at": position, "reason": full_reason}
         try:
-            result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
+            with applying_code(self.platform, self.resources):
+                result: ChangeSet = self.commands.ask("apply", {**self.arguments, **metadata})
         except Conflict:
             if (revised_change := self._replan_on_name_clash()) is None:
                 raise
@@ -135,6 +139,9 @@ def open_undo(
             resources = refresh_nested_definitions(
                 resource, [stored.resource for stored in catalog.list()]
             )
+        if platform.identity is not None:
+            restored_resources = [each for each in resources if each.address == resource.address]
+            check_resource_code(platform, platform.identity, restored_resources)
         validate_against_tables(platform, resources)
         arguments = {**build_apply_arguments(resources, []), "is_undo": True}
         change_set = _plan_change(platform, commands, resources, arguments)
@@ -186,6 +193,7 @@ def _with_local_warnings(
         *unmatched_name_warnings(platform, resources),
     ]
     warnings += _inferred_schema_warnings(platform, resources)
+    change_set = with_code_notes(platform, resources, change_set)
     return _with_warnings(with_history_notes(platform, resources, change_set), warnings)
 
 
@@ -218,7 +226,7 @@ def diff_resources(
     change_set, current_resources = _plan_locally(platform, resources, full_projects)
     changes = diff_planned_changes(change_set["changes"], current_resources, resources)
     return {
-        "changes": changes,
+        "changes": with_code_diffs(platform, resources, changes),
         "warnings": change_set["warnings"],
         "position": change_set["position"],
     }

@@ -19,6 +19,7 @@ from tondo.app.operations.change_permissions import ChangePermissions, required_
 from tondo.app.operations.permissions import require_role
 from tondo.app.operations.project_lookup import resource_project
 from tondo.app.projects.service.applying import PlannedChange
+from tondo.app.user_code.service.access import check_resource_code
 from tondo.features.definitions.sources import Source
 from tondo.serving.errors import Forbidden
 
@@ -26,7 +27,7 @@ from tondo.serving.errors import Forbidden
 def resolve_resources(
     platform: Platform, caller: Identity, documents: Sequence[Any]
 ) -> list[Resource]:
-    """Parses resources, resolves their names, and checks that the caller may read their inputs.
+    """Parses resources, resolves their names, and checks access to their inputs and code.
 
     In-process callers pass ``Resource`` objects, which retain their origin path. An origin in a
     serialized document is ignored, because the platform executes the code at that path.
@@ -52,6 +53,7 @@ def resolve_resources(
         )
         if existing_resource is not None:
             require_role(caller, Role.VIEWER, resource_project(existing_resource, {}))
+    check_resource_code(platform, caller, resolved_resources)
     if caller.may(Role.OPERATOR, ALL_PROJECTS):
         return resolved_resources
     _check_external_locations(platform.settings, caller, resolved_resources)

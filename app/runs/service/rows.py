@@ -24,6 +24,7 @@ from tondo.app.runs.service.served_training import (
     build_served_frame,
     compatible_versions,
 )
+from tondo.app.user_code.service.storing import store_plan_functions
 from tondo.features.definitions.fingerprint import plan_covers
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
@@ -71,6 +72,7 @@ class RowSource:
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
         wait_for_erasures(self.platform.home)
+        store_plan_functions(self.platform, plans.values())  # the service may not be applied
         required_plans = list(plans.values())
         if champion is not None:
             names = {*champion.plan.key_columns, *champion.plan.request_columns}

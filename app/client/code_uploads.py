@@ -1,0 +1,65 @@
+"""Uploads the code bundles that a request's definitions need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.client.connection import Connection
+from tondo.app.errors import Conflict, NotFound
+from tondo.app.terminal.progress import progress
+from tondo.app.user_code.service.references import bundle_digests, find_code
+from tondo.features.user_code.locations import captured_bundle
+
+if TYPE_CHECKING:
+    from tondo.features.user_code.bundles import Bundle
+    from tondo.features.user_code.listings import FileOpener
+
+_DEFINITION_FIELDS = ("resources", "definitions", "drafts")
+_CHUNK_BYTES = 8 << 20
+
+
+def upload_code(connection: Connection, body: Any) -> None:
+    """Uploads the bundles in a request body that were captured here, if the platform lacks them."""
+    fields = [body.get(name) for name in _DEFINITION_FIELDS] if isinstance(body, Mapping) else []
+    digests = sorted(bundle_digests(find_code(fields)))
+    bundles = {digest: bundle for digest in digests if (bundle := captured_bundle(digest))}
+    if not bundles:
+        return
+    try:
+        response = connection.ask("POST", "/code/missing", {"digests": list(bundles)})
+    except NotFound:
+        raise Conflict(
+            f"{connection.url} runs a release of Tondo that does not support code in definitions",
+            "Ask an operator to upgrade it.",
+        ) from None
+    # Without the permission, the request itself is refused, with the name of the function.
+    for digest in response["digests"] if response["mayUpload"] else ():
+        _upload_bundle(connection, bundles[digest])
+
+
+def _upload_bundle(connection: Connection, bundle: Bundle) -> None:
+    from tondo.features.user_code.listings import open_captured
+
+    listing, open_file = open_captured(bundle)
+    request = {"digest": listing.digest, "listing": listing.data()}
+    if checksums := connection.ask("POST", "/code", request)["checksums"]:
+        total_bytes = sum(listing.sizes[checksum] for checksum in checksums)
+        file_id = connection.send_chunks("code", _read_chunks(open_file, checksums, total_bytes))
+        connection.ask("POST", "/code", {**request, "file": file_id, "checksums": checksums})
+
+
+def _read_chunks(open_file: FileOpener, checksums: Iterable[str], total: int) -> Iterator[bytes]:
+    """Concatenates files, so that thousands of small ones take few requests."""
+    buffer, sent_bytes = bytearray(), 0
+    with progress("upload code") as on_progress:
+        for checksum in checksums:
+            with open_file(checksum) as file:
+                while data := file.read(_CHUNK_BYTES - len(buffer)):
+                    buffer += data
+                    if len(buffer) == _CHUNK_BYTES:
+                        yield bytes(buffer)
+                        sent_bytes += len(buffer)
+                        on_progress("MB", sent_bytes // 10**6, total // 10**6)
+                        buffer.clear()
+    yield bytes(buffer)

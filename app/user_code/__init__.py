@@ -1,0 +1,1 @@
+"""Stores, uploads and authorizes the code in feature definitions."""

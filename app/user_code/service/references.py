@@ -1,0 +1,76 @@
+"""Finds the code in serialized definitions: Python functions, Ray Data functions and queries."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from tondo.app.catalog.resources import Resource
+
+FUNCTION, RAY_DATA, QUERY = "python_function", "captured_function", "select"
+_CODE_KINDS = (FUNCTION, RAY_DATA, QUERY)
+_DEFINITION_KINDS = ("view", "keyed_view", "request_view", "source", "derived_source")
+Node = Mapping[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class CodeReference:
+    """A function or query, as it is stored in a definition."""
+
+    node: Node
+
+    @property
+    def kind(self) -> str:
+        """FUNCTION, RAY_DATA or QUERY."""
+        return str(self.node["is"])
+
+    @property
+    def digest(self) -> str:
+        """The digest of a function's bundle, or of a query's text."""
+        if self.kind == QUERY:
+            return hashlib.sha256(ascii(self.node.get("sql")).encode()).hexdigest()
+        return str(self.node.get("digest"))
+
+    @property
+    def key(self) -> tuple[str, str]:
+        """Identifies the code, whatever its name, inputs and limits."""
+        return self.kind, self.digest
+
+    @property
+    def label(self) -> str:
+        """Names the code in a message."""
+        return "the SQL query" if self.kind == QUERY else f"function {self.node.get('name')}"
+
+
+def find_code(data: Any, skip: Callable[[Node], bool] = lambda _: False) -> list[CodeReference]:
+    """Returns the distinct code in serialized data, except in the views and sources to ``skip``."""
+    text = repr(data)  # much faster than the walk, and most definitions have no code
+    if not any(repr(kind) in text for kind in _CODE_KINDS):
+        return []
+    return list({(each.key, each.label): each for each in _walk(data, skip)}.values())
+
+
+def resource_code(
+    resource: Resource | None, skip: Callable[[Node], bool] = lambda _: True
+) -> list[CodeReference]:
+    """Returns a resource's code, by default without that of the definitions nested in it."""
+    definition = resource.spec.get("definition", {}) if resource else {}
+    return find_code(list(definition.values()), skip)
+
+
+def bundle_digests(references: Iterable[CodeReference]) -> set[str]:
+    """Returns the digests of the references that have a bundle."""
+    return {reference.digest for reference in references if reference.kind != QUERY}
+
+
+def _walk(data: Any, skip: Callable[[Node], bool]) -> Iterator[CodeReference]:
+    if isinstance(data, Mapping):
+        if data.get("is") in _DEFINITION_KINDS and skip(data):
+            return
+        if data.get("is") in _CODE_KINDS:
+            yield CodeReference(data)
+        data = list(data.values())
+    for child in data if isinstance(data, list | tuple) else ():
+        yield from _walk(child, skip)

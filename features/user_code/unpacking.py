@@ -1,0 +1,139 @@
+"""This machine's cache of unpacked bundles. Bundles share equal data files through hard links."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import orjson
+
+from tondo.features.system.files import storage
+from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
+from tondo.features.user_code.listings import BundleListing, FileOpener
+
+_SEALED_AT = 946_684_800
+"""The modification time of every verified file. Any other time means that it was written to."""
+_UNUSED_S = 14 * 86_400
+_MAX_PINS = 128
+_pins: dict[Path, int] = {}
+"""The folders that this process used last, locked so that no other process evicts them."""
+_pins_lock = threading.Lock()
+
+
+def cached_folder(digest: str, unpack: Callable[[Path], None]) -> Path:
+    """Returns a bundle's folder, calling ``unpack`` to create it unless it is there and intact."""
+    cache_home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    root = Path(cache_home, "tondo", "code").absolute()
+    with storage(root, "code cache"):
+        folder = _writable_root(root) / digest
+        with folder.with_suffix(".lock").open("w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # the processes of a node share one download
+            if not _is_intact(folder):
+                unpack(folder)
+                _evict_unused(folder.parent)
+            _pin(folder)
+    return folder
+
+
+def unpack_bundle(listing: BundleListing, open_file: FileOpener, folder: Path) -> None:
+    """Creates or replaces a bundle's folder. Raises DamagedData if a file is not as listed."""
+    contents = {f"{CODE}/{name}": text.encode() for name, text in listing.code.items()}
+    contents[MANIFEST] = orjson.dumps(listing.manifest, option=orjson.OPT_SORT_KEYS)
+    with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
+        new_folder = Path(scratch, "new")
+        (new_folder / FILES).mkdir(parents=True)
+        for name, content in contents.items():
+            path = new_folder / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(content)
+            _seal(path)
+        for name, checksum in listing.files.items():
+            path, shared_copy = new_folder / FILES / name, folder.parent / f"{checksum}.file"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with suppress(OSError):  # no copy yet, or no hard links on this file system
+                if _is_sealed(shared_copy):
+                    os.link(shared_copy, path)
+                    continue
+                shared_copy.unlink()
+            with path.open("xb") as file:
+                listing.copy_file(checksum, open_file, file.write)
+            _seal(path)
+            with suppress(OSError):
+                os.link(path, shared_copy)
+        with suppress(FileNotFoundError):
+            folder.rename(Path(scratch, "old"))
+        new_folder.rename(folder)
+
+
+def _writable_root(root: Path) -> Path:
+    """Creates the cache. Falls back to the temporary folder, as containers may have no home."""
+    with suppress(OSError):
+        root.mkdir(mode=0o700, parents=True, exist_ok=True)
+        if os.access(root, os.W_OK):
+            return root
+    root = Path(tempfile.gettempdir(), f"tondo-code-{os.getuid()}")
+    root.mkdir(mode=0o700, exist_ok=True)
+    if root.lstat().st_uid != os.getuid():
+        raise PermissionError(f"{root} belongs to another user")
+    return root
+
+
+def _seal(file: Path) -> None:
+    with file.open("rb") as stream:
+        os.fsync(stream.fileno())  # or a power failure could leave it sealed but empty
+    file.chmod(0o444)
+    os.utime(file, (_SEALED_AT, _SEALED_AT))
+
+
+def _is_sealed(file: Path) -> bool:
+    return file.stat().st_mtime == _SEALED_AT
+
+
+def _is_intact(folder: Path) -> bool:
+    with suppress(OSError):
+        if _is_sealed(folder / MANIFEST):
+            manifest = orjson.loads((folder / MANIFEST).read_bytes())
+            paths = (folder / part / name for part in (CODE, FILES) for name in manifest[part])
+            return (folder / FILES).is_dir() and all(map(_is_sealed, paths))
+    return False
+
+
+def _pin(folder: Path) -> None:
+    os.utime(folder)
+    descriptor = os.open(folder, os.O_RDONLY)
+    fcntl.flock(descriptor, fcntl.LOCK_SH)
+    with _pins_lock:
+        if folder in _pins:
+            os.close(_pins.pop(folder))
+        _pins[folder] = descriptor
+        if len(_pins) > _MAX_PINS:
+            os.close(_pins.pop(next(iter(_pins))))
+
+
+def _evict_unused(root: Path) -> None:
+    for folder in root.glob("*/"):
+        with suppress(OSError):  # in use, or removed by another process
+            if folder.stat().st_mtime < time.time() - _UNUSED_S:
+                _evict(folder)
+    for file in root.glob("*.file"):
+        with suppress(OSError):
+            if file.stat().st_nlink == 1:
+                file.unlink()
+
+
+def _evict(folder: Path) -> None:
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        descriptor = os.open(folder, os.O_RDONLY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            shutil.rmtree(folder)
+        finally:
+            os.close(descriptor)
