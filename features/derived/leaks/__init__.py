@@ -1,0 +1,1 @@
+"""The check that a derived table does not see the future."""

@@ -1,0 +1,80 @@
+"""Checks a derived table for leaks before it is committed."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import pyarrow as pa
+
+from tondo.features.derived.leaks.cuts import choose_cuts
+from tondo.features.derived.leaks.hints import suggest_fix
+from tondo.features.derived.leaks.lookback import check_lookback
+from tondo.features.derived.leaks.messages import leak_error, nondeterminism_error
+from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Selection
+from tondo.features.derived.leaks.report import LeakReport
+from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
+from tondo.features.derived.recomputation import Recomputation
+
+
+def check_derivation(run: Recomputation) -> LeakReport:
+    """Recomputes a table from the inputs available at past times, and compares the results.
+
+    Raises LeakFound, NotDeterministic or LookbackTooShort.
+    """
+    assert run.source.derived is not None
+    replay, inputs = Replay(run), dict(run.inputs)
+    cuts = replay.read(choose_cuts, inputs, run.output, replay.profile)
+    compared: dict[int, int] = {}
+    withdrawn: dict[int, pa.Table] = {}
+    failures = []
+    for cut in cuts:
+        try:
+            difference = replay.compare(Selection(run.ranges, cut))
+        except RecomputationFailed as error:
+            failures.append(error.what)  # honest code may need more rows than an early cut has
+            continue
+        if difference.missing:
+            hint = replay.read(suggest_fix, run.source, inputs, replay.profile, difference, cut)
+            raise leak_error(run.source, difference, cut, hint)
+        compared[cut] = difference.compared
+        if difference.extra:
+            withdrawn[cut] = difference.extra_rows
+
+    rows = max(compared.values(), default=0)
+    is_conclusive = rows > 0 and len(failures) <= len(compared)
+    notes = []
+    if failures:
+        notes.append(
+            f"Skipped {len(failures)} of {len(cuts)} past times, because the code failed on the "
+            f"rows available by then: {failures[-1]}"
+        )
+    elif not replay.profile.output.rows:
+        notes.append("The run produced no rows to compare.")
+    elif not rows:
+        notes.append("No row claims to be available before the last input row arrived.")
+    if replay.profile.output.rows and not rows:
+        _check_rerun(replay)
+    if run.source.derived.lookback is not None:
+        notes += check_lookback(replay, run.source.derived.lookback)
+    if withdrawn:
+        try:
+            check_withdrawn_rows(replay, withdrawn)
+            notes.append(
+                "Some rows are replaced when more input arrives, as an unfinished basket or "
+                "session is. Training sees only their final versions."
+            )
+        except RecomputationFailed as error:
+            is_conclusive = False
+            notes.append(
+                "Later input removes or replaces some rows, which could not be examined because "
+                f"the code failed: {error.what}"
+            )
+    status: Literal["passed", "inconclusive"] = "passed" if is_conclusive else "inconclusive"
+    return LeakReport(status, tuple(compared), rows, (*notes, *replay.notes))
+
+
+def _check_rerun(replay: Replay) -> None:
+    """Checks that the code is deterministic, which needs no past time."""
+    difference = replay.compare(Selection(replay.run.ranges))
+    if difference.missing or difference.extra:
+        raise nondeterminism_error(replay.run.source, difference, shuffled=False)

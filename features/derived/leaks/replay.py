@@ -1,0 +1,161 @@
+"""Recomputes a table, and separates real differences from those that any rerun would show."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, TypeVar
+
+from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
+from tondo.features.derived.leaks.messages import nondeterminism_error
+from tondo.features.derived.leaks.profile import profile_tables
+from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_for_noise
+from tondo.features.derived.recomputation import Recomputation, RowFiles, TimeRange
+from tondo.features.errors import BadInput
+
+Result = TypeVar("Result")
+
+# A tie between two rows survives each shuffle with a probability of one half.
+_SHUFFLES, _SHUFFLES_OF_LARGE_INPUTS = 6, 2
+_LARGE_INPUT_ROWS = 1_000_000
+_WIDENINGS = 4
+
+
+class RecomputationFailed(BadInput):
+    """The user's code failed on part of its inputs."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The input rows to recompute from, as in ``Recomputation.recompute``."""
+
+    ranges: tuple[TimeRange, ...] | None
+    cut: int | None = None
+    lookback: int | None = None
+
+
+class Replay:
+    """Reruns the code of one run, and remembers the harmless differences that it has shown."""
+
+    def __init__(self, run: Recomputation) -> None:
+        self.run = run
+        self.profile = self.read(profile_tables, dict(run.inputs), run.output)
+        self._equality = Equality(self.read(estimate_tolerances, run.output))
+        self._notes: dict[str, str] = {}
+
+    @property
+    def notes(self) -> list[str]:
+        """A note for each column that was compared less strictly than usual."""
+        return list(self._notes.values())
+
+    def read(self, function: Callable[..., Result], *arguments: Any) -> Result:
+        """Calls a function that reads rows, on the cluster if there is one."""
+        return self.run.run("leak check", partial(function, *arguments))
+
+    @contextmanager
+    def recompute(self, selection: Selection, shuffle: int | None = None) -> Iterator[RowFiles]:
+        """Yields a recomputed result, and then deletes it. Raises RecomputationFailed."""
+        try:
+            files = self.run.recompute(
+                cut=selection.cut,
+                ranges=selection.ranges,
+                lookback=selection.lookback,
+                shuffle=shuffle,
+            )
+        except BadInput as error:
+            raise RecomputationFailed(error.what, error.hint) from error
+        try:
+            yield files
+        finally:
+            self.run.discard(files)
+
+    def compare(self, selection: Selection) -> Difference:
+        """Compares the run's output with a recomputation. Raises NotDeterministic."""
+        expected = replace(self.run.output, cut=selection.cut, ranges=selection.ranges)
+        rows = sum(each.rows for each in self.profile.inputs.values())
+        shuffles = _SHUFFLES if rows < _LARGE_INPUT_ROWS else _SHUFFLES_OF_LARGE_INPUTS
+        with self.recompute(selection) as result:
+            difference = self._compare(expected, result)
+            for shuffle in (None, *range(1, shuffles + 1)):
+                if not difference.missing:
+                    break
+                equality = self._equality
+                unstable = self._rerun(selection, shuffle, result)
+                if self._equality != equality:
+                    difference = self._compare(expected, result)
+                if difference.missing and (unstable.missing or unstable.extra):
+                    stable = self._find_stable_difference(expected, result, difference, unstable)
+                    if stable is None:
+                        raise nondeterminism_error(self.run.source, unstable, shuffle is not None)
+                    difference = stable
+        return difference
+
+    def _compare(self, expected: RowFiles, result: RowFiles) -> Difference:
+        return self.read(compare_results, expected, result, self._equality)
+
+    def _rerun(self, selection: Selection, shuffle: int | None, result: RowFiles) -> Difference:
+        """Returns the differences in a rerun on the same rows that cannot be tolerated."""
+        try:
+            with self.recompute(selection, shuffle) as rerun:
+                unstable = self._compare(result, rerun)
+                for _ in range(_WIDENINGS):
+                    equality = self._equality
+                    for column in unstable.columns:
+                        self._tolerate(column, unstable)
+                    if self._equality == equality:
+                        break
+                    unstable = self._compare(result, rerun)
+                return unstable
+        except RecomputationFailed:
+            return Difference(0)  # a failed rerun must not excuse the difference that led to it
+
+    def _tolerate(self, column: str, unstable: Difference) -> None:
+        """Relaxes the comparison of a column if only its rounding or its list order varies."""
+        equality = self._equality
+        pairs = [
+            (each.expected[column], each.recomputed[column])
+            for each in unstable.examples
+            if each.recomputed is not None and column in each.columns
+        ]
+        if all(_is_permutation(*pair) for pair in pairs):
+            self._equality = replace(equality, unordered=equality.unordered | {column})
+            self._notes[column] = (
+                f"The order within the lists in column {column!r} is not deterministic, and was "
+                "not compared. If it matters, sort them, as in list(x ORDER BY x)."
+            )
+        elif column in equality.tolerances:
+            max_input = max(each.max_float for each in self.profile.inputs.values())
+            if wider := widen_for_noise(equality.tolerances[column], pairs, max_input):
+                self._equality = replace(
+                    equality, tolerances={**equality.tolerances, column: wider}
+                )
+                self._notes[column] = (
+                    f"Column {column!r} has rounding errors that vary between runs. Differences "
+                    f"of up to {wider.absolute:.2g} were ignored."
+                )
+
+    def _find_stable_difference(
+        self, expected: RowFiles, result: RowFiles, difference: Difference, unstable: Difference
+    ) -> Difference | None:
+        """Returns the part of a difference that nondeterminism does not explain, if any."""
+        if difference.missing > 20 * max(unstable.missing, unstable.extra):
+            return difference
+        source = self.run.source
+        ignored = frozenset(unstable.columns)
+        has_stable_rows = unstable.missing == unstable.extra and all(
+            each.recomputed for each in unstable.examples
+        )
+        if not has_stable_rows or ignored & {source.event_time, source.available_at}:
+            return None
+        rest = self.read(
+            compare_results, expected, result, replace(self._equality, ignored=ignored)
+        )
+        return rest if rest.missing else None
+
+
+def _is_permutation(a: Any, b: Any) -> bool:
+    are_lists = isinstance(a, list) and isinstance(b, list)
+    return are_lists and Counter(map(repr, a)) == Counter(map(repr, b))

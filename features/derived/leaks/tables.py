@@ -1,0 +1,68 @@
+"""DuckDB views of the rows that the check reads, with uniform names for their times."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, TypeAlias
+
+import pyarrow as pa
+
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.database import open_database, quote
+from tondo.features.derived.recomputation import RowFiles
+
+Database: TypeAlias = Any
+"""A DuckDB connection."""
+Row: TypeAlias = dict[str, Any]
+
+
+@contextmanager
+def open_tables(inputs: Mapping[str, RowFiles], **results: RowFiles) -> Iterator[Database]:
+    """Opens a view of each table, with the extra columns ``__event`` and ``__available`` in µs.
+
+    The views of ``inputs`` are named by ``input_view``, and the others by their keyword.
+    """
+    tables = {f"input_{name}": files for name, files in inputs.items()} | results
+    with open_database({f"stored_{name}": files for name, files in tables.items()}) as db:
+        for name, files in tables.items():
+            db.execute(
+                f"""CREATE TEMP VIEW {quote(name)} AS SELECT *,
+                    epoch_us({quote(files.source.event_time)}) AS __event,
+                    epoch_us({quote(files.source.available_at)}) AS __available
+                FROM {quote(f"stored_{name}")}"""
+            )
+        yield db
+
+
+def input_view(name: str) -> str:
+    """Returns the quoted name of an input's view."""
+    return quote(f"input_{name}")
+
+
+def all_input_times(names: Iterable[str]) -> str:
+    """Returns a subquery with the two times of every row of these inputs."""
+    selects = (f"SELECT __event, __available FROM {input_view(name)}" for name in names)
+    return f"({' UNION ALL '.join(selects)})"
+
+
+def fetch_table(db: Database, query: str) -> pa.Table:
+    """Runs a query whose result is small."""
+    return db.execute(query).to_arrow_table()
+
+
+def fetch_value(db: Database, query: str, *parameters: Any) -> Any:
+    """Returns the first value of a query's first row, or None if it has no rows."""
+    rows = db.execute(query, parameters).fetchall()
+    return rows[0][0] if rows else None
+
+
+def columns_of(source: Source, *dtypes: str) -> list[str]:
+    """Returns the names of the source's columns that have one of these types."""
+    return [name for name, dtype in source.given_columns.items() if dtype in dtypes]
+
+
+def equal_in(columns: Iterable[str]) -> str:
+    """Returns the condition that rows ``a`` and ``b`` agree in these columns, nulls included."""
+    conditions = (f"a.{name} IS NOT DISTINCT FROM b.{name}" for name in map(quote, columns))
+    return " AND ".join(conditions) or "true"
