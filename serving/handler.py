@@ -20,6 +20,7 @@ from tondo.features.errors import NotFound, TondoError
 from tondo.features.system import fibers
 from tondo.features.system.deadline import current_deadline
 from tondo.serving.admission import Admission
+from tondo.serving.admission.admission import set_caller
 from tondo.serving.errors import Unavailable
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
@@ -48,7 +49,7 @@ class RequestHandler:
     """Authenticates, admits and serves a replica's requests, and counts their outcomes.
 
     If set, ``refusals`` records rejected requests for the audit log. While ``is_stopping`` is True,
-    new requests receive a 503 response.
+    new requests receive a 503 response. ``runs_functions`` is set once a feature calls user code.
     """
 
     def __init__(self, predictor: Predictor, keys: ApiKeyValidator, metrics: Metrics) -> None:
@@ -57,7 +58,7 @@ class RequestHandler:
         self.metrics = metrics
         self.admission = Admission(predictor, predictor.clock)
         self.refusals: RefusalBuffer | None = None
-        self.is_stopping = False
+        self.is_stopping = self.runs_functions = False
 
     def handle_inline(self, call: Call) -> Any:
         """Serves a short, fully received request inline.
@@ -68,6 +69,8 @@ class RequestHandler:
             if self.is_stopping:
                 raise _shutdown_error()
             self.check_key(call)
+            if self.runs_functions:
+                set_caller(call.headers)
             request = self.admission.enter(call.path, call.headers, call.came)
             with request.check_cost(len(call.body)):
                 try:

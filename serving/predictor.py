@@ -30,6 +30,7 @@ from tondo.serving.inputs.degradation import Degradation, compute_degradation, h
 from tondo.serving.inputs.fields import suggest_names
 from tondo.serving.inputs.plan import RequestShape, provenance
 from tondo.serving.inputs.policy import NO_POLICIES, Policies, ServingPolicy
+from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.cache import ModelCache, load_within_deadline
 from tondo.serving.models.chain import CHAIN, Chain, ChainRun
 from tondo.serving.models.desired import DesiredModel, NeedsThread, NotLoaded
@@ -262,6 +263,8 @@ class Predictor:
         plan.time(request, 0)
 
         def predict_arm(arm: str, limit: int | None) -> dict[str, Any]:
+            if limit is not None:  # a shadow, whose thread lacks the request's context
+                REQUEST_ID.set(request_id)
             subset = request if limit is None else request._replace(rows=request.rows[:limit])
             desired_model, parsed_request = self._served_version(arm), (plan, rows[:limit])
             return self._predict_with_model(

@@ -60,6 +60,7 @@ class Replica:
     inputs: InputCounts = field(default_factory=InputCounts)
     _stop_metrics: threading.Event = field(default_factory=threading.Event)
     refresh_erasures: Callable[[bool], None] | None = field(default=None, kw_only=True)
+    stop_functions: Callable[[], None] | None = field(default=None, kw_only=True)
 
     @property
     def http(self) -> App:
@@ -190,6 +191,8 @@ class Replica:
         # The records come first: Serve kills a replica that takes too long to end.
         self.log.close()
         self._flush_refusals()
+        if self.stop_functions is not None:
+            self.stop_functions()
         self.slots.close()
         self._stop_metrics.set()
 

@@ -7,6 +7,7 @@ Predictions:
   tondo_refused_total: {by: [reason], unit: reqps, says: Requests rejected under load}
   tondo_degraded_total: {by: [level], unit: reqps, says: Responses with incomplete features}
   tondo_fallbacks_total: {by: [reason], unit: reqps, says: Fallback responses}
+  tondo_function_failures_total: {by: [reason], unit: ops, says: Failed calls of Python functions}
   tondo_feature_states_total: {by: [state], unit: ops, says: Features read}
   tondo_feature_reads_total: {by: [tier], unit: ops, says: Entities read from each cache and the store}
 
@@ -16,6 +17,7 @@ Replicas:
   tondo_model_bytes: {by: [WorkerId], unit: bytes, says: Memory of the loaded models}
   tondo_feature_cache_bytes: {by: [WorkerId], unit: bytes, says: Estimated memory of the cached features}
   tondo_model_cache_total: {by: [event], unit: ops, says: Models loaded and unloaded}
+  tondo_function_restarts_total: {by: [reason], unit: ops, says: Processes of Python functions that were replaced}
   tondo_haproxy_restarts_total: {by: [], unit: short, says: HAProxy processes that died and were replaced}
   tondo_reconcile_actions_total: {by: [action], unit: ops, says: Control loop actions}
 

@@ -7,7 +7,7 @@ import operator
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from tondo.features.algebra.finishing import ValueAndState
 from tondo.features.algebra.state import NEVER
@@ -19,6 +19,7 @@ from tondo.features.online.cache import CacheBudget, CachedEntity, CellCache
 from tondo.features.online.computed_keys import KeyEvaluator, compile_key_rounds
 from tondo.features.online.erasure_mask import ErasureMask
 from tondo.features.online.outage import FallbackPolicy
+from tondo.features.online.read_functions import read_functions
 from tondo.features.online.request_events import create_view_reader
 from tondo.features.online.served import EntityOutputs, OutputGroup, Position, Served, ServedBatch
 from tondo.features.online.store import EntityCells, OnlineReads
@@ -30,6 +31,12 @@ from tondo.features.online.views import (
     compile_request_features,
 )
 from tondo.features.system.clock import Clock
+from tondo.features.system.lazy_module import LazyModule
+
+if TYPE_CHECKING:
+    from tondo.features.online import function_calls
+else:
+    function_calls = LazyModule("tondo.features.online.function_calls")
 
 MIN_IDLE_TIME_US = 30 * SECOND
 """The minimum time (µs) before a source counts as stalled. Idle sources report every 10–20 s."""
@@ -52,6 +59,8 @@ ViewResult = tuple[list[ValueAndState], Position, tuple[str, int]]
 """An entity's result for one view: (values, position, (cache tier, age))."""
 ViewLookup = Callable[[int, Row], ViewResult | None]
 """Returns a row's result for the view with this index, or None on a cache miss."""
+MapRows = Callable[..., Iterable[Any]]
+"""``map``, or a replacement that may evaluate a row several times, to batch its function calls."""
 
 
 class FeatureReader:
@@ -63,6 +72,7 @@ class FeatureReader:
     then to the ``snapshot``. Failing that, the value is an ``error``, or its default if the service
     has one. ``tiers`` counts the entities that each tier served. ``budget`` limits the cache.
     Views that need a stream's latest events are cached for at most ``flush_us``.
+    ``functions`` are the Python functions that a read can call.
     """
 
     def __init__(
@@ -104,6 +114,7 @@ class FeatureReader:
         self._batch_reader: BatchFeatureReader | None = None
         self._key_rounds = compile_key_rounds(plan, self._views)
         self._computed_keys = [key for keys in self._key_rounds for key in keys if key.parts]
+        self._service, self.functions = plan.name, read_functions(plan, self._views)
         with suppress(KeyError):
             if not self._computed_keys:
                 self._batch_reader = BatchFeatureReader(plan, self._views)
@@ -117,19 +128,11 @@ class FeatureReader:
 
     def read(self, rows: Sequence[Row], q: Sequence[int]) -> Sequence[Served]:
         """Reads each row's features as of its query time (UTC µs), tolerating store failures."""
+        if self.functions:
+            return self.read_with_functions(rows, q, function_calls.BlockingRunner(self._service))
         clock_times = q if self._is_replay else [self._clock.now()] * len(q)
-        if (
-            len(rows) >= _MIN_BATCH_ROWS
-            and self._batch_reader is not None
-            and q.count(q[0]) == len(q)
-        ):
-            now, query_time = clock_times[0], q[0]
-            batch = self._batch_reader.read(
-                rows, query_time, lambda j, row: self._read_cached_view(j, row, now, query_time)
-            )
-            if batch is not None:
-                self._tier_counts[TIER_CACHE] += len(rows) * len(self._views)
-                return batch
+        if len(rows) >= _MIN_BATCH_ROWS and (batch := self._read_batch(rows, clock_times[0], q)):
+            return batch
         mask = self._mask
         results = self._read_cached(rows, clock_times, q)
         misses = [i for i, result in enumerate(results) if result is None]
@@ -145,14 +148,52 @@ class FeatureReader:
                 return self.read(rows, q)
         return results  # type: ignore[return-value]
 
+    def read_with_functions(
+        self, rows: Sequence[Row], q: Sequence[int], runner: function_calls.FunctionRunner
+    ) -> Sequence[Served]:
+        """Like ``read``, but with ``runner`` for the functions. A failed call is an ``error``."""
+        clock_times = q if self._is_replay else [self._clock.now()] * len(q)
+        read_rows = self._read_in_rounds if self._computed_keys else self._read_uncached
+        with function_calls.ReadCalls(runner) as calls:
+            while True:
+                mask, batch = self._mask, None
+                if len(rows) >= _MIN_BATCH_ROWS:
+                    batch = self._read_batch(rows, clock_times[0], q, calls.map)
+                results = batch or [*read_rows(rows, clock_times, q, calls.map)]
+                if mask is self._mask:  # otherwise an erasure began while the functions ran
+                    return results
+
+    def _read_batch(
+        self, rows: Sequence[Row], now: int, query_times: Sequence[int], map_rows: MapRows = map
+    ) -> ServedBatch | None:
+        """Reads cached rows grouped by entity. Returns None if they must be read one by one."""
+        at = query_times[0]
+        if self._batch_reader is None or query_times.count(at) != len(rows):
+            return None
+        batch = self._batch_reader.read(
+            rows, at, lambda j, row: self._read_cached_view(j, row, now, at), map_rows
+        )
+        if batch is not None:
+            self._tier_counts[TIER_CACHE] += len(rows) * len(self._views)
+        return batch
+
     def _read_uncached(
-        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
+        self,
+        rows: Sequence[Row],
+        clock_times: Sequence[int],
+        query_times: Sequence[int],
+        map_rows: MapRows = map,
     ) -> Iterable[Served]:
         entries = self._load_entries(rows, clock_times, query_times)
-        return map(self._build_result, rows, query_times, clock_times, entries)
+        results = map_rows(self._build_result, rows, query_times, clock_times, entries)
+        return map(self._count_tiers, rows, results)
 
     def _read_in_rounds(
-        self, rows: Sequence[Row], clock_times: Sequence[int], query_times: Sequence[int]
+        self,
+        rows: Sequence[Row],
+        clock_times: Sequence[int],
+        query_times: Sequence[int],
+        map_rows: MapRows = map,
     ) -> Iterable[Served]:
         """Reads rows with computed keys, with one store request per round of lookups.
 
@@ -163,15 +204,18 @@ class FeatureReader:
         entries: list[RowEntries] = [[(None, TIER_NONE)] * len(self._views) for _ in rows]
         loaded_keys: dict[tuple[int, int], bytes] = {}
         pending_rows, pass_count = list(range(len(rows))), 0
+
+        def set_key(lookup: tuple[int, KeyEvaluator]) -> bool:
+            i, key = lookup
+            return not key.parts or self._set_key(key, keyed_rows[i], entries[i], times[i])
+
         while pending_rows:
             pass_count += 1
             for evaluators in self._key_rounds:
                 lookups_by_time: dict[int, list[tuple[int, int, bytes]]] = {}
-                for i, evaluator in itertools.product(pending_rows, evaluators):
+                pairs = [*itertools.product(pending_rows, evaluators)]
+                for (i, evaluator), is_valid in zip(pairs, map_rows(set_key, pairs), strict=True):
                     index, row = evaluator.view_index, keyed_rows[i]
-                    is_valid = not evaluator.parts or self._set_key(
-                        evaluator, row, entries[i], times[i]
-                    )
                     key = self._views[index].key(row)
                     if key is None:
                         entries[i][index] = None, TIER_NONE if is_valid else _FAILED_KEY
@@ -186,7 +230,17 @@ class FeatureReader:
             if not self._is_replay:
                 times = [*map(self._effective_query_time, times, entries)]
             pending_rows = [i for i in pending_rows if times[i] != previous_times[i]]
-        return map(self._build_result, keyed_rows, times, clock_times, entries)
+        results = map_rows(self._build_result, keyed_rows, times, clock_times, entries)
+        return map(self._count_tiers, keyed_rows, results)
+
+    def _count_tiers(self, row: Row, result: Served) -> Served:
+        """Counts the tier that served each of a row's entities, and returns the result."""
+        for view in self._views:
+            if (tier := result.tiers.get(view.role)) is not None:
+                self._tier_counts[tier[0]] += 1
+            else:
+                self._tier_counts[TIER_NONE] += view.key(row) is not None
+        return result
 
     def _load_round(
         self,
@@ -475,7 +529,6 @@ class FeatureReader:
         ):
             values += self._entry_values(view, entry, origin, row, effective_time)
             if entry is None:
-                self._tier_counts[TIER_NONE] += view.key(row) is not None
                 continue
             positions[view.role] = entry.position
             if origin is TIER_SNAPSHOT:
@@ -492,7 +545,6 @@ class FeatureReader:
                 late_mask |= self._exceeds_max_staleness(entry, effective_time) << view_index
                 if age > self._max_idle_times[view_index]:
                     idle_times[view_index] = age
-        self._tier_counts.update(tier for tier, _ in tiers.values())
         append_derived_values(values, self._derived_features, row, effective_time)
         outputs, states = self._split_outputs(values)
         if overdue_mask or late_mask or snapshot_mask or idle_times or "error" in states:
@@ -571,7 +623,9 @@ class BatchFeatureReader:
             for view in views
         ]
 
-    def read(self, rows: Sequence[Row], at: int, look_up: ViewLookup) -> ServedBatch | None:
+    def read(
+        self, rows: Sequence[Row], at: int, look_up: ViewLookup, map_rows: MapRows = map
+    ) -> ServedBatch | None:
         """Returns the results as of ``at`` (µs), or None if any value is an error or not cached."""
         groups = []
         for view_index in range(len(self._views)):
@@ -580,10 +634,8 @@ class BatchFeatureReader:
                 return None
             groups.append(group)
         if self._derived_features:
-            results = [
-                result for row in rows if (result := self._request_outputs(row, at)) is not None
-            ]
-            if len(results) < len(rows):
+            results = [*map_rows(self._request_outputs, rows, [at] * len(rows))]
+            if not all(results):
                 return None
             groups.append(
                 OutputGroup("", self._request_selector.outputs, results, [*range(len(rows))])

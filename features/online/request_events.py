@@ -25,11 +25,10 @@ from tondo.features.definitions.request_events import (
 )
 from tondo.features.errors import DamagedData, ValueStateError
 from tondo.features.language.compile_row import RowFunction, compile_row
-from tondo.features.language.derivation import feature_references
-from tondo.features.language.expressions import Col
+from tondo.features.language.expressions import Col, Expr
 from tondo.features.language.previous import hidden_column
 from tondo.features.online.cache import CachedEntity
-from tondo.features.online.views import DerivedEvaluator, Row, ViewReader
+from tondo.features.online.views import DerivedEvaluator, Row, ViewReader, request_dependents
 from tondo.features.values.dtypes import DType, is_list, to_arrow
 from tondo.features.values.windows import window_start
 
@@ -68,12 +67,13 @@ class RequestEventReader(ViewReader):
         if source.id_columns:
             read_id = compile_row(id_text(source), schema)
             self._recent_ids = _RecentIds(slots[RECENT_IDS], read_id)
-        self._dependents, changed = [], {*aggregations}
-        for name, expr in plan.derived:
-            if not changed.isdisjoint(feature_references(expr)):
-                changed.add(name)
-                evaluator = DerivedEvaluator(expr, plan.schema, positions)
-                self._dependents.append((positions[name], evaluator))
+        self._dependents = [
+            (positions[name], DerivedEvaluator(expr, plan.schema, positions))
+            for name, expr in request_dependents(plan).items()
+        ]
+        for spec in (slots[name].spec for name in aggregations):
+            inputs = (spec.of, spec.against, spec.group, spec.condition)
+            self.expressions += [(expr, schema) for expr in inputs if isinstance(expr, Expr)]
         self._cache_partials(len(aggregations))
 
     def with_request(

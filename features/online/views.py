@@ -27,7 +27,8 @@ from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import feature_references, time_dependent_features
-from tondo.features.language.expressions import Col, Expr
+from tondo.features.language.expressions import Col, Expr, Lit
+from tondo.features.language.python_calls import python_calls
 from tondo.features.online.cache import CachedEntity, MemoizedValues, hide_from_collector
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import EntityCells, Head, Version
@@ -42,6 +43,7 @@ UNKNOWN_VALUE = Value(None, "error")
 ABSENT_VALUE = Value(None, "absent")
 EMPTY_VALUE = Value(None, "empty")
 _EMPTY_ROW: Row = {}
+_PLACEHOLDER = Lit(0, "int")
 
 # The memory of a cache entry's Python objects. Measuring each entry would be too slow.
 _ENTRY_BYTES, _CELL_BYTES, _MEMO_BYTES, _GROUP_BYTES, _VALUE_BYTES = 600, 400, 450, 170, 110
@@ -57,6 +59,7 @@ class ViewReader:
         key: Returns a row's encoded entity key, or None if any key column is null.
         entity: A faster alternative to ``key``, only for grouping rows within a request.
         windows: How long before the query time each feature's most recent window starts, in µs.
+        expressions: The expressions that a read evaluates, each with the types of its inputs.
     """
 
     includes_request = False
@@ -94,9 +97,7 @@ class ViewReader:
         self._factor = max([_size_factor(plan.dtypes[name]) for name in self.names], default=1)
         self._last_freshness: tuple[Version | None, tuple[Head, ...], Freshness]
         self._last_freshness = None, (), (NOWHERE, NEVER, NEVER)
-        self._absent_values = self._add_time_independent(
-            [*aggregate(self._ordered_slots, (), 0, None)]
-        )
+        self._absent_values: list[ValueAndState] = []
 
     def _compile_derived_features(self, names: list[str], plan: ViewPlan) -> None:
         time_dependent_names = time_dependent_features(plan.derived, plan.aggregations)
@@ -107,13 +108,23 @@ class ViewReader:
         indexes = {name: index for index, name in enumerate(names)}
         self._time_independent_features: list[DerivedEvaluator] = []
         self._time_dependent_features: list[DerivedEvaluator] = []
+        self._function_indexes: list[int] = []
+        schema, dependents = plan.schema, request_dependents(plan)
+        self.expressions = [(expr, schema) for _, expr in plan.derived]
         for is_time_dependent, features in (
             (False, self._time_independent_features),
             (True, self._time_dependent_features),
         ):
             for name, expr in plan.derived:
                 if (name in time_dependent_names) == is_time_dependent:
-                    features.append(DerivedEvaluator(expr, plan.schema, indexes))
+                    has_function = next(python_calls(expr), None) is not None
+                    # Until the request is added, a function would get inputs that it never should.
+                    is_deferred = has_function and name in dependents
+                    features.append(
+                        DerivedEvaluator(_PLACEHOLDER if is_deferred else expr, schema, indexes)
+                    )
+                    if has_function and not is_time_dependent:
+                        self._function_indexes.append(len(indexes))
                     indexes[name] = len(indexes)
         self.names = list(indexes)
         for name, expr in plan.derived:
@@ -190,10 +201,20 @@ class ViewReader:
         return self.with_time_dependent(
             self._time_independent_values(entry, query_time)
             if entry.cells
-            else self._absent_values,
+            else self._absent_values or self._compute_absent_values(),
             query_time,
             decay_time,
         )
+
+    def _compute_absent_values(self) -> list[ValueAndState]:
+        values = self._add_time_independent([*aggregate(self._ordered_slots, (), 0, None)])
+        if not self._has_failed_function(values):
+            self._absent_values = values
+        return values
+
+    def _has_failed_function(self, values: Sequence[ValueAndState]) -> bool:
+        """Whether the values must not be reused, because the next call may succeed."""
+        return any(values[index][1] == "error" for index in self._function_indexes)
 
     def with_request(
         self, values: list[ValueAndState], entry: CachedEntity, row: Row, as_of: int, now: int
@@ -274,6 +295,8 @@ class ViewReader:
                 unwindowed_until = min(unwindowed_until, end)
             group_values.append(unwindowed_values)
         values = self._add_time_independent([*chain(*group_values)])
+        if self._function_indexes and self._has_failed_function(values):
+            valid_until = NEVER  # only the aggregates are reused
         return MemoizedValues(
             start_hops,
             group_values,
@@ -321,6 +344,15 @@ class DerivedEvaluator:
         return Value(
             None, next((s for s in ("expired", "empty", "absent") if s in states), "empty")
         )
+
+
+def request_dependents(plan: ViewPlan) -> dict[str, Expr]:
+    """Returns the derived features that depend on ``including_request()``, in dependency order."""
+    changed = {*plan.request_aggregations}
+    for name, expr in plan.derived:
+        if not changed.isdisjoint(feature_references(expr)):
+            changed.add(name)
+    return {name: expr for name, expr in plan.derived if name in changed}
 
 
 def compile_request_features(

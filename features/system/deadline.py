@@ -41,6 +41,9 @@ class Deadline:
     def charge(self, work_ns: int) -> None:
         """Records work that was done for the request while it was suspended."""
 
+    def exclude_wait(self, wait_ns: int) -> None:
+        """Records that the request's thread has waited, which does not count as work."""
+
     def on_suspend(self) -> None:
         """Called when the request starts to wait and leaves the event loop to others."""
 

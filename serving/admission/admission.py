@@ -155,6 +155,9 @@ class Admitted(Deadline):
     def charge(self, work_ns: int) -> None:
         self._lane.took += work_ns // 1_000
 
+    def exclude_wait(self, wait_ns: int) -> None:
+        self._running_since += wait_ns
+
     def on_suspend(self) -> None:
         if self._is_counted:
             self._record_work()
@@ -233,7 +236,7 @@ class Admission:
     ) -> Admitted:
         """Waits for any preceding long request's response to be sent, then calls ``enter``."""
         # Not in ``enter``: short requests that are answered at once never reach a model's process.
-        CURRENT_CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
+        set_caller(headers)
         if BUSY_LOOP.is_stuck:
             await BUSY_LOOP.wait_until_unblocked()
         return self.enter(path, headers, arrival_ns)
@@ -420,6 +423,11 @@ class Admission:
         if model not in self._outcomes and len(self._outcomes) >= _MAX_LANES:
             self._outcomes = {name: o for name, o in self._outcomes.items() if any(o.data())}
         return self._outcomes.setdefault(model, OutcomeCounters())
+
+
+def set_caller(headers: Mapping[bytes, bytes]) -> None:
+    """Identifies the current request's caller by its API key."""
+    CURRENT_CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
 
 
 def headers_of(length: int, remaining_us: int | None = None) -> dict[bytes, bytes]:

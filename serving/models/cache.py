@@ -155,6 +155,22 @@ class ModelCache:
         """Loads a model asynchronously. Canceling the call does not affect other callers."""
         return await asyncio.shield(asyncio.wrap_future(self.load(desired)))
 
+    def reserve(self, size: int) -> Callable[[], None]:
+        """Reserves memory that models share. Raises Overloaded.
+
+        Returns a function that releases the memory, and does nothing when called again.
+        """
+        self._reserve(size)
+
+        def release() -> None:
+            nonlocal size
+            with self._condition:
+                self._cached_bytes -= size
+                self._release_bytes(size)
+                size = 0
+
+        return release
+
     def failure(self, key: str) -> BaseException | None:
         """Returns the error from a model's last load attempt, or None if it did not fail."""
         failure = self._failures_by_key.get(key)

@@ -127,6 +127,8 @@ class LoadedModel:
     """The checks of ``prepare`` by input, for requests that supply the inputs themselves."""
     gpu_refusal: str = ""
     """The reason that the model is not on its deployment's GPU. Such a model is never ready."""
+    function_error: Callable[[], Exception | None] | None = None
+    """Returns why a feature's function cannot load. The model then responds, but is not ready."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """Scores a feature matrix. Raises CodeFailed for an invalid probability."""

@@ -23,6 +23,7 @@ from tondo.serving.capacity.dedicated_replicas import SHARED_PLACEMENT, ReplicaP
 from tondo.serving.inputs.policy import index_by_model
 from tondo.serving.models.cache import ModelCache, format_error_reason
 from tondo.serving.models.desired import DesiredModel, DesiredState, estimated_bytes
+from tondo.serving.models.model import LoadedModel
 from tondo.serving.predictor import Loaded, OnlineFeatures, Predictor
 
 ServiceLoader = Callable[[dict[str, Any]], OnlineFeatures]
@@ -158,6 +159,8 @@ class ModelSlots:
             return False
         current_model = self._slots.get(status.name, _Slot()).current
         model = None if current_model is None else self._cache.peek(current_model.key)
+        if status.serving == status.wanted and _function_error(model) is not None:
+            return False  # the function is retried by itself
         return model is None or status.reason != model.gpu_refusal
 
     def _statuses(self) -> list[SlotStatus]:
@@ -202,6 +205,10 @@ class ModelSlots:
             return replace(slot, reason=format_error_reason(error), transient=is_transient(error))
         if model.gpu_refusal and old_version is not None and not is_same_version:
             return replace(slot, reason=model.gpu_refusal, transient=False)
+        failure = _function_error(model)
+        if failure is not None and old_version is not None and not is_same_version:
+            reason = format_error_reason(failure)
+            return replace(slot, reason=reason, transient=is_transient(failure))
         return _Slot(desired_model, slot.previous if is_same_version else old_version)
 
     def _prune_cache(
@@ -263,6 +270,8 @@ class ModelSlots:
         current_model, previous_model = slot.current, slot.previous
         failure = None if current_model is None else self._cache.failure(current_model.key)
         model = None if current_model is None else self._cache.peek(current_model.key)
+        if not slot.reason:
+            failure = failure or _function_error(model)
         warning = "" if model is None else model.gpu_refusal or model.trouble()
         return SlotStatus(
             name=desired_model.name,
@@ -280,6 +289,10 @@ class ModelSlots:
             generation=self._desired_state.generation,
             transient=slot.transient if failure is None else is_transient(failure),
         )
+
+
+def _function_error(model: LoadedModel | None) -> Exception | None:
+    return None if model is None or model.function_error is None else model.function_error()
 
 
 def with_memory_estimate(model: DesiredModel) -> DesiredModel:

@@ -63,6 +63,8 @@ from tondo.training.package.memory import release_memory
 from tondo.training.package.own_code.values import column_kinds, drift_encoder
 
 if TYPE_CHECKING:
+    from tondo.serving.functions.host import FunctionHost
+    from tondo.serving.functions.reader import FunctionReader
     from tondo.serving.rpc import RpcServer
     from tondo.serving.tracing.replica import ReplicaTracing
     from tondo.training.artifacts import ArtifactStore
@@ -88,6 +90,8 @@ class ReplicaLoader:
     latest events, which are cached for ``flush_us``. ``inputs`` tracks model inputs and outputs,
     ``tiers`` counts reads per cache tier, and ``locate`` returns a model's package path.
     ``gpu_model`` is the model that this replica's GPU is reserved for, if any.
+    ``create_function_host`` is called for the first feature with a Python function. Unless
+    ``warms_services`` is set, a feature service's functions start with its first request.
     """
 
     store: OnlineReads
@@ -104,6 +108,9 @@ class ReplicaLoader:
     locate: Callable[[DesiredModel], Path] = _shared_package_path
     gpu_model: str = ""
     batch_ms: float = 0
+    create_function_host: Callable[[], FunctionHost] | None = None
+    warms_services: bool = True
+    _function_host: FunctionHost | None = None
     _shapes: dict[int, tuple[ServicePlan, RequestShape]] = field(default_factory=dict)
     _readers: weakref.WeakValueDictionary[int, FeatureReader] = field(
         default_factory=weakref.WeakValueDictionary
@@ -129,13 +136,13 @@ class ReplicaLoader:
             # The refusal stops a rollout. A version that already has traffic must keep responding.
             runtime, gpu_refusal, device = package.open_runtime(), str(error), CPU
         sample = package.warm(runtime)
-        features = self._get_online_features(package.plan)
+        shape, reader = self._get_online_features(package.plan)
         manifest = package.manifest
         loaded_model = LoadedModel(
             RespondingVersion(manifest.family, desired.version, answers=manifest.answer.dtype),
             desired.digest,
-            features.plan,
-            features.reader,
+            shape,
+            reader,
             package.prepare,
             with_batching(package, runtime, sample, self.batch_ms, device),
             client_input_names(manifest.columns),
@@ -150,6 +157,15 @@ class ReplicaLoader:
             conversions=conversions_by_input(manifest.columns),
             gpu_refusal=gpu_refusal,
         )
+        if functions := self._with_functions(reader, f"ModelFamily/{manifest.family}"):
+            functions.load()
+            warnings = (runtime.health_warning, functions.health_warning)
+            loaded_model = replace(
+                loaded_model,
+                reader=functions,
+                trouble=lambda: "; ".join(filter(None, (warning() for warning in warnings))),
+                function_error=functions.load_error,
+            )
         if self.inputs is None:
             return loaded_model
         monitored_columns = select_monitored_columns(
@@ -165,9 +181,33 @@ class ReplicaLoader:
 
     def service(self, data: dict[str, Any]) -> OnlineFeatures:
         """Builds a feature service from its serialized plan."""
-        return self._get_online_features(parse_stored_plan(data))
+        shape, reader = self._get_online_features(parse_stored_plan(data))
+        functions = self._with_functions(reader, f"FeatureService/{shape.service}")
+        if functions and self.warms_services:
+            functions.start()  # without waiting, so that a slow install delays no rollout
+        return OnlineFeatures(shape, functions or reader)
 
-    def _get_online_features(self, plan: ServicePlan) -> OnlineFeatures:
+    def flush_function_metrics(self) -> None:
+        """Exports the metrics of Python functions, if there are any."""
+        if self._function_host is not None:
+            self._function_host.flush_metrics()
+
+    def stop_functions(self) -> None:
+        """Stops the processes of all Python functions."""
+        if self._function_host is not None:
+            self._function_host.close()
+
+    def _with_functions(self, reader: FeatureReader, resource: str) -> FunctionReader | None:
+        """Connects a reader to the function processes. Returns None if it needs none."""
+        if not reader.functions or self.create_function_host is None:
+            return None
+        from tondo.serving.functions.reader import FunctionReader
+
+        with self._lock:
+            self._function_host = self._function_host or self.create_function_host()
+        return FunctionReader(reader, self._function_host, resource, lambda: bool(self._mask))
+
+    def _get_online_features(self, plan: ServicePlan) -> tuple[RequestShape, FeatureReader]:
         """Returns the cached request shape and feature reader for a service plan.
 
         Plans are interned, so the cache is keyed by identity. Readers are weakly referenced because
@@ -185,7 +225,7 @@ class ReplicaLoader:
                 reader = self._readers[plan_id] = self._create_reader(plan)
                 reader.set_mask(self._mask)
                 self._all_readers.add(reader)
-            return OnlineFeatures(self._shapes[plan_id][1], reader)
+            return self._shapes[plan_id][1], reader
 
     def _create_reader(self, plan: ServicePlan) -> FeatureReader:
         needs_fresh_values = plan.max_staleness is not None and plan.max_staleness < self.shared_us
@@ -241,6 +281,13 @@ def create_replica(
     """
     settings, home = platform.settings, platform.home
     store, input_counts = platform.store_reads(), InputCounts()
+
+    def create_function_host() -> FunctionHost:
+        from tondo.serving.functions.host import FunctionHost
+
+        app.handler.runs_functions = True
+        return FunctionHost(cache.reserve, exporter)
+
     loader = ReplicaLoader(
         store,
         platform.cached_reads(store),
@@ -252,6 +299,8 @@ def create_replica(
         outage=_open_outage_snapshots(platform),
         inputs=input_counts,
         batch_ms=settings.serving.batch_ms,
+        create_function_host=create_function_host,
+        warms_services=not isinstance(pool, str),
         gpu_model=str(pool) if has_gpu else "",
         locate=_package_locator(platform.artifacts())
         if settings.storage.url
@@ -270,6 +319,7 @@ def create_replica(
         lambda: panels.in_flight(app.admission.in_flight),
         lambda: exporter.level("tondo_feature_cache_bytes", loader.cache_budget.used_bytes),
         input_counts.flush,
+        loader.flush_function_metrics,
         delta_exporter("tondo_feature_reads_total", "tier", loader.tiers, exporter),
         show=panels.export_responses,
     )
@@ -303,6 +353,7 @@ def create_replica(
         # gRPC requests have no path to route by, so the shared replicas serve all models.
         rpc=None if pool else _create_rpc_server(settings, app.handler),
         door=entry_app,
+        stop_functions=loader.stop_functions,
         refresh_erasures=ReplicaErasures(
             home, loader.set_mask, prediction_log, loader.outage
         ).refresh,
