@@ -15,7 +15,7 @@ import threading
 import time
 import traceback
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import ray
@@ -33,6 +33,7 @@ from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
 from tondo.features.system.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
+    from tondo.features.stream.function_heads.manager import ViewLag
     from tondo.features.stream.processor import StreamProcessor
     from tondo.serving.tracing.tracer import RequestTracer
 
@@ -43,6 +44,9 @@ _STATUS_FIELDS = ("offset", "duplicates", "rejected_after_copy")
 _MAX_RETRIES = 5
 _WATERMARK_DELAY = _WATERMARK_INTERVAL = 10 * SECOND
 _JOIN_TIMEOUT_S = 30.0
+_FUNCTION_WAIT_S = 10.0
+_MAX_VIEW_DELAY = 60 * SECOND
+"""A view whose Python functions are further behind than this is reported as held back."""
 _log = logging.getLogger("tondo.stream")
 ProcessorFactory = Callable[[], "StreamProcessor"]
 
@@ -115,6 +119,7 @@ class StreamHealth:
             gauge.set_default_tags(tags)
         self._last_counts: dict[str, int] = {}
         self._caught_up_at = now
+        self._view_lags: Sequence[tuple[ViewLag, int]] = ()  # with the time when each fell behind
         self.latest: dict[str, Any] = {"failing": "", "is_starting": True}
         self.latest |= dict.fromkeys([*descriptions, *_STATUS_FIELDS], 0)
 
@@ -133,17 +138,29 @@ class StreamHealth:
         if stats["oldest"] is not None:
             self._set_gauge("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
         self.latest |= {name: stats[name] for name in _STATUS_FIELDS}
+        since = {lag["view"]: at for lag, at in self._view_lags}
+        self._view_lags = [
+            (lag, max(since.get(lag["view"], now), lag["through"]))
+            for lag in stats.get("lagging_views", ())
+        ]
 
     def record_backlog(self, event_count: int, now: int, *, is_cut_off: bool = False) -> None:
         """Records the number of unread events as of ``now`` (UTC µs)."""
         if not (event_count or is_cut_off):
             self._caught_up_at = now
-        self._set_gauge("backlog_events", event_count)
+        view_backlog = max((lag["events"] for lag, _ in self._view_lags), default=0)
+        self._set_gauge("backlog_events", event_count + view_backlog)
 
     def record_heartbeat(self, error: str | None, now: int) -> None:
         """Records a heartbeat. ``error`` is the error: empty if none, None if unknown."""
-        self._set_gauge("behind_seconds", max(0.0, (now - self._caught_up_at) / SECOND))
-        self.latest |= {"failing": error or "", "is_starting": error is None}
+        caught_up_at = min([self._caught_up_at, *(since for _, since in self._view_lags)])
+        self._set_gauge("behind_seconds", max(0.0, (now - caught_up_at) / SECOND))
+        held_views = "; ".join(
+            f"view {lag['view']} is held back: {lag['cause']}"
+            for lag, since in self._view_lags
+            if lag["is_failing"] or now - since > _MAX_VIEW_DELAY
+        )
+        self.latest |= {"failing": error or held_views, "is_starting": error is None}
 
     def _set_gauge(self, name: str, value: float) -> None:
         self._gauges[name].set(value)
@@ -198,11 +215,16 @@ class StreamWorker:
         self._snapshot_thread.start()
 
     def catch_up(self, offset: int, through: int) -> dict[str, Any]:
-        """Blocks until events before ``offset`` are online. ``through`` is in UTC µs."""
+        """Blocks until events before ``offset`` are online. ``through`` is in UTC µs.
+
+        Waits only briefly for views that call Python functions.
+        """
         with self._lock:
             processor = self._opened()
-            processor.catch_up(offset, through)
-            return self._updated_stats(processor)
+            processor.catch_up(offset, through, wait=False)
+            stats = self._updated_stats(processor)
+        processor.wait_for_functions(_FUNCTION_WAIT_S)
+        return stats
 
     def land(self) -> dict[str, int]:
         """Commits all appended events to the lake and returns the number of new rows."""
@@ -236,13 +258,15 @@ class StreamWorker:
         """Populates the head of a feature view version, which is passed in serialized form.
 
         Reloads the definitions if the view is new. Events keep flowing while the version's event
-        ids are indexed.
+        ids are indexed, and while its Python functions run.
         """
         target_version = Version(**version)
-        with self._head_lock:
-            while (stats := self._try_start_head(target_version)) is None:
-                _log.info("%s: reopened while indexing event ids; retrying", self._thread.name)
-            return stats
+        while True:
+            with self._head_lock:
+                processor = self._try_start_head(target_version)
+            if processor is not None and (stats := self._wait_for_head(processor, target_version)):
+                return stats
+            _log.info("%s: reopened while starting a head; retrying", self._thread.name)
 
     def stats(self) -> dict[str, Any]:
         """Returns the processor's statistics and the worker's status."""
@@ -302,8 +326,19 @@ class StreamWorker:
         with self._head_lock:  # no index may still be written once the partition is released
             self._release()
 
-    def _try_start_head(self, version: Version) -> dict[str, Any] | None:
+    def _wait_for_head(self, processor: StreamProcessor, version: Version) -> dict[str, Any] | None:
         """Returns the processor's stats, or None if the processor was closed in the meantime."""
+        try:
+            processor.wait_for_head(version)
+        except Unavailable:
+            with self._lock:
+                if processor is self._processor:
+                    raise
+        with self._lock:
+            return self._updated_stats(processor) if processor is self._processor else None
+
+    def _try_start_head(self, version: Version) -> StreamProcessor | None:
+        """Returns the processor that has the head, or None if it was closed in the meantime."""
         with self._lock:
             try:
                 draft = self._opened().draft_id_index(version)
@@ -317,10 +352,8 @@ class StreamWorker:
             with self._lock:
                 if processor is not self._processor:
                     return None
-                if draft is not None:
-                    draft.commit()
-                processor.start_head(version)
-                return self._updated_stats(processor)
+                processor.start_head(version, draft, wait=False)
+                return processor
         except (Unavailable, DamagedData):
             if processor is self._processor:
                 raise

@@ -106,21 +106,28 @@ class Checkpoint:
         offset: int,
         changes: Mapping[str, Iterable[_Change]],
         meta: Mapping[str, bytes] | None = None,
+        expected_meta: Mapping[str, bytes | None] | None = None,
     ) -> None:
         """Saves the offset, changes and metadata in one durable transaction.
 
         ``changes`` maps each space to (key, value) pairs, where a value of None deletes the key.
         Raises Conflict if another process has saved in the meantime, because the states of two
-        processors must not be mixed.
+        processors must not be mixed. ``expected_meta`` also detects saves at the same offset.
         """
         with self._transaction(write=True) as txn:
             self._check_single_writer(txn)
+            self._check_metadata(txn, expected_meta or {})
             for space, cells in changes.items():
                 self._apply_changes(txn, self._ensure_prefix(txn, space), cells)
             for name, value in (meta or {}).items():
                 txn.put(_META_PREFIX + name.encode(), value, db=self._metadata_db)
             txn.put(_OFFSET_KEY, _encode_int(offset), db=self._metadata_db)
         self._last_offset = offset
+
+    def check_metadata(self, expected_meta: Mapping[str, bytes | None]) -> None:
+        """Raises Conflict if another process has changed this metadata."""
+        with self._transaction() as txn:
+            self._check_metadata(txn, expected_meta)
 
     def drop(self, space: str) -> None:
         """Deletes a space and its cells, if the space exists.
@@ -191,6 +198,14 @@ class Checkpoint:
                 f"{self._last_offset} to {offset}",
                 "Stop this process. A newer process has taken over the partition.",
             )
+
+    def _check_metadata(self, txn: Any, expected_meta: Mapping[str, bytes | None]) -> None:
+        for name, value in expected_meta.items():
+            if txn.get(_META_PREFIX + name.encode(), db=self._metadata_db) != value:
+                raise Conflict(
+                    f"another process changed the {name} in checkpoint {self._path}",
+                    "Stop this process. A newer process has taken over the partition.",
+                )
 
     def _ensure_prefix(self, txn: Any, space: str) -> bytes:
         """Returns a space's number, assigning one if needed. Numbers are never reused."""

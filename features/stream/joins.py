@@ -9,8 +9,10 @@ time, which makes the join deterministic.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from itertools import islice
+from typing import TypeVar
 
 import pyarrow as pa
 
@@ -53,6 +55,9 @@ from tondo.features.values.dtypes import to_arrow
 from tondo.features.values.keys import key_bytes
 
 LogOpener = Callable[[Source], EventLog]
+Unlock = Callable[[], AbstractContextManager[None]]
+"""Lets other threads use the processor during a ``with`` block."""
+Item = TypeVar("Item")
 _BATCH_CELLS = 10_000
 _PLACEHOLDER_HEADS = (Head(),)
 
@@ -78,12 +83,19 @@ class JoinManager:
         self._tail_ids, self._open_log = tail_ids, open_log
         self._logs: dict[str, EventLog] = {}
 
-    def begin(self, algebra: ViewAlgebra, head: Version) -> JoinPositions:
-        """Writes the joined views' tails for a new head, and returns the initial read positions."""
+    def begin(
+        self, algebra: ViewAlgebra, head: Version, unlock: Unlock = nullcontext
+    ) -> JoinPositions:
+        """Writes the joined views' tails for a new head, and returns the initial read positions.
+
+        The lake is read and aggregated within ``unlock``.
+        """
         plans = _joined_view_plans(algebra)
-        positions = {plan.role: self._write_tail(plan, head) for plan in plans}
+        positions = {plan.role: self._write_tail(plan, head, unlock) for plan in plans}
         if algebra.uses_previous:
-            self._write_latest_events(algebra.view, head.snapshot, head.cut, checkpoint_space(head))
+            self._write_latest_events(
+                algebra.view, head.snapshot, head.cut, checkpoint_space(head), unlock
+            )
             positions[OWN_ROLE] = self._position_at(algebra.source, head.cut, head.snapshot)
         return positions
 
@@ -104,7 +116,7 @@ class JoinManager:
         follower = self._follow(view, head, read[OWN_ROLE], f"{space}/followed", is_own=True)
         return PreviousJoiner(view, self._partition, self._checkpoint, space, follower, joiner)
 
-    def _write_tail(self, plan: ViewPlan, head: Version) -> JoinPosition:
+    def _write_tail(self, plan: ViewPlan, head: Version, unlock: Unlock) -> JoinPosition:
         view, source, space = plan.view, plan.view.source, _join_space(plan, head)
         self._checkpoint.drop(_tail_space(space))
         snapshot, folder = open_event_table(source, self._lake).latest(), self._checkpoint.folder
@@ -113,19 +125,24 @@ class JoinManager:
             nested_scratch_dir(folder) as scratch_dir,
         ):
             runner = thread_runner()
-            cells = iter(
-                cells_before_cut(view, self._lake, snapshot, head.cut, scratch_dir, runner)
-            )
-            while batch := list(islice(cells, _BATCH_CELLS)):
+            with unlock():
+                cells = iter(
+                    cells_before_cut(view, self._lake, snapshot, head.cut, scratch_dir, runner)
+                )
+            batches = iter(lambda: list(islice(cells, _BATCH_CELLS)), [])
+            for batch in _read_unlocked(batches, unlock):
                 self._checkpoint.save(self._checkpoint.offset(), {_tail_space(space): batch})
             if uses_previous(*view.aggregations.values()) and source.stream is not None:
-                self._write_latest_events(view, snapshot, head.cut, space)
+                self._write_latest_events(view, snapshot, head.cut, space, unlock)
         return self._position_at(source, head.cut, snapshot)
 
-    def _write_latest_events(self, view: FeatureView, snapshot: int, cut: int, space: str) -> None:
+    def _write_latest_events(
+        self, view: FeatureView, snapshot: int, cut: int, space: str, unlock: Unlock
+    ) -> None:
         latest_events = LatestEvents(view, self._checkpoint, space)
         with nested_scratch_dir(self._checkpoint.folder) as folder:
-            for events in all_histories(view, self._lake, snapshot, cut, folder, thread_runner()):
+            histories = all_histories(view, self._lake, snapshot, cut, folder, thread_runner())
+            for events in _read_unlocked(histories, unlock):
                 latest_events.save_history(events)
 
     def _position_at(self, source: Source, cut: int, snapshot: int) -> JoinPosition:
@@ -284,6 +301,15 @@ class JoinedView:
             cells = EntityCells(self._version, tail, (head,), _PLACEHOLDER_HEADS)
             entry = self._entity_cache[key] = self._reader.decode(cells, time)
         return self._reader.values(entry, time)
+
+
+def _read_unlocked(items: Iterator[Item], unlock: Unlock) -> Iterator[Item]:
+    while True:
+        with unlock():
+            item = next(items, None)
+        if item is None:
+            return
+        yield item
 
 
 def _joined_view_plans(algebra: ViewAlgebra) -> Sequence[ViewPlan]:

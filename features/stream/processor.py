@@ -3,12 +3,16 @@
 The processor's state is a deterministic function of the log. A flush writes to the online store
 first, then saves the state and offset to the checkpoint. After a crash, the processor replays the
 log from the checkpoint and produces identical writes.
+
+The processor never calls a Python function. Views that do have heads with their own offsets, which
+follow it in the background (see ``function_heads``).
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any, NoReturn
 
@@ -19,8 +23,9 @@ from tondo.features.algebra.view import ViewAlgebra, event_ids
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
-from tondo.features.errors import Conflict, DamagedData, NotFound, TondoError, Unavailable
+from tondo.features.errors import NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import Lake
+from tondo.features.online.function_use import event_functions
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream import checkpoint_metadata as metadata
@@ -29,6 +34,10 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.classifier import EventBlock, EventClassifier
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.duplicate_window import SameTimeCopies
+from tondo.features.stream.fair_lock import FairLock
+from tondo.features.stream.function_heads.backlog import PartitionHistory
+from tondo.features.stream.function_heads.head import ProcessorResources
+from tondo.features.stream.function_heads.manager import FunctionHeads
 from tondo.features.stream.generation import (
     Generation,
     GenerationProgress,
@@ -40,20 +49,26 @@ from tondo.features.stream.ids import SeenIds, id_digests
 from tondo.features.stream.joins import (
     JoinManager,
     LogOpener,
+    Unlock,
     joined_layouts,
     space_belongs_to_head,
 )
 from tondo.features.stream.landing import BLOCK, PartitionLakeWriter
-from tondo.features.stream.log import Event, EventLog, first_retained_offset
-from tondo.features.stream.replay import HeadBuilder, failure_reason, read_expired_blocks
+from tondo.features.stream.log import MIN_TIMESTAMP, Event, EventLog, first_retained_offset
+from tondo.features.stream.replay import (
+    STORAGE_ERRORS,
+    HeadBuilder,
+    failure_reason,
+    read_expired_blocks,
+)
 from tondo.features.stream.shared_tiles import SharedTiles
 from tondo.features.stream.snapshots import CheckpointSnapshots
 from tondo.features.stream.source_follower import Missed
 from tondo.features.stream.state_merging import StateMerger
 from tondo.features.stream.tail_ids import IndexDraft, TailIdCache
 
-STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
-"""Infrastructure errors, which are not caused by a bad event and can be retried."""
+_FUNCTION_TIMEOUT_S = 240.0
+"""How long callers wait for Python functions. Calls to a stream worker time out a little later."""
 
 _log = logging.getLogger("tondo.stream")
 
@@ -62,7 +77,8 @@ class StreamProcessor:
     """Processes one partition of a source's stream. Run only one processor per partition.
 
     ``views`` lists the views that read the source. ``future_tolerance`` is in µs. ``open_log``
-    opens the logs of joined sources.
+    opens the logs of joined sources. Without ``functions_in_background``, views that call Python
+    functions only advance once a caller waits for them.
 
     Raises DefinitionError if the source cannot be streamed. Storage errors propagate, and the next
     call resumes from the checkpoint.
@@ -81,7 +97,9 @@ class StreamProcessor:
         future_tolerance: int = DAY,
         snapshots: CheckpointSnapshots | None = None,
         open_log: LogOpener | None = None,
+        functions_in_background: bool = True,
     ) -> None:
+        self._lock = FairLock()
         self._source = source
         self._snapshots = snapshots
         self._partition = partition
@@ -91,6 +109,10 @@ class StreamProcessor:
         self._store = store
         self._lake = lake
         self._algebras = {view_id(view): ViewAlgebra(view) for view in views}
+        function_views = {view_id(view) for view in views if event_functions(view)}
+        self._inline_algebras = {
+            view: algebra for view, algebra in self._algebras.items() if view not in function_views
+        }
         self._tiles = {algebra: SharedTiles(algebra) for algebra in self._algebras.values()}
         self._reordered_algebras: dict[tuple[str, str], ViewAlgebra] = {}
         self._tail_ids = TailIdCache(lake, checkpoint.folder)
@@ -126,6 +148,9 @@ class StreamProcessor:
             metadata.load_landing_progress(checkpoint, self.offset)
         )
         self._snapshot_quarantine_count = 0
+        self._function_heads = FunctionHeads(
+            function_views, self._share_resources(), in_background=functions_in_background
+        )
         self.flush()
 
     @property
@@ -150,19 +175,20 @@ class StreamProcessor:
 
         Events appended at or after ``before`` (UTC µs) are deferred to a later step.
         """
-        self._recover()
-        events = self._log.read(self._partition, self.offset, limit)
-        if events and events[-1].appended_at >= before:
-            events = [event for event in events if event.appended_at < before]
-        if events:
-            end = events[-1].offset + 1
-            if self._oldest_unflushed_time is None:
-                self._oldest_unflushed_time = events[0].appended_at
-            self._attempt_file.begin(end)
-            is_suspect = self.offset < self._attempt_file.suspect_end_offset()
-            if is_suspect or not self._run_or_roll_back(lambda: self._process(events)):
-                self._process_one_by_one(end)
-        return len(events)
+        with self._lock:
+            self._recover()
+            events = self._log.read(self._partition, self.offset, limit)
+            if events and events[-1].appended_at >= before:
+                events = [event for event in events if event.appended_at < before]
+            if events:
+                end = events[-1].offset + 1
+                if self._oldest_unflushed_time is None:
+                    self._oldest_unflushed_time = events[0].appended_at
+                self._attempt_file.begin(end)
+                is_suspect = self.offset < self._attempt_file.suspect_end_offset()
+                if is_suspect or not self._run_or_roll_back(lambda: self._process(events)):
+                    self._process_one_by_one(end)
+            return len(events)
 
     def flush(self, through: int | None = None) -> None:
         """Writes pending updates to the online store and saves the checkpoint.
@@ -170,18 +196,22 @@ class StreamProcessor:
         ``through`` is a watermark in UTC µs: the caller guarantees that all earlier events have
         been read.
         """
-        self._recover()
-        end = self.offset
-        if not self._run_or_roll_back(lambda: self._flush(through)):
-            self._process_one_by_one(end)
-            self._flush(through)
+        with self._lock:
+            self._recover()
+            end = self.offset
+            if not self._run_or_roll_back(lambda: self._flush(through)):
+                self._process_one_by_one(end)
+                self._flush(through)
+            self._function_heads.follow(end, max(self._watermarks(through), default=MIN_TIMESTAMP))
 
-    def catch_up(self, offset: int, through: int) -> int:
+    def catch_up(self, offset: int, through: int, *, wait: bool = True) -> int:
         """Processes all events before ``offset``, flushes, and returns the current offset.
 
-        Raises NotFound if the log does not contain those events.
+        With ``wait``, also calls ``wait_for_functions``. Raises NotFound if the log does not
+        contain those events.
         """
-        self._recover()
+        with self._lock:
+            self._recover()
         while self.offset < offset:
             if not self.step(min(BLOCK, offset - self.offset)):
                 raise NotFound(
@@ -189,44 +219,74 @@ class StreamProcessor:
                     f"Use an offset up to {self._log.end(self._partition)}.",
                 )
         self.flush(through)
+        if wait:
+            self.wait_for_functions()
         return self.offset
+
+    def wait_for_functions(self, timeout_s: float = _FUNCTION_TIMEOUT_S) -> None:
+        """Waits until each view that calls Python functions reaches the last flush, or fails.
+
+        Safe to call from another thread. ``stats`` lists the views that are still behind.
+        """
+        self._function_heads.wait(timeout_s)
+
+    def wait_for_head(self, version: Version, timeout_s: float = _FUNCTION_TIMEOUT_S) -> None:
+        """Waits for a head that calls Python functions. Safe to call from another thread.
+
+        Raises Unavailable if a function cannot run, or is too slow.
+        """
+        self._function_heads.wait_until_ready(version, timeout_s)
 
     def land(self) -> int:
         """Writes the processed events to the lake and returns the number of rows added."""
-        self.flush()
-        if len(self._quarantine_reasons) > self._snapshot_quarantine_count:
-            # A processor on another node must not count events that are dead letters in the lake.
-            self.snapshot()
-            self._snapshot_quarantine_count = len(self._quarantine_reasons)
-        progress, row_count = self._lake_writer.land(self._landing_progress, self.offset)
-        if progress != self._landing_progress:
-            self._checkpoint.save(self.offset, {}, metadata.encode_landing_metadata(progress))
-            self._landing_progress = progress
-        return row_count
+        with self._lock:
+            self.flush()
+            if len(self._quarantine_reasons) > self._snapshot_quarantine_count:
+                # A processor on another node must not count the lake's dead letters.
+                self.snapshot()
+                self._snapshot_quarantine_count = len(self._quarantine_reasons)
+            progress, row_count = self._lake_writer.land(self._landing_progress, self.offset)
+            if progress != self._landing_progress:
+                self._checkpoint.save(self.offset, {}, metadata.encode_landing_metadata(progress))
+                self._landing_progress = progress
+            return row_count
 
     def draft_id_index(self, version: Version) -> IndexDraft | None:
         """Returns the indexing that ``start_head`` would do, for another thread to do first.
 
         Use one draft at a time. Raises NotFound like ``start_head``.
         """
-        self._check_feeds(version)
-        return self._tail_ids.draft(self._source, version)
+        with self._lock:
+            self._check_feeds(version)
+            return self._tail_ids.draft(self._source, version)
 
-    def start_head(self, version: Version) -> None:
+    def start_head(
+        self, version: Version, draft: IndexDraft | None = None, *, wait: bool = True
+    ) -> None:
         """Builds a version's head from the events since its cutoff, unless the head exists.
 
-        Raises NotFound if this processor does not compute the version's view.
+        Commits a built ``draft`` first. With ``wait``, also calls ``wait_for_head``. Raises
+        NotFound if this processor does not compute the version's view.
         """
         self._check_feeds(version)
-        self._recover()
-        if version not in self._generations and self._partition < version.partitions:
-            self._drop_failed_attempts(version)
-            self._generations[version] = self._build_head(version)
-        self.flush()
+        with self._lock:
+            if draft is not None:
+                draft.commit()
+            self._recover()
+            if version not in self._generations and self._partition < version.partitions:
+                if version.view in self._inline_algebras:
+                    self._drop_failed_attempts(version)
+                    self._generations[version] = self._build_head(version)
+                else:
+                    self._function_heads.add(version)
+            self.flush()
+        if wait:
+            self.wait_for_head(version)
 
     def backlog(self) -> int:
         """Returns the number of unread events in the partition."""
-        return max(0, self._log.end(self._partition) - self.offset)
+        with self._lock:
+            return max(0, self._log.end(self._partition) - self.offset)
 
     def snapshot(self) -> int:
         """Copies the checkpoint to shared storage and returns the copy's offset.
@@ -240,24 +300,47 @@ class StreamProcessor:
 
         ``oldest`` is the append time of the first event in the last flush.
         """
-        self._recover()
-        return {
-            "stream": self._source.stream,
-            "partition": self._partition,
-            "read": self._outcome_counts.read,
-            **self._outcome_counts.outcomes,
-            "offset": self.offset,
-            "landed": self._landing_progress.committed_offset,
-            "newest": self._outcome_counts.newest,
-            "oldest": self._oldest_flushed_time,
-            "rejected_after_copy": self._outcome_counts.rejected_after_copy,
-            "quarantined": len(self._quarantine_reasons),
-            "generations": [g.progress.to_data() for g in self._generations.values()],
-        }
+        with self._lock:
+            self._recover()
+            return {
+                "stream": self._source.stream,
+                "partition": self._partition,
+                "read": self._outcome_counts.read,
+                **self._outcome_counts.outcomes,
+                "offset": self.offset,
+                "landed": self._landing_progress.committed_offset,
+                "newest": self._outcome_counts.newest,
+                "oldest": self._oldest_flushed_time,
+                "rejected_after_copy": self._outcome_counts.rejected_after_copy,
+                "quarantined": len(self._quarantine_reasons),
+                "generations": [g.progress.to_data() for g in self._generations.values()],
+                **({"lagging_views": lags} if (lags := self._function_heads.lags()) else {}),
+            }
 
     def close(self) -> None:
         """Closes the checkpoint, so that another processor can take over the partition."""
-        self._checkpoint.close()
+        with self._lock:
+            self._function_heads.close()
+            self._checkpoint.close()
+
+    def _share_resources(self) -> ProcessorResources:
+        history = PartitionHistory(
+            source=self._source,
+            partition=self._partition,
+            log=self._log,
+            lake=self._lake,
+            checkpoint=self._checkpoint,
+            classifier=self._classifier,
+            landed_offset=lambda: self._landing_progress.rows,
+        )
+        return ProcessorResources(
+            lock=self._lock,
+            history=history,
+            store=self._store,
+            begin_head=self._begin_head,
+            create_generation=self._create_generation,
+            restore=self._restore,
+        )
 
     def _check_feeds(self, version: Version) -> None:
         if version.view not in self._algebras:
@@ -277,13 +360,14 @@ class StreamProcessor:
         self._same_time_copies = SameTimeCopies(
             self._source, self._partition, self._log, self._classifier
         )
+        saved_reasons = metadata.load_quarantine(self._checkpoint)
         self._quarantine_reasons.clear()
-        self._quarantine_reasons |= metadata.load_quarantine(self._checkpoint)
+        self._quarantine_reasons |= saved_reasons
         self._unsaved_quarantine: dict[int, str] = {}
         self._generations = {
             progress.version: generation
             for progress in metadata.load_progress(self._checkpoint)
-            if progress.version.view in self._algebras
+            if progress.version.view in self._inline_algebras
             and (generation := self._restore(progress)) is not None
         }
         self._last_saved_state: Any = None
@@ -357,7 +441,7 @@ class StreamProcessor:
     def _process(self, events: Sequence[Event]) -> None:
         block = self._classify(events)
         accepted_events = block.accepted_events
-        for view, algebra in self._algebras.items():
+        for view, algebra in self._inline_algebras.items():
             partials = None if algebra.is_joined else self._tiles[algebra].updates(accepted_events)
             merger = None if partials is None else StateMerger(algebra.slots, partials)
             for generation in self._generations_for(view):
@@ -416,7 +500,7 @@ class StreamProcessor:
     def _dry_run_event(self, block: EventBlock) -> list[tuple[Generation, Any, Any]]:
         """Computes each generation's states for a one-event block, without storing them."""
         accepted_events, states = block.accepted_events, []
-        for view, algebra in self._algebras.items():
+        for view, algebra in self._inline_algebras.items():
             if not algebra.is_joined:
                 list(algebra.rows(accepted_events))
             for generation in self._generations_for(view):
@@ -445,9 +529,12 @@ class StreamProcessor:
         events = self._log.read(self._partition, offset, limit)
         return self._classify(events) if events else None
 
+    def _watermarks(self, watermark: int | None) -> list[int]:
+        return [time for time in (watermark, self._outcome_counts.newest) if time is not None]
+
     def _flush(self, watermark: int | None) -> None:
         self._reconcile_heads()
-        times = [time for time in (watermark, self._outcome_counts.newest) if time is not None]
+        times = self._watermarks(watermark)
         for generation in self._generations.values():
             generation.advance_watermark(max([generation.version.cut, *times]))
         generations = list(self._generations.values())
@@ -481,7 +568,8 @@ class StreamProcessor:
 
     def _reconcile_heads(self) -> None:
         """Builds heads for newly published versions and drops the heads of retired versions."""
-        for view in self._algebras:
+        self._function_heads.reconcile()
+        for view in self._inline_algebras:
             published_versions = self._store.versions(view)
             for generation in self._generations_for(view):
                 if generation.version in published_versions:
@@ -508,13 +596,19 @@ class StreamProcessor:
                 exc_info=error,
             )
 
-    def _build_head(self, version: Version) -> Generation:
+    def _begin_head(self, version: Version, unlock: Unlock = nullcontext) -> GenerationProgress:
         # States left by an earlier attempt at the same version must not be counted again.
         for space in self._checkpoint.spaces():
             if space_belongs_to_head(space, version):
                 self._checkpoint.drop(space)
-        join_positions = self._join_manager.begin(self._algebras[version.view], version)
+        join_positions = self._join_manager.begin(self._algebras[version.view], version, unlock)
         layouts = joined_layouts(self._algebras[version.view])
+        return GenerationProgress(
+            version, None, version.cut, joined=join_positions, joined_layouts=layouts
+        )
+
+    def _build_head(self, version: Version) -> Generation:
+        create_generation = partial(self._create_generation, self._begin_head(version))
         first_offset = first_retained_offset(self._log, self._partition)
         read_expired = partial(
             read_expired_blocks,
@@ -525,12 +619,6 @@ class StreamProcessor:
             first_offset,
         )
         start = self._log.offset_at(self._partition, version.cut)
-        create_generation = partial(
-            self._create_generation,
-            GenerationProgress(
-                version, None, version.cut, joined=join_positions, joined_layouts=layouts
-            ),
-        )
         return self._head_builder.head(
             version.view, create_generation, start, self.offset, read_expired
         )
@@ -550,9 +638,10 @@ class StreamProcessor:
             *(space for g in self._generations.values() for space in g.spaces),
         }
         for space in self._checkpoint.spaces():
-            if space not in live_spaces:
+            if space not in live_spaces and not self._function_heads.uses_space(space):
                 self._checkpoint.drop(space)
-        self._tail_ids.remove_unused()
+        if self._function_heads.are_open:
+            self._tail_ids.remove_unused()
 
 
 def _raise_log_not_open(source: Source) -> NoReturn:

@@ -11,6 +11,7 @@ import numpy as np
 from tondo.features.algebra.view import event_ids, to_micros_array
 from tondo.features.batch.tile_updates import tile_updates
 from tondo.features.definitions.sources import Source
+from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, Lake
 from tondo.features.stream.attempts import AttemptFile
 from tondo.features.stream.checkpoint import Checkpoint
@@ -20,6 +21,8 @@ from tondo.features.stream.generation import Generation
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.landing import BLOCK, BlockReader
 
+STORAGE_ERRORS = (Unavailable, Conflict, DamagedData, NotFound, OSError, MemoryError)
+"""Infrastructure errors, which are not caused by a bad event and can be retried."""
 _log = logging.getLogger("tondo.stream")
 
 

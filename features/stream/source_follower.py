@@ -100,6 +100,8 @@ class SourceFollower:
         """Converts events to rows, skipping any that cannot be computed."""
         try:
             return list(self._algebra.rows(events))
+        except Unavailable:  # a Python function cannot run, which is not the events' fault
+            raise
         except Exception:
             return [
                 row for n in range(len(events)) for row in self._to_event_rows(events.slice(n, 1))
@@ -181,6 +183,8 @@ class SourceFollower:
     def _to_event_rows(self, event: pa.Table) -> list[EventRow]:
         try:
             return list(self._algebra.rows(event))
+        except Unavailable:
+            raise
         except Exception as error:
             _log.warning(
                 "cannot join an event from source %s", self._algebra.source.name, exc_info=error

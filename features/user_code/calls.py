@@ -23,6 +23,7 @@ from tondo.features.user_code.distinct_rows import (
     row_codes,
 )
 from tondo.features.user_code.failures import FunctionFailed, RowFailure, record_failure
+from tondo.features.user_code.interception import INTERCEPTOR
 from tondo.features.user_code.messages import ColumnResults, RowResult, concatenate, wire_type
 from tondo.features.user_code.process import CallInterrupted
 from tondo.features.user_code.process_cache import current_cache
@@ -43,7 +44,10 @@ def call_row(spec: FunctionSpec, dtypes: tuple[DType, ...], values: Sequence[Any
     """Returns a value for each of the function's results, or raises FunctionFailed."""
     if (resolve := ROW_RESOLVER.get()) is not None:
         return resolve(spec, dtypes, values)
-    if (shared := SHARED_RESULTS.get()) is None:
+    if (intercept := INTERCEPTOR.get()) is not None:
+        arrays = list(map(pa.array, zip(values), map(wire_type, dtypes)))
+        (result,) = intercept(spec, dtypes, arrays).rows()
+    elif (shared := SHARED_RESULTS.get()) is None:
         (result,) = call_rows(spec, dtypes, [values])
     else:
         key = spec, dtypes, repr(values)
@@ -73,7 +77,9 @@ def call_columns(
 ) -> tuple[list[pa.Array], npt.NDArray[np.bool_]]:
     """Returns an array for each of the function's results, and a mask of the rows that failed."""
     arguments = as_arguments(arrays, dtypes)
-    if (shared := SHARED_RESULTS.get()) is None:
+    if (intercept := INTERCEPTOR.get()) is not None:
+        results = intercept(spec, dtypes, arguments)
+    elif (shared := SHARED_RESULTS.get()) is None:
         results = _compute_distinct(spec, dtypes, arguments)
     else:
         results = _compute_shared(spec, dtypes, arguments, shared.setdefault((spec, dtypes), []))

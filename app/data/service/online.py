@@ -453,7 +453,7 @@ def _start_heads_locally(platform: Platform, source: Source, version: Version) -
 def _flush_stream_locally(platform: Platform, source: Source) -> None:
     with _LOCAL_STREAMS_LOCK, closing(_local_processors(platform, source)) as processors:
         for processor, end_offset in processors:
-            processor.catch_up(end_offset, 0)
+            processor.catch_up(end_offset, 0, wait=False)
             processor.land()
 
 

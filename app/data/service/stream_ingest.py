@@ -19,7 +19,11 @@ from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
-from tondo.app.streams.service.processors import get_running_actor, open_local_processors
+from tondo.app.streams.service.processors import (
+    get_running_actor,
+    open_local_processors,
+    run_functions_locally,
+)
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import (
     REASON_COLUMN,
@@ -101,6 +105,8 @@ def ingest_stream(
         "leftOut": dict(skipped_columns),
         "remarks": [*report.remarks, *(conflict_warnings if report.rows else ())],
     }
+    if cluster is None:
+        result["remarks"] += run_functions_locally(platform, source)
     if violations:
         result["brokenRules"] = violations
     return result
@@ -182,7 +188,7 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
     cluster, stats = platform.cluster(), list[Mapping[str, Any]]()
     if cluster is None:
         for processor, end in open_local_processors(platform, source):
-            processor.catch_up(end, 0)
+            processor.catch_up(end, 0, wait=False)
             processor.land()
             stats.append(processor.stats())
     else:

@@ -25,6 +25,7 @@ from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
+from tondo.features.online.function_use import event_functions
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.logs import add_log_fields, log_as_json
 
@@ -58,6 +59,8 @@ def open_processor(
     views: Sequence[FeatureView],
     partition: int,
     log: EventLog | None = None,
+    *,
+    functions_in_background: bool = True,
 ) -> StreamProcessor:
     """Opens a partition's processor from its checkpoint. The caller must close it.
 
@@ -80,6 +83,7 @@ def open_processor(
             lake=platform.lake(),
             future_tolerance=platform.settings.lake.future_tolerance_s * 1_000_000,
             snapshots=snapshots,
+            functions_in_background=functions_in_background,
             open_log=lambda other_source: platform.event_log(
                 str(other_source.stream), other_source.partitions
             ),
@@ -95,16 +99,34 @@ def open_local_processors(
     """Yields a (processor, end offset) pair for each partition, for use without a cluster.
 
     Each processor is closed before the next is opened. If workers may later run on other nodes, a
-    snapshot is saved for them to resume from, because the log may delete consumed events.
+    snapshot is saved for them to resume from, because the log may delete consumed events. Python
+    functions only run if the caller waits for them.
     """
     views, settings = platform.active_definitions().views_for_source(source), platform.settings
     log: Any = platform.event_log(str(source.stream), source.partitions)
     with closing(log):
         for partition in range(source.partitions):
-            with closing(open_processor(platform, source, views, partition, log)) as processor:
+            processor = open_processor(
+                platform, source, views, partition, log, functions_in_background=False
+            )
+            with closing(processor):
                 yield processor, log.end(partition)
                 if settings.stream.checkpoint_dir or settings.storage.url:
                     processor.snapshot()
+
+
+def run_functions_locally(platform: Platform, source: Source) -> list[str]:
+    """Updates the views that call Python functions, and returns a warning for each that lags."""
+    warnings = {}
+    if any(map(event_functions, platform.active_definitions().views_for_source(source))):
+        for processor, _ in open_local_processors(platform, source):
+            processor.wait_for_functions()
+            for lag in processor.stats().get("lagging_views", ()):
+                warnings[lag["view"]] = (
+                    f"view {lag['view']} is held back: {lag['cause']}. To catch up, run: "
+                    f"tondo features materialize {lag['view']}"
+                )
+    return [*warnings.values()]
 
 
 def checkpoint_folder(platform: Platform) -> Path:

@@ -17,6 +17,7 @@ from functools import partial
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from tests.support.features.oracle_python import find_plain_call
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import RowFunction, _compile
 from tondo.features.language.expressions import Expr
@@ -33,6 +34,8 @@ def compile_row(expr: Expr, schema: Mapping[str, DType]) -> RowFunction:
 
 def _substitute(tree: TypedExpr) -> TypedExpr:
     tree = replace(tree, args=tuple(map(_substitute, tree.args)))
+    if isinstance(tree, TypedCall) and (plain_call := find_plain_call(tree.node)):
+        return replace(tree, overload=replace(tree.overload, row=plain_call))
     if not isinstance(tree, TypedCall) or tree.node.op not in _DEFINITIONS:
         return tree
     definition, dtype = _DEFINITIONS[tree.node.op], tree.dtype

@@ -1,0 +1,1 @@
+"""Heads that call Python functions, and therefore follow the log at their own pace."""
