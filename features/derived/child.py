@@ -1,0 +1,108 @@
+"""A child process that answers JSON requests, so that users' code never runs in its parent."""
+
+from __future__ import annotations
+
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import traceback
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
+from tondo.features.system.child_process import with_tondo_on_path
+
+_DEFAULT_TIMEOUT_S = 6 * 3600
+_EXIT_TIMEOUT_S = 15
+_LOG_TAIL_BYTES = 2000
+_ERRORS = {kind.__name__: kind for kind in (DefinitionError, Unavailable)}
+
+
+class Child:
+    """Starts a module that calls ``serve``. ``context`` is the prefix of error messages."""
+
+    def __init__(self, module: str, context: str, environment: Mapping[str, str]) -> None:
+        self._context = context
+        self._is_busy = False
+        self._log = tempfile.TemporaryFile()  # noqa: SIM115
+        self._socket, child_socket = socket.socketpair()
+        with child_socket:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-m", module, str(child_socket.fileno())],
+                env=with_tondo_on_path({**environment, "TZ": "UTC"}),
+                pass_fds=[child_socket.fileno()],
+                stdin=subprocess.PIPE,
+                stdout=self._log,
+                stderr=self._log,
+                start_new_session=True,
+            )
+
+    def call(self, request: Mapping[str, Any], timeout: int | None) -> Any:
+        """Returns the child's result, or raises its error. ``timeout`` is in µs."""
+        seconds = _DEFAULT_TIMEOUT_S if timeout is None else int(timeout) / 1e6
+        self._socket.settimeout(seconds)
+        self._is_busy, line = True, b""
+        try:
+            with suppress(ConnectionError), self._socket.makefile("rb") as replies:
+                self._socket.sendall(json.dumps(request).encode() + b"\n")
+                line = replies.readline()
+        except TimeoutError:
+            raise BadInput(
+                f"{self._context} was not computed within {seconds:g} s{self._log_tail()}",
+                "Raise timeout=, or set lookback= so that only changed days are computed.",
+            ) from None
+        if not line.endswith(b"\n"):
+            raise BadInput(
+                f"{self._context}: the process that computes it crashed{self._log_tail()}",
+                "Check that the code does not exit, and that the machine has enough memory.",
+            )
+        self._is_busy, reply = False, json.loads(line)
+        if "error" in reply:
+            kind = _ERRORS.get(reply["error"], BadInput)
+            raise kind(f"{self._context}: {reply['what']}", reply["hint"])
+        return reply["result"]
+
+    def close(self) -> None:
+        """Stops the child and the processes that it started."""
+        with self._process, self._socket, self._log:
+            if not self._is_busy:
+                with suppress(OSError):  # the child closes its end after it has cleaned up
+                    self._socket.settimeout(_EXIT_TIMEOUT_S)
+                    self._socket.shutdown(socket.SHUT_WR)
+                    self._socket.recv(1)
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+
+    def _log_tail(self) -> str:
+        start = max(0, os.fstat(self._log.fileno()).st_size - _LOG_TAIL_BYTES)
+        text = os.pread(self._log.fileno(), _LOG_TAIL_BYTES, start).decode(errors="replace")
+        return f". Its last output:\n{text.strip()}" if text.strip() else ""
+
+
+def serve(handle: Callable[[Any], Any], clean_up: Callable[[], None] = lambda: None) -> None:
+    """Answers the parent's requests until it closes the connection or dies."""
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    with socket.socket(fileno=int(sys.argv[1])) as channel, channel.makefile("rb") as requests:
+        channel.set_inheritable(False)
+        for line in requests:
+            try:
+                reply = {"result": handle(json.loads(line))}
+            except TondoError as error:
+                reply = {"error": type(error).__name__, "what": error.what, "hint": error.hint}
+            except Exception:
+                reply = {"error": "", "what": traceback.format_exc(), "hint": ""}
+            channel.sendall(json.dumps(reply).encode() + b"\n")
+        clean_up()
+
+
+def _exit_with_parent() -> None:
+    select.select([0], [], [])  # the parent never writes to this pipe
+    os.killpg(0, signal.SIGKILL)

@@ -1,0 +1,101 @@
+"""Runs a derived source's code on pinned inputs: once for the table, and again for checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from tondo.features.definitions.derivations import Select
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.columns import result_schema
+from tondo.features.derived.engines import Cluster, Engine
+from tondo.features.derived.inputs import PinnedInput
+from tondo.features.derived.output import Output
+from tondo.features.derived.planning import lookback_of
+from tondo.features.derived.ranges import Ranges, TimeRange, since, widen
+from tondo.features.derived.ray_data import RayDataEngine
+from tondo.features.derived.recomputation import RowFiles
+from tondo.features.derived.sql import ClusterSqlEngine, SqlEngine
+from tondo.features.derived.workspace import Workspace
+from tondo.features.offline.data_files import FileLayout
+from tondo.features.offline.iceberg.files import remove_files
+from tondo.features.offline.lake import source_table_spec
+
+Result = TypeVar("Result")
+
+
+def start_engine(source: Source, cluster: Cluster | None) -> Engine:
+    """Starts the engine for a derived source. The caller must close it."""
+    if isinstance(source.derived, Select):
+        return SqlEngine(source) if cluster is None else ClusterSqlEngine(source, cluster)
+    return RayDataEngine(source, cluster)
+
+
+class Computation:
+    """Computes the rows in ``ranges`` when it is created. Implements ``Recomputation``.
+
+    No result includes event times before ``start``, where the inputs or the output have expired.
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        engine: Engine,
+        inputs: Mapping[str, PinnedInput],
+        workspace: Workspace,
+        *,
+        ranges: Ranges | None,
+        start: int | None,
+        now: int,
+    ) -> None:
+        self.now = now
+        self.ranges = ranges
+        self._engine = engine
+        self._pinned_inputs = inputs
+        self._workspace = workspace
+        self._start = start
+        self.inputs = self._select_inputs(ranges, lookback_of(source))
+        if source.schema is None:
+            source = source.with_schema(result_schema(source, engine.describe(self.inputs)))
+        self.source = source
+        self.layout = workspace.lake.file_layout(
+            source_table_spec(source), list(source.columns), workspace.data_prefix
+        )
+        self._output = Output(source, self.layout, workspace.scratch, since(ranges, start), now)
+        self.written = engine.compute(self.inputs, self._output)
+        self.output = RowFiles(source, self.written.paths)
+
+    def recompute(
+        self,
+        *,
+        cut: int | None = None,
+        ranges: Sequence[TimeRange] | None = None,
+        lookback: int | None = None,
+        shuffle: int | None = None,
+    ) -> RowFiles:
+        """Runs the code again, into temporary files."""
+        lookback = lookback_of(self.source) if lookback is None else int(lookback)
+        output = replace(
+            self._output,
+            layout=FileLayout(f"{self._workspace.scratch}/", self.layout.schema),
+            ranges=since(ranges, self._start),
+            cut=self.now if cut is None else min(cut, self.now),
+            is_check=True,
+        )
+        inputs = self._select_inputs(ranges, lookback, cut)
+        return RowFiles(self.source, self._engine.compute(inputs, output, shuffle).paths)
+
+    def discard(self, rows: RowFiles) -> None:
+        """Deletes the files of a recomputed result."""
+        remove_files(path for path in rows.paths if path.startswith(self._workspace.scratch))
+
+    def run(self, name: str, task: Callable[[], Result]) -> Result:
+        """Runs Tondo code that reads rows."""
+        return self._workspace.run(name, task)
+
+    def _select_inputs(
+        self, ranges: Sequence[TimeRange] | None, lookback: int | None, cut: int | None = None
+    ) -> Mapping[str, RowFiles]:
+        bounds = None if ranges is None or lookback is None else widen(ranges, lookback)
+        return {name: input.select(bounds, cut) for name, input in self._pinned_inputs.items()}

@@ -1,0 +1,107 @@
+"""The record of how a derived table was computed, which is stored in the commit of its rows."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import orjson
+
+from tondo.features.definitions.fingerprint import derivation_digest
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.ranges import Ranges
+from tondo.features.errors import Conflict, DamagedData, NotFound
+from tondo.features.offline.lake import MARK_PREFIX, Lake
+from tondo.features.values.dtypes import DType
+
+DERIVED_KEY = f"{MARK_PREFIX}derived"
+"""The summary key of the state, as JSON."""
+_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True)
+class InputState:
+    """The version of an input that was read.
+
+    Attributes:
+        rows: The row count of a lake snapshot, which only an erasure changes.
+        checksums: For an external table, (start, end, checksum) of consecutive event time ranges.
+    """
+
+    table: str
+    snapshot: int
+    rows: int = 0
+    checksums: tuple[tuple[int, int, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DerivedState:
+    """How a derived table was computed. Times are in UTC µs.
+
+    Attributes:
+        digest: The ``derivation_digest`` of the source.
+        settings: A digest of the other options and schemas that affect the stored rows.
+        run_id: The id in the names of the files that the last run wrote.
+        at: The time of the last run.
+        columns: The result's columns. The table also retains those of earlier definitions.
+        is_checked: Whether every run since the last full one included the leak check.
+        horizon: Rows before this event time are final, because their inputs have expired.
+        pending: The days of the rows that were withheld because they were not available yet.
+        due: The time at which the first withheld row becomes available.
+    """
+
+    digest: str
+    settings: str
+    run_id: str
+    at: int
+    inputs: Mapping[str, InputState]
+    columns: Mapping[str, DType]
+    is_checked: bool
+    horizon: int | None = None
+    pending: Ranges = ()
+    due: int | None = None
+    format: int = _FORMAT
+
+    def to_summary(self) -> dict[str, str]:
+        """Returns the entry to add to a commit's summary."""
+        return {DERIVED_KEY: orjson.dumps(self).decode()}
+
+
+def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
+    """Returns the state in a snapshot's summary, or None if the table was not derived."""
+    if not summary.get(DERIVED_KEY):
+        return None
+    data = orjson.loads(summary[DERIVED_KEY])
+    if data["format"] != _FORMAT:
+        raise DamagedData("the table was derived by a newer release", "Upgrade Tondo.")
+    inputs = {
+        name: InputState(**input | {"checksums": tuple(map(tuple, input["checksums"]))})
+        for name, input in data["inputs"].items()
+    }
+    return DerivedState(**data | {"inputs": inputs, "pending": tuple(map(tuple, data["pending"]))})
+
+
+def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedState | None:
+    """Returns a table's state at a snapshot (the latest by default), or None if it has none."""
+    maintained_lake: Any = lake
+    try:
+        return None if snapshot == 0 else parse_state(maintained_lake.summary(table, snapshot))
+    except NotFound:
+        return None
+
+
+def require_derived(lake: Lake, source: Source, snapshot: int | None = None) -> DerivedState:
+    """Returns the state. Raises NotFound if there is none, or Conflict for another definition."""
+    state = read_state(lake, source.table, snapshot)
+    if state is not None and state.digest == derivation_digest(source):
+        return state
+    hint = f"Run: tondo features derive {source.name}"
+    if state != read_state(lake, source.table):
+        raise Conflict(
+            f"source {source.name!r} was not derived with this definition at the requested time",
+            f"Choose another time from: tondo lake history {source.table}",
+        )
+    if state is None:
+        raise NotFound(f"source {source.name!r} has not been derived yet", hint)
+    raise Conflict(f"source {source.name!r} was derived with a different definition", hint)
