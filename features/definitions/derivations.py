@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, replace
 from pathlib import Path
@@ -15,6 +16,7 @@ from tondo.features.values.frozen import ByValue, FrozenMap
 if TYPE_CHECKING:
     from tondo.features.definitions.sources import Source
 
+_SIZE_PATTERN = r"(?i)\d+(\.\d+)? ?[MGT]i?B"
 _QUERY_STARTS = frozenset({"select", "with", "from", "pivot", "unpivot", "("})
 
 
@@ -29,6 +31,8 @@ class Select(ByValue):
             input row that affects it, in either direction. With it, only the days around changed
             rows are recomputed. Without it, any change recomputes the whole table.
         timeout: The time limit for running the query once. Defaults to six hours.
+        memory: The memory to use before spilling to disk, such as ``"4GB"``. Defaults to 40% of
+            the machine's.
     """
 
     sql: str
@@ -36,8 +40,13 @@ class Select(ByValue):
     inputs: Sequence[Source] | Mapping[str, Source]
     lookback: int | None = None
     timeout: int | None = None
+    memory: str | None = None
 
     def __post_init__(self) -> None:
+        if self.memory is not None and not re.fullmatch(_SIZE_PATTERN, str(self.memory)):
+            raise DefinitionError(
+                f"Select: memory={self.memory!r} is not a size", 'Use a string such as "4GB".'
+            )
         check_type("Select", "sql", self.sql, str)
         tokens = sql_tokens(self.sql)
         if not tokens or tokens[0].lower() not in _QUERY_STARTS or ";" in tokens:
@@ -168,6 +177,26 @@ def check_derived_source(source: Source) -> None:
                 f"{context} would overwrite its input {input.name!r}",
                 "Give the derived source a name and a table of its own.",
             )
+    for input in source.inputs.values():
+        _check_input(source, input)
+
+
+def _check_input(source: Source, input: Source) -> None:
+    derived, flag = cast(Derivation, source.derived), input.before_image
+    if input.keep is not None and (derived.lookback is None or derived.lookback >= input.keep):
+        raise DefinitionError(
+            f"source {source.name!r} would lose or change rows when keep= deletes old rows of "
+            f"its input {input.name!r}",
+            "Set a lookback= that is shorter than keep=, so that older days are left as they are.",
+        )
+    if flag is not None and source.before_image != flag and isinstance(derived, Select):
+        names = {token.strip('"').lower() for token in sql_tokens(derived.sql)}
+        if flag.lower() not in names:
+            raise DefinitionError(
+                f"source {source.name!r} would count the retractions in {input.name!r} as events",
+                f"Use column {flag!r} in the query: subtract those rows, or return the column and "
+                f"set before_image={flag!r}.",
+            )
 
 
 def _set_options(derivation: Derivation) -> None:
@@ -180,6 +209,10 @@ def _set_options(derivation: Derivation) -> None:
     )
 
 
+def _unprefixed_name(source: Source) -> str:
+    return re.split("[./]", source.name)[-1]
+
+
 def _name_inputs(context: str, inputs: Any) -> dict[str, Source]:
     from tondo.features.definitions.sources import Source
 
@@ -190,7 +223,7 @@ def _name_inputs(context: str, inputs: Any) -> dict[str, Source]:
             f"{context}: inputs= must list one or more Source objects",
             'Use inputs=[order_lines], or inputs={"lines": order_lines}.',
         )
-    names = list(inputs) if isinstance(inputs, Mapping) else [source.name for source in sources]
+    names = list(inputs) if isinstance(inputs, Mapping) else [*map(_unprefixed_name, sources)]
     for name in names:
         if not isinstance(name, str) or not name.isidentifier():
             raise DefinitionError(

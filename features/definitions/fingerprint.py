@@ -22,6 +22,7 @@ _FORMAT_FIELDS = frozenset(
 """Source fields that describe the input format. Rows stored in the lake are converted only once."""
 _LAYOUT_FIELDS = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
 """Source fields that configure storage and do not affect feature values."""
+_UNHASHED_INPUT_FIELDS = ("joins", "name", "schema")
 
 
 def fingerprint_of(definition: Any) -> str:
@@ -101,7 +102,7 @@ def _derivation_data(source: Source) -> Any:
     derived = source.derived
     assert derived is not None, source.name
     inputs = [
-        (name, {k: v for k, v in _source_options(input).items() if k not in ("schema", "joins")})
+        (name, {k: v for k, v in _source_options(input).items() if k not in _UNHASHED_INPUT_FIELDS})
         for name, input in source.inputs.items()
     ]
     if isinstance(derived, Select):

@@ -22,7 +22,9 @@ def changed_times(added: RowFiles, removed: RowFiles, current: RowFiles) -> Rang
     source = added.source
     changes = "FROM added"
     if removed.paths:
-        changes = "(FROM added EXCEPT ALL FROM removed) UNION ALL (FROM removed EXCEPT ALL FROM added)"
+        changes = (
+            "(FROM added EXCEPT ALL FROM removed) UNION ALL (FROM removed EXCEPT ALL FROM added)"
+        )
     time = f"epoch_us({quote(source.event_time)})"
     times = f"SELECT {time} AS t FROM changes"
     if current.paths:

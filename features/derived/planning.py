@@ -100,7 +100,9 @@ def full_run_reason(
     return None
 
 
-def change_reason(state: DerivedState, versions: Mapping[str, InputVersion], now: int) -> str | None:
+def change_reason(
+    state: DerivedState, versions: Mapping[str, InputVersion], now: int
+) -> str | None:
     """Describes what has happened since the last run, or returns None if nothing has."""
     names = {
         version.source.name

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias, TypeVar
+from typing import Protocol, TypeVar
 
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.ranges import TimeRange
 
+__all__ = ["Recomputation", "RowFiles", "TimeRange"]
 Result = TypeVar("Result")
-TimeRange: TypeAlias = tuple[int, int]
-"""A start time and an exclusive end time, in UTC µs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Recomputation(Protocol):
 
     Attributes:
         source: The derived source, with its schema.
-        now: The time of the run. No input or output row is available after it.
+        now: The time of the run. No output row is available after it.
         ranges: The event times that the run computed, in whole days. None means all.
         inputs: The input rows that the run read, by the names that the code uses.
         output: The rows that the run computed.
@@ -51,6 +51,7 @@ class Recomputation(Protocol):
         cut: int | None = None,
         ranges: Sequence[TimeRange] | None = None,
         lookback: int | None = None,
+        shuffle: int | None = None,
     ) -> RowFiles:
         """Runs the code again, and returns its rows in files that last until the run ends.
 
@@ -59,7 +60,12 @@ class Recomputation(Protocol):
             ranges: Return only these event times, and read only inputs within ``lookback`` of
                 them. None reads and returns all event times.
             lookback: Replaces the declared lookback (µs).
+            shuffle: A seed for passing the input rows in another order.
         """
+        ...
+
+    def discard(self, rows: RowFiles) -> None:
+        """Deletes the files of a recomputed result early."""
         ...
 
     def run(self, name: str, task: Callable[[], Result]) -> Result:

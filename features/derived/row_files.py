@@ -45,7 +45,10 @@ def select_from(rows: pa.Table, selection: RowFiles) -> pa.Table:
     source = selection.source
     if selection.ranges is None and selection.cut is None and source.lateness is None:
         return rows
-    event_times, available_times = micros(rows[source.event_time]), micros(rows[source.available_at])
+    event_times, available_times = (
+        micros(rows[source.event_time]),
+        micros(rows[source.available_at]),
+    )
     mask = range_mask(event_times, selection.ranges)
     if selection.cut is not None:
         mask &= available_times <= selection.cut

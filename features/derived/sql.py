@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -134,7 +134,7 @@ def _compute(inputs: Mapping[str, RowFiles], output: Output, shuffle: int | None
 
 
 def _types_to_write(source: Source, columns: list[ResultColumn]) -> Iterator[tuple[str, str]]:
-    """Chooses DuckDB's casts. It would round 1.5 to an int, so the others are left to ``Output``."""
+    """Chooses DuckDB's casts. It would round 1.5 to an int, so ``Output`` does the others."""
     result_types = {column.name: str(column.dtype) for column in columns}
     for name, declared_type in source.columns.items():
         dtype = result_types[name]

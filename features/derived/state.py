@@ -94,7 +94,11 @@ def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedSt
 def require_derived(lake: Lake, source: Source, snapshot: int | None = None) -> DerivedState:
     """Returns the state. Raises NotFound if there is none, or Conflict for another definition."""
     state = read_state(lake, source.table, snapshot)
-    if state is not None and state.digest == derivation_digest(source):
+    if (
+        state is not None
+        and state.digest == derivation_digest(source)
+        and (source.schema or {}).items() <= state.columns.items()
+    ):
         return state
     hint = f"Run: tondo features derive {source.name}"
     if state != read_state(lake, source.table):

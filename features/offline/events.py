@@ -125,11 +125,11 @@ def _read_file(
 
 def match_stored_names(columns: Sequence[str], stored_names: set[str]) -> dict[str, str]:
     """Maps a file's column names to the requested columns, omitting those that it lacks."""
-    names = {name if name in stored_names else _escape_name(name): name for name in columns}
+    names = {name if name in stored_names else escape_name(name): name for name in columns}
     return {stored: name for stored, name in names.items() if stored in stored_names}
 
 
-def _escape_name(name: str) -> str:
+def escape_name(name: str) -> str:
     """Returns a column's name in Iceberg's data files, such as ``cart_x2Etax`` for ``cart.tax``.
 
     It repeats PyIceberg's ``make_compatible_name``, so that tasks need not load Iceberg.
@@ -195,6 +195,31 @@ class LakeEvents:
                 yield lake.read(self._name, group, columns=columns, where=where)
 
 
+class DerivedEvents(LakeEvents):
+    """Reads a derived table, and refuses snapshots that the source's definition did not produce."""
+
+    def __init__(self, lake: Lake, source: Source) -> None:
+        super().__init__(lake, source.table)
+        self._source = source
+
+    def latest(self) -> int:
+        """Returns the current snapshot id. Raises NotFound or Conflict."""
+        self.check(None)
+        return super().latest()
+
+    def as_of(self, timestamp: int) -> int:
+        """Returns the snapshot that was current at ``timestamp``. Raises NotFound or Conflict."""
+        snapshot = super().as_of(timestamp)
+        self.check(snapshot)
+        return snapshot
+
+    def check(self, snapshot: int | None) -> None:
+        """Raises NotFound if the table was never derived, or Conflict for another definition."""
+        from tondo.features.derived.state import require_derived
+
+        require_derived(self._lake, self._source, snapshot)
+
+
 EventTable: TypeAlias = "LakeEvents | ExternalTable | JoinedEvents"
 """A reader for a source's table that casts columns to their declared types.
 
@@ -210,6 +235,8 @@ def open_event_table(
     ``snapshots`` maps each table that the source joins to the snapshot to read.
     """
     table = LakeEvents(lake, source.table) if source.at is None else open_external(source)
+    if source.derived is not None:
+        table = DerivedEvents(lake, source)
     if not source.joins:
         return table
     from tondo.features.offline.joined_events import JoinedEvents

@@ -273,6 +273,11 @@ def plan_ingest(
     Previously loaded files are skipped by default. ``again`` selects every file. ``replacing`` also
     selects previously loaded files, but deduplicates identical inputs.
     """
+    if source.derived is not None:
+        raise BadInput(
+            f"cannot load files into source {source.name!r}, because it is derived",
+            f"Load them into its inputs, then run: tondo features derive {source.name}",
+        )
     paths = list(paths)
     source, readers, skipped_columns = open_rows(lake, source, paths, format, needed)
     lake.create(source_table_spec(source))

@@ -17,7 +17,13 @@ from tondo.features.batch.join import join_in_memory
 from tondo.features.definitions.joined import upstream_sources
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import EventFile, EventFiles, open_event_table, read_files
+from tondo.features.offline.events import (
+    DerivedEvents,
+    EventFile,
+    EventFiles,
+    open_event_table,
+    read_files,
+)
 from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.external_events import (
     build_scan_conditions,
@@ -234,6 +240,9 @@ def resolve_snapshots(
     """
     sources = upstream_sources(columns_by_source(plan))
     if snapshots is not None:
+        for table, source in sources.items():
+            if source.derived is not None:
+                DerivedEvents(lake, source).check(snapshots[table])
         return {table: snapshots[table] for table in sources}
     return {table: open_event_table(source, lake).latest() for table, source in sources.items()}
 

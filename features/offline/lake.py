@@ -369,6 +369,11 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
     """Returns the source, using its table's schema if it does not declare one."""
     if source.schema is not None:
         return source
+    if source.derived is not None:
+        from tondo.features.derived.state import read_state
+
+        if state := read_state(lake, source.table):  # the table also has the dropped columns
+            return source.with_schema(state.columns)
     from tondo.features.values.dtypes import from_arrow
 
     stored_schema = lake.describe(source.table).schema

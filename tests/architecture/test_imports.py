@@ -43,6 +43,8 @@ NETWORKS = ("epochs", "networks", "text", "torch")
 # Drivers and frameworks, each in the one file or folder that speaks to them.
 ONLY_HERE_MAY = {
     "features/on_ray": {"ray"},
+    "features/derived/": {"duckdb"},
+    "features/derived/remote_files": {"fsspec"},
     "features/system/ray_internals": {"ray"},
     "features/values/yaml_text": {"yaml"},
     "features/system/fibers": {"greenlet"},

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 from pyiceberg.catalog.sql import IcebergNamespaceProperties, IcebergTables
@@ -88,6 +88,9 @@ from tondo.features.offline.null_counts import NullCounts
 from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.system.lake_files import is_local, resolve_file_system
 from tondo.features.system.storage import copy_recursive
+
+if TYPE_CHECKING:
+    from tondo.features.offline.data_files import FileLayout, WrittenFile
 
 COMMIT_TIMEOUT_S = 60.0
 """The time limit, in seconds, for retrying a commit after conflicts."""
@@ -215,6 +218,10 @@ class IcebergLake:
         """
         return self._locks.write_lock(name)
 
+    def rewriting(self, name: str) -> AbstractContextManager[None]:
+        """Like ``writing``, but also waits for and excludes all others that remove files."""
+        return self._locks.rewrite_lock(name, patient=True)
+
     def erase(
         self,
         name: str,
@@ -309,6 +316,24 @@ class IcebergLake:
             _remove_staged_files(table, [str(write_id)])
             raise
         return StagedFiles(str(write_id), sum(f.record_count for f in files), tuple(files))
+
+    def folder(self, name: str) -> str:
+        """Returns the path or URL of a table's folder, even if the table does not exist yet."""
+        return f"{self.place.tables}/{name.replace('.', '/')}".removeprefix("file://")
+
+    def file_layout(self, spec: TableSpec, columns: Sequence[str], prefix: str) -> FileLayout:
+        """Returns how to write data files that are valid after ``create(spec)``."""
+        from tondo.features.offline.iceberg.direct_writes import plan_layout
+
+        table = self._table(spec.name) if spec.name in self.tables() else None
+        return plan_layout(table, spec, columns, prefix)
+
+    def stage_written(self, name: str, write_id: str, files: Sequence[WrittenFile]) -> StagedFiles:
+        """Stages files that follow ``file_layout``, reading only their footers."""
+        from tondo.features.offline.iceberg.direct_writes import describe_files
+
+        data_files = describe_files(self._table(name), files)
+        return StagedFiles(write_id, sum(file.record_count for file in data_files), data_files)
 
     def commit(
         self,

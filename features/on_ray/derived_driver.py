@@ -1,0 +1,118 @@
+"""The Ray driver that runs a user's Ray Data function. ``RayDataEngine`` starts it."""
+
+from __future__ import annotations
+
+import pkgutil
+import re
+import traceback
+from collections.abc import Callable, Mapping
+from dataclasses import asdict
+from typing import Any
+
+from tondo.features.system.fast_imports import fast_imports
+
+with fast_imports():
+    import ray
+    import ray.data
+
+    from tondo.features.definitions.derivations import bind_inputs
+    from tondo.features.derived.bundle_setup import activate_bundle
+    from tondo.features.derived.child import serve
+    from tondo.features.derived.ray_data import decode_input, decode_output
+    from tondo.features.derived.recomputation import RowFiles
+    from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
+    from tondo.features.on_ray.derived_datasets import (
+        InputDatasource,
+        OutputDatasink,
+        infer_columns,
+    )
+
+_BUNDLE_FRAME = re.compile(r'File "[^"]*/[0-9a-f]{64}/code/(.*\n(?:    .*\n)*)')
+
+
+class Driver:
+    """Handles the requests of one run."""
+
+    def __init__(self) -> None:
+        self._function: Callable[..., Any] | None = None
+        self._described_result: Any = None
+
+    def handle(self, request: Mapping[str, Any]) -> Any:
+        """Writes the function's result, or describes its columns if there is no output."""
+        if not ray.is_initialized():
+            _connect(request["ray"])
+        try:
+            return self._run(request)
+        except Exception as error:
+            raise _explain(error) from None
+
+    def _run(self, request: Mapping[str, Any]) -> Any:
+        inputs = {name: decode_input(data) for name, data in request["inputs"].items()}
+        output = request["output"] and decode_output(request["output"])
+        name = f"derive:{request['name']}" + (":check" if output and output.is_check else "")
+        columns = (column for rows in inputs.values() for column in rows.source.columns.items())
+        utc_columns = {column for column, dtype in columns if dtype == "time"}
+        result, self._described_result = self._described_result, None
+        if result is None:
+            result = self._call_function(name, inputs, request["shuffle"])
+        result.set_name(name)
+        if output is None:
+            self._described_result = result.materialize()
+            return infer_columns(self._described_result, utc_columns)
+        sink = OutputDatasink(output, utc_columns)
+        result.write_datasink(sink)
+        return asdict(sink.written)
+
+    def _call_function(self, job: str, inputs: Mapping[str, RowFiles], shuffle: int | None) -> Any:
+        self._function = self._function or pkgutil.resolve_name(activate_bundle())
+        datasets = {}
+        for name, rows in inputs.items():
+            dataset = ray.data.read_datasource(InputDatasource(rows))
+            dataset.set_name(f"{job}:{name}")
+            datasets[name] = dataset if shuffle is None else dataset.random_shuffle(seed=shuffle)
+        result = bind_inputs(self._function, datasets)()
+        if not isinstance(result, ray.data.Dataset):
+            raise DefinitionError(
+                f"the function returned {type(result).__name__}, not a ray.data.Dataset",
+                "Return the dataset without writing or collecting it.",
+            )
+        if result.context.max_errored_blocks:
+            raise DefinitionError(
+                "max_errored_blocks would silently drop rows", "Handle errors in the function."
+            )
+        return result
+
+
+def _connect(options: Mapping[str, Any]) -> None:
+    hook = f"{activate_bundle.__module__}.{activate_bundle.__name__}"
+    try:
+        ray.init(
+            address=options["address"],
+            runtime_env={"env_vars": options["env_vars"], "worker_process_setup_hook": hook},
+            include_dashboard=False,
+            log_to_driver=False,
+        )
+    except ConnectionError as error:
+        raise Unavailable(f"cannot connect to Ray: {error}", "Run: tondo doctor") from None
+    ray.data.DataContext.get_current().enable_progress_bars = False
+
+
+def _explain(error: Exception) -> TondoError:
+    """Unwraps a task's error, and reduces a traceback to the frames in the user's code."""
+    cause = error.cause if isinstance(error, ray.exceptions.RayTaskError) else error
+    if isinstance(cause, TondoError):
+        return cause
+    text = re.sub(r"\x1b\[\d+m", "", "".join(traceback.format_exception(error)))
+    frames = list(_BUNDLE_FRAME.finditer(text))
+    message = f"{type(cause).__name__}: {cause}"
+    if frames and (ending := re.search(r"^\S.*(\n.+)*", text[frames[-1].end() :], re.MULTILINE)):
+        message = ending[0]
+    lines = "".join(dict.fromkeys(f'  File "{frame[1]}' for frame in frames))
+    return BadInput(
+        f"the function failed:\n{lines}{message}",
+        "Correct the function, or the rows that it fails on.",
+    )
+
+
+if __name__ == "__main__":
+    serve(Driver().handle, ray.shutdown)
