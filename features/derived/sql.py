@@ -76,7 +76,9 @@ class SqlEngine:
             }
             self._call(inputs, request, shuffle)
             add_file = partial(output.add_file, has_final_types=is_final)
-            results = prefetch_map(add_file, sorted(Path(folder).iterdir()), _MAX_REWRITE_THREADS)
+            results = prefetch_map(
+                add_file, sorted(Path(folder).glob("rows/*")), _MAX_REWRITE_THREADS
+            )
             return WrittenRows.combine(results)
 
     def close(self) -> None:

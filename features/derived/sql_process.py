@@ -40,7 +40,7 @@ def handle(request: Mapping[str, Any]) -> list[tuple[str, str | None, str]]:
                 db.execute(f"CREATE VIEW {quote(name)} AS {query}")
             result = db.sql(request["sql"])
             if output := request["output"]:
-                result.create_view("query result")
+                db.execute(f'CREATE VIEW "query result" AS {request["sql"]}')
                 db.execute(_copy_statement(output))
             columns = zip(result.columns, result.types, strict=True)
             return [(name, _logical_type(kind), str(kind)) for name, kind in columns]
@@ -76,7 +76,7 @@ def _copy_statement(output: Mapping[str, Any]) -> str:
         COPY (
             SELECT * FROM (SELECT {columns} FROM "query result")
             WHERE {in_ranges(time, output["ranges"])} OR {quote(time)} IS NULL
-        ) TO {literal(output["folder"])} (
+        ) TO {literal(output["folder"] + "/rows")} (
             FORMAT parquet, COMPRESSION zstd, COMPRESSION_LEVEL 1, PER_THREAD_OUTPUT,
             FILE_SIZE_BYTES '32MiB', FIELD_IDS {output["field_ids"]}
         )"""

@@ -23,6 +23,7 @@ from tondo.features.derived.refresh import infer_schema
 from tondo.features.durations import DAY
 from tondo.features.offline.events import EventFile, open_event_table, read_files
 from tondo.features.offline.lake import Condition, with_table_schema
+from tondo.features.offline.lake_location import LakeLocation
 from tondo.features.offline.maintenance import Retention, RetentionRules, maintain_table
 
 pytestmark = pytest.mark.thorough
@@ -213,3 +214,16 @@ def test_connections_cannot_read_other_files(shop: DerivedLake) -> None:
     (file,) = shop.lake.files("lake.lines")
     with open_database({}) as db, pytest.raises(duckdb.PermissionException):
         db.read_parquet(file.path)
+
+
+def test_the_lake_may_be_in_object_storage(
+    storage: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in storage.environment.items():
+        monkeypatch.setenv(name, value)
+    shop = DerivedLake(LakeLocation(tmp_path, f"{storage.bucket('derived')}/lake"))
+    source = derived("FROM lines", replace(LINES, event_id="k"), lookback=0)
+    for rows in (ROWS, [(1, 0, 0)]):
+        shop.add(rows)
+        shop.derive(source)
+    assert shop.rows() == [(1, 0, 0), ROWS[2]]
