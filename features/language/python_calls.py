@@ -83,6 +83,11 @@ def python_calls(expr: Expr) -> Iterator[Call]:
     return (node for node in walk(expr) if isinstance(node, Call) and node.op == PYTHON_OP)
 
 
+def calls_python(*expressions: Expr) -> bool:
+    """Whether any of the expressions calls a Python function."""
+    return any(True for expr in expressions for _ in python_calls(expr))
+
+
 def spec_of(call: Call) -> FunctionSpec:
     """Returns the function that a call runs."""
     spec = call.params[0]

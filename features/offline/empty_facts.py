@@ -11,11 +11,13 @@ from tondo.features.algebra.compiled import compile_aggregation
 from tondo.features.algebra.entity_keys import event_keys, has_key_mask
 from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import typed_columns
+from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.composition import public_name
 from tondo.features.language.previous import uses_previous
+from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.known_rows import (
     Mask,
     NumberSet,
@@ -63,6 +65,8 @@ class _LastValueFields:
             name: compile_aggregation(name, spec, source.columns, None)
             for name, spec in view.aggregations.items()
             if not uses_previous(spec)  # its value does not come from the loaded row
+            # A load must not wait for user code.
+            if not calls_python(*spec.expressions(), *key_expressions(view.key).values())
             if _is_last_value(spec) and {*view.key_inputs, *spec.columns()} <= {*source.columns}
         }
 

@@ -21,6 +21,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
 from tondo.features.errors import DefinitionError
+from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.events import group_files
 from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.known_rows import (
@@ -111,6 +112,8 @@ def _views_with_computed_keys(source: Source, views: Sequence[FeatureView]) -> l
     """Returns the views that compute a key from the source's own columns, with its schema."""
     typed_views = []
     for view in views:
+        if calls_python(*key_expressions(view.key).values()):
+            continue  # a load must not wait for user code
         if key_expressions(view.key) and {*view.key_inputs} <= source.columns.keys():
             with suppress(DefinitionError):  # a view that does not fit fails when it is used
                 typed_views.append(replace(view, source=source))

@@ -17,6 +17,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Feature, FeatureView
 from tondo.features.language.composition import is_internal, public_name
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.language.python_calls import calls_python
 from tondo.features.offline.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.empty_features import read_result_batches
 from tondo.features.offline.events import open_event_table
@@ -106,6 +107,8 @@ class LiteralCheck:
         for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
             for op, subject, constants in _find_comparisons(expr):
                 origins = scope.resolve_origins(subject)
+                if calls_python(*(origin.expr for origin in origins)):
+                    continue  # the search would call the function again, for the whole table
                 if not origins or not (
                     isinstance(constants[0], str) or _are_integer_columns(origins)
                 ):

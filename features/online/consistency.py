@@ -119,7 +119,8 @@ class ConsistencyReport:
 
     ``gaps`` contains one value per row and role: the age (µs) of the oldest available event missing
     from the served position, or 0 if no event was missing. ``left_out`` counts the values that
-    were not compared, by reason.
+    were not compared, by reason. ``causes`` names the Python functions that seem to cause skew,
+    and ``unchecked`` the columns whose function could not run.
     """
 
     rows: int
@@ -127,6 +128,8 @@ class ConsistencyReport:
     at_time: tuple[MismatchStats, ...]
     gaps: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
     left_out: Counter[str] = field(default_factory=Counter)
+    causes: tuple[str, ...] = ()
+    unchecked: tuple[str, ...] = ()
 
     @property
     def values(self) -> int:
@@ -142,6 +145,15 @@ class ConsistencyReport:
     def differences(self) -> int:
         """The number of values that differ at request time because of ingestion lag."""
         return sum(c.mismatches for c in self.at_time)
+
+
+@dataclass(frozen=True, slots=True)
+class RecomputedOutputs:
+    """A plan's outputs at the served positions and at request time, and the freshness gaps (µs)."""
+
+    at_position: pa.Table
+    at_time: pa.Table
+    gaps: Ints
 
 
 def _skip_rejoin(_source: Source, events: pa.Table, _cut: int) -> pa.Table:
@@ -179,6 +191,18 @@ def check_in_chunks(
 
     With a ``scratch`` folder, only one group of entities has its events in memory at a time.
     """
+    outputs = recompute_in_chunks(plan, sources, logged_rows, rejoin, scratch)
+    return build_report(plan, logged_rows, outputs)
+
+
+def recompute_in_chunks(
+    plan: ServicePlan,
+    sources: Mapping[str, ChunkReader],
+    logged_rows: LoggedRows,
+    rejoin: RejoinFunction,
+    scratch: Path | None,
+) -> RecomputedOutputs:
+    """Recomputes the outputs that ``check_in_chunks`` compares."""
     spine, gaps = logged_rows.spine, list[Ints]()
     at_position, at_time = dict[str, pa.Table](), dict[str, pa.Table]()
     for views in lookup_rounds(plan):
@@ -194,19 +218,28 @@ def check_in_chunks(
         at_position |= position_features
         at_time |= time_features
         gaps += round_gaps
-    outputs_at_position = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_position)
-    outputs_at_time = assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_time)
+    return RecomputedOutputs(
+        assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_position),
+        assemble_output_table(plan, spine, REQUEST_TIME_COLUMN, at_time),
+        np.concatenate([*gaps, np.zeros(0, dtype=np.int64)]),
+    )
+
+
+def build_report(
+    plan: ServicePlan, logged_rows: LoggedRows, outputs: RecomputedOutputs
+) -> ConsistencyReport:
+    """Compares a plan's served values with its recomputed outputs."""
     return ConsistencyReport(
         rows=logged_rows.spine.num_rows,
         at_position=tuple(
-            compare_column(o.column, logged_rows, outputs_at_position.column(o.column))
+            compare_column(o.column, logged_rows, outputs.at_position.column(o.column))
             for o in plan.outputs
         ),
         at_time=tuple(
-            compare_column(o.column, logged_rows, outputs_at_time.column(o.column))
+            compare_column(o.column, logged_rows, outputs.at_time.column(o.column))
             for o in plan.outputs
         ),
-        gaps=np.concatenate([*gaps, np.zeros(0, dtype=np.int64)]),
+        gaps=outputs.gaps,
         left_out=logged_rows.left_out,
     )
 
@@ -342,6 +375,8 @@ def merge_reports(reports: Sequence[ConsistencyReport]) -> ConsistencyReport:
         at_time=tuple(time_totals.values()),
         gaps=np.concatenate([report.gaps for report in reports]),
         left_out=sum((report.left_out for report in reports), Counter[str]()),
+        causes=tuple(dict.fromkeys(cause for report in reports for cause in report.causes)),
+        unchecked=tuple(dict.fromkeys(name for report in reports for name in report.unchecked)),
     )
 
 

@@ -9,20 +9,24 @@ from contextlib import ExitStack
 from importlib import metadata
 
 import orjson
+import pyarrow as pa
 
 from tondo.features.algebra.cell_merging import CellMerger
+from tondo.features.algebra.fact_rows import deduplicate_facts
 from tondo.features.algebra.view import ViewAlgebra, valid_events
+from tondo.features.batch.previous_events import with_previous
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.language.previous import uses_previous
 from tondo.features.language.zones import TZDATA_VERSION
 from tondo.features.offline.added_rows import NotAppendOnly, snapshot_rows
-from tondo.features.offline.lake import Lake, with_manifest_cache
+from tondo.features.offline.lake import Condition, Lake, filter_rows, with_manifest_cache
 from tondo.features.offline.staged_join import StageRunner
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.cell_tasks import compute_cells_with_spill
 from tondo.features.online.entity_histories import changed_histories
 from tondo.features.online.full_load import event_columns
+from tondo.features.online.function_use import event_functions
 from tondo.features.online.new_events import NewEvents
 from tondo.features.online.store import Cell, OnlineStore, TailSummary, Version, batch_cells
 from tondo.features.online.tail_cells import tail_cells
@@ -71,6 +75,8 @@ class IncrementalLoad:
         self._base, self._version = base, version
         # A cell does not hold its last event, and a backfill changes what later events contribute.
         self._recomputes_cells = uses_previous(*view.aggregations.values())
+        # Calls can cost far more than merging, so such a view computes as few events as it can.
+        self._calls_functions = bool(event_functions(view))
         self.entities = self.updated_entities = 0
         self.errors = CellErrors()
 
@@ -83,7 +89,8 @@ class IncrementalLoad:
                 pins.enter_context(self._lake.reading(table, self._base.snapshot))
                 summary = self._check_base()
                 events = NewEvents(self._view, self._lake, self._base, self._version, pins)
-                if events.exceeds(max_incremental_rows(summary.source_rows)):
+                max_rows = max_incremental_rows(summary.source_rows)
+                if not self._calls_functions and events.exceeds(max_rows):
                     raise FullLoadRequired(
                         f"table {table} grew by more than {_MAX_NEW_FRACTION:.0%}"
                     )
@@ -129,12 +136,20 @@ class IncrementalLoad:
             history = changed_histories(view, self._lake, self._version.snapshot, cut, blocks)
             if history is None:
                 raise FullLoadRequired("previous() needs too many events of the changed entities")
+            if self._calls_functions and not events.has_backfills():
+                history, self._recomputes_cells = self._since_base(history), False
             return tail_cells(view, history, cut)
         first_block, second_block = next(blocks), next(blocks, None)
         if second_block is None:
             return tail_cells(view, valid_events(first_block, view.source), cut)
         blocks = itertools.chain([first_block, second_block], blocks)
         return compute_cells_with_spill(view, blocks, cut, folder, run).collect()
+
+    def _since_base(self, history: pa.Table) -> pa.Table:
+        """Returns the events from the base's cut on, with the columns of their previous events."""
+        view = self._view
+        events = with_previous(view, deduplicate_facts(history, view), view.aggregations.values())
+        return filter_rows(events, [Condition(view.source.available_at, ">=", self._base.cut)])
 
     def _merge_with_base(self, new_cells: Iterator[Cell]) -> Iterator[Cell]:
         base = self._base

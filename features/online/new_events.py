@@ -63,6 +63,10 @@ class NewEvents:
                 return True
         return False
 
+    def has_backfills(self) -> bool:
+        """Whether any new row became available before the base's cut."""
+        return any(filter_rows(rows, self._before_base).num_rows for rows in self._read_blocks())
+
     def blocks(self) -> Iterator[pa.Table]:
         """Yields at least one block of events. They may duplicate each other, but not the base."""
         for events in self._read_blocks():

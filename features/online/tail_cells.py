@@ -19,6 +19,7 @@ from tondo.features.batch.tile_updates import group_by_entity, tile_updates
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.store import Cell
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.sharing import shared_calls
 
 _MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS = 10_000, 2_000_000
 """The maximum numbers of events and partials that are added to states at a time."""
@@ -35,11 +36,12 @@ def tail_cells(
 ) -> Iterator[Cell]:
     """Aggregates events in memory and yields one cell per entity, sorted by key."""
     algebra, source = ViewAlgebra(view), view.source
-    events = with_previous(view, deduplicate_facts(events, view), view.aggregations.values())
-    columns = typed_columns(events, source, algebra.columns)
+    with shared_calls():
+        events = with_previous(view, deduplicate_facts(events, view), view.aggregations.values())
+        columns = typed_columns(events, source, algebra.columns)
+        key_columns = event_keys(view, pa.table(columns))
     times = to_micros_array(columns[source.event_time])
     is_waiting = (times >= cut) & (times > to_micros_array(columns[source.available_at]))
-    key_columns = event_keys(view, pa.table(columns))
     rows, entities, keys = group_by_entity(key_columns, times, np.ones(len(times), dtype=bool))
     row_ends = np.cumsum(np.bincount(entities))
     is_reachable = times[rows] >= earliest_reachable_time(algebra.slots, cut)
@@ -61,7 +63,8 @@ def tail_cells(
             entities=entities[span][by_column] - block.start,
             entity_count=block.stop - block.start,
         )
-        cells.update(zip(keys[block], pack_cells(algebra, block_events, cut), strict=True))
+        with shared_calls():
+            cells.update(zip(keys[block], pack_cells(algebra, block_events, cut), strict=True))
         if not by_column.all():  # replaces the empty cells that these entities just got
             cells.update(_pack_states(algebra, pa.table(columns).take(rows[span][~by_column]), cut))
         if progress is not None:
@@ -79,7 +82,8 @@ def _pack_states(algebra: ViewAlgebra, events: pa.Table, cut: int) -> list[Cell]
     cells: list[Cell] = []
     size = min(_MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS // (len(algebra.slots) + 1) + 1)
     for start in range(0, events.num_rows, size):
-        block = tile_updates(algebra, events.slice(start, size), settled=cut)
+        with shared_calls():
+            block = tile_updates(algebra, events.slice(start, size), settled=cut)
         cells += [
             _finalize_cell(key, states.pop(key), cut) for key in states.keys() - block.affected_keys
         ]

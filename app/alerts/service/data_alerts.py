@@ -45,7 +45,11 @@ def skew_alerts(platform: Platform) -> Iterator[Finding]:
             yield Unknown(service.address, "the daily check keeps exiting without a result")
         if result is not None and result["mismatches"]:
             text = f"{result['mismatches']:,} of {result['values']:,} served features were wrong"
+            text = ": ".join([text, *result.get("causes", ())[:1]])
             yield Alert(service.address, "skew", text, f"Run: tondo features check {service.name}")
+        elif result is not None and "unchecked" in result:
+            columns = ", ".join(result["unchecked"])
+            yield Unknown(service.address, f"a Python function could not run for {columns}")
         elif result is not None and not result["values"]:
             yield Unknown(service.address)
 

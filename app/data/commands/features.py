@@ -215,7 +215,9 @@ def check(
     show_result(result, output, lambda: format_yaml(result))
     if not result["values"]:
         print_note("no values could be compared, so the check did not pass")
-    if result["mismatches"] or not result["values"]:
+    elif "unchecked" in result:
+        print_note("a Python function could not run, so the check is incomplete")
+    if result["mismatches"] or not result["values"] or "unchecked" in result:
         raise typer.Exit(1)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shutil
 import threading
 from collections import defaultdict
-from collections.abc import Callable, Generator, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -49,6 +49,7 @@ from tondo.features.online.view_ids import view_id
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 
@@ -87,10 +88,10 @@ def materialize_with_older_versions(
         )
     cutoff = platform.clock.now() if until is None else until
     previous_versions = platform.online().versions(view_id(main_view))
-    result = materialize(platform, main_view, cutoff, on_progress, full=full)
-    older_results = [
-        materialize(platform, view, cutoff, on_progress, full=full) for view in older_views
-    ]
+    result, *older_results = _materialize_definitions(
+        [main_view, *older_views],
+        lambda view: materialize(platform, view, cutoff, on_progress, full=full),
+    )
     lake = with_manifest_cache(platform.lake())
     base_cut = previous_versions[0].cut if previous_versions and "updatedKeys" in result else None
     warnings = [
@@ -107,6 +108,21 @@ def materialize_with_older_versions(
     if warnings:
         result["remarks"] = warnings
     return result
+
+
+def _materialize_definitions(
+    views: Sequence[FeatureView], load: Callable[[FeatureView], MaterializeResult]
+) -> list[MaterializeResult]:
+    """Loads each definition of a view. A broken function is reported after the others are done."""
+    results, errors = [], []
+    for view in views:
+        try:
+            results.append(load(view))
+        except FunctionUnavailable as error:
+            errors.append(FunctionUnavailable(f"view {view_id(view)}: {error.what}", error.hint))
+    if errors:
+        raise errors[0]
+    return results
 
 
 def _resolve_views(definitions: ActiveDefinitions, ref: str) -> list[FeatureView]:

@@ -18,6 +18,7 @@ from tondo.features.durations import DAY
 from tondo.features.online.materialize import materialize
 from tondo.features.online.view_ids import view_id
 from tondo.features.system.progress import ProgressCallback
+from tondo.features.user_code.failures import FunctionUnavailable
 
 
 def take_snapshots(
@@ -26,6 +27,7 @@ def take_snapshots(
     """Snapshots each view that tier 1 models read, using the data in the lake.
 
     Raises Conflict if the online store is embedded: a snapshot on the same disk would not help.
+    Raises FunctionUnavailable only after the other views have their snapshots.
     """
     store, lake = platform.outage_store(), platform.lake()
     if store is None:
@@ -34,13 +36,22 @@ def take_snapshots(
             "Set online.store to redis or cassandra to use snapshots.",
         )
     now = platform.clock.now()
-    reports = []
+    reports, function_errors = [], []
     for view in _views_to_snapshot(platform, library).values():
         with materialization_lock(platform, view, "outage") as scratch:
-            reports.append(
-                materialize(view, lake, store, now, now=now, progress=on_progress, scratch=scratch)
-            )
+            try:
+                reports.append(
+                    materialize(
+                        view, lake, store, now, now=now, progress=on_progress, scratch=scratch
+                    )
+                )
+            except FunctionUnavailable as error:
+                function_errors.append(
+                    FunctionUnavailable(f"view {view.name}: {error.what}", error.hint)
+                )
     platform.upload_outage_snapshots()
+    if function_errors:
+        raise function_errors[0]
     clear_record(platform.home, "snapshot")
     return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in reports]
 

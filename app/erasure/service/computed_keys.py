@@ -13,15 +13,24 @@ from tondo.features.definitions.key_mappings import is_computed_column
 from tondo.features.definitions.subject import Subject
 from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.events import open_event_table
+from tondo.features.user_code.failures import FunctionUnavailable
 
 
 def rows_with_computed_key(scope: ErasureScope) -> Iterator[str]:
     """Yields a message for each view that still computes an erased key from stored rows."""
     for view in scope.platform.library().views():
         columns = scope.lineage.view_key_columns(view)
-        if any(map(is_computed_column, chain(*columns))) and (
-            count := _count_rows(scope, view, scope.subject.with_key_columns(columns))
-        ):
+        if not any(map(is_computed_column, chain(*columns))):
+            continue
+        try:
+            count = _count_rows(scope, view, scope.subject.with_key_columns(columns))
+        except FunctionUnavailable:  # its message may contain a key
+            yield (
+                f"the function in the key of view {view.name} cannot run, so "
+                f"{view.source.table} was not checked: fix the function, then erase again"
+            )
+            continue
+        if count:
             inputs = ", ".join(view.key_inputs)
             yield (
                 f"{view.source.table} has {count:,} rows from which view {view.name} computes the "

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Any
@@ -37,6 +37,7 @@ from tondo.features.outside.table import open_external
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_no_partial_appends
 from tondo.features.stream.log import first_retained_offset
+from tondo.features.user_code.failures import FunctionFailed, FunctionUnavailable
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -81,6 +82,7 @@ class Survey:
     undecided: set[str]
     unread: tuple[str, ...]
     _keys: dict[str, frozenset[bytes]] = field(default_factory=dict)
+    _views_with_broken_keys: set[FeatureView] = field(default_factory=set)
 
     @property
     def platform(self) -> Platform:
@@ -128,7 +130,7 @@ class Survey:
         subject = self.scope.subject.with_key_columns(zip(columns))
         for row in self.rows.get(view.source.table, ()) if columns else ():
             if subject.is_in(row) or not columns.issubset(row):  # list columns were dropped
-                yield _encode_row_key(view, row)
+                yield self._row_key(view, row)
 
     def _matching_keys(self, view: FeatureView, columns: Sequence[str]) -> Iterator[bytes]:
         """Yields the encoded keys in a view whose ``columns`` match the subject's key."""
@@ -139,7 +141,17 @@ class Survey:
             rows = (dict(zip(columns, key, strict=True)) for key in subject.cast_keys(arrow_types))
         else:
             rows = self._complete_keys(columns)
-        yield from filter(None, (_encode_row_key(view, row) for row in rows))
+        yield from filter(None, (self._row_key(view, row) for row in rows))
+
+    def _row_key(self, view: FeatureView, row: Mapping[str, Any]) -> bytes | None:
+        """Encodes a row's key. If its function is broken, the view's rebuild removes the cell."""
+        if view in self._views_with_broken_keys and not row.keys() >= {*view.event_key_columns}:
+            return None
+        try:
+            return _encode_row_key(view, row)
+        except (FunctionUnavailable, FunctionFailed):
+            self._views_with_broken_keys.add(view)  # streams are paused, so do not wait again
+            return None
 
     def _complete_keys(self, columns: Sequence[str]) -> Iterator[Mapping[str, Any]]:
         """Yields the subject's rows that may hold the other parts of a larger key."""
@@ -310,9 +322,12 @@ def _compute_key(view: FeatureView, expr: Expr, row: Mapping[str, Any]) -> Any:
         n in row and (row[n] is None or _matches_type(row[n], types[n])) for n in expr.names()
     ):
         return None
-    with suppress(ValueStateError):
+    try:
         return compile_row(expr, types)(row, 0)
-    return None
+    except ValueStateError as error:
+        if isinstance(error, FunctionFailed) and error.failure.ended_process:
+            raise
+        return None
 
 
 def _matches_type(value: Any, dtype: DType) -> bool:

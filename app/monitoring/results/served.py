@@ -33,7 +33,9 @@ class ConsistencyCheck(TypedDict):
     online store, and should be 0. ``differences_at_q`` counts differences when recomputing from all
     events up to the request time, so it includes ingestion lag. If ``rows`` is a random sample,
     ``sampled_from`` is the number of predictions that it was drawn from. ``left_out`` counts the
-    values that could not be compared, and ``remarks`` says why.
+    values that could not be compared, and ``remarks`` says why. ``remarks`` also names the Python
+    functions that seem to cause mismatches. ``unchecked`` lists the columns whose function could
+    not run.
     """
 
     service: str
@@ -46,6 +48,7 @@ class ConsistencyCheck(TypedDict):
     gap: ConsistencyGap
     columns: list[ColumnConsistency]
     left_out: NotRequired[int]
+    unchecked: NotRequired[list[str]]
     remarks: NotRequired[list[str]]
 
 
@@ -55,6 +58,8 @@ class RecordedConsistencyCheck(TypedDict):
     at: int
     values: int
     mismatches: int
+    causes: NotRequired[list[str]]
+    unchecked: NotRequired[list[str]]
 
 
 class RecomputedFeature(TypedDict):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 import numpy as np
@@ -37,7 +37,9 @@ from tondo.features.offline.training_set import staging_folder
 from tondo.features.online import consistency
 from tondo.features.online.comparable import comparable_rows, with_backfills
 from tondo.features.online.consistency import LoggedRows
+from tondo.features.online.function_check import check_with_functions, without_interruptions
 from tondo.features.online.materialize import key_conditions
+from tondo.features.online.recomputed_calls import RecomputedCalls
 from tondo.features.online.rejoined import rejoin_events
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
@@ -68,7 +70,15 @@ def check_consistency(
     report = consistency.merge_reports(
         [_compare_with_offline(platform, lake, *group) for group in row_groups]
     )
-    save_check(platform.home, platform.clock, service, report.values, report.mismatches)
+    save_check(
+        platform.home,
+        platform.clock,
+        service,
+        report.values,
+        report.mismatches,
+        causes=report.causes,
+        unchecked=report.unchecked,
+    )
     advance("done", 3, 3)
     result = _to_result(service, report, served_log.count_log_rows(lake, plan))
     if omitted_rows := sum(rows.omitted_rows for _, rows in row_groups):
@@ -79,6 +89,10 @@ def check_consistency(
             f"left out {count:,} of the values: {reason}"
             for reason, count in report.left_out.most_common()
         ]
+    if report.causes:
+        result["remarks"] = [*report.causes, *result.get("remarks", ())]
+    if report.unchecked:
+        result["unchecked"] = list(report.unchecked)
     return result
 
 
@@ -109,12 +123,12 @@ def _compare_with_offline(
     log_rows = _comparable_rows(platform, lake, plan, log_rows)
     rejoin = partial(rejoin_events, lake)
     with pin_snapshots(lake, snapshots), staging_folder(platform.home.training_sets) as scratch:
-        report = consistency.check_in_chunks(plan, sources, log_rows, rejoin, scratch)
+        report = check_with_functions(plan, sources, log_rows, rejoin, scratch)
         # Finding backfills can take a scan for each version, so a clean check skips it.
         rows = _with_backfills(platform, lake, plan, log_rows) if report.mismatches else log_rows
         if rows is log_rows:
             return report
-        return consistency.check_in_chunks(plan, sources, rows, rejoin, scratch)
+        return check_with_functions(plan, sources, rows, rejoin, scratch)
 
 
 def _comparable_rows(
@@ -164,7 +178,16 @@ def _to_result(
     }
 
 
-def save_check(home: Home, clock: Clock, service: str, values: int, mismatches: int) -> None:
+def save_check(
+    home: Home,
+    clock: Clock,
+    service: str,
+    values: int,
+    mismatches: int,
+    *,
+    causes: Sequence[str] = (),
+    unchecked: Sequence[str] = (),
+) -> None:
     """Stores the result and timestamp of a service's consistency check."""
     path = home.checks / f"{service}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -173,6 +196,10 @@ def save_check(home: Home, clock: Clock, service: str, values: int, mismatches: 
         "values": values,
         "mismatches": mismatches,
     }
+    if causes:
+        record["causes"] = list(causes)
+    if unchecked:
+        record["unchecked"] = list(unchecked)
     write_json_atomically(path, record)
 
 
@@ -277,9 +304,12 @@ def _recompute_features(
 def _compare_row(
     lake: Lake, plan: ServicePlan, log_rows: LoggedRows
 ) -> dict[str, RecomputedFeature]:
-    offline_values = consistency.recompute_outputs(
-        plan, partial(_read_entity_events, lake), log_rows, partial(rejoin_events, lake)
-    )
+    calls = RecomputedCalls()
+    with calls.active():
+        offline_values = consistency.recompute_outputs(
+            plan, partial(_read_entity_events, lake), log_rows, partial(rejoin_events, lake)
+        )
+    log_rows = without_interruptions(plan, log_rows, offline_values, calls.interrupted)
     features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
         comparison = consistency.compare_column(

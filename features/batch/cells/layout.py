@@ -26,7 +26,9 @@ from tondo.features.batch.cells.encoding import (
 from tondo.features.batch.cells.newest import encode_newest_events
 from tondo.features.batch.cells.partials import encode_partials
 from tondo.features.batch.cells.suffixes import Suffixes
+from tondo.features.batch.cells.window_candidates import window_candidates
 from tondo.features.batch.order import Ints, Mask, run_starts
+from tondo.features.language.python_calls import calls_python
 from tondo.features.values.windows import floor_to_hop
 
 
@@ -84,6 +86,11 @@ def _group_start(group: AggregationGroup, cut: int) -> int:
 
 def _pack_group(algebra: ViewAlgebra, group: AggregationGroup, events: SortedEvents) -> Encoded:
     slots = [algebra.slots[index] for index in group.members]
+    spec = slots[0].spec
+    if spec.event_count and calls_python(*spec.expressions()):
+        events = events.take(
+            window_candidates(algebra.view, spec, events.columns, events.times, events.entities)
+        )
     member_inputs = [slot.take(events.columns, len(events.times)) for slot in slots]
     rows = np.flatnonzero(np.any([_creates_tile(inputs) for inputs in member_inputs], axis=0))
     if not len(rows):
