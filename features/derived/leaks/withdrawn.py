@@ -29,6 +29,7 @@ from tondo.features.derived.leaks.tables import (
     input_view,
     open_tables,
 )
+from tondo.features.derived.ranges import widen
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.durations import DAY, HOUR
 
@@ -66,7 +67,7 @@ class _Judge:
         self._grace = self._limit + HOUR  # a local day can have 25 hours
         margin = -(-self._grace // DAY) * DAY
         self.selection = Selection(
-            run.ranges and tuple((start - margin, end + margin) for start, end in run.ranges)
+            run.ranges and widen(run.ranges, margin)
         )
         self.final = run.output
 
