@@ -48,7 +48,7 @@ def all_input_times(names: Iterable[str]) -> str:
 
 def fetch_table(db: Database, query: str) -> pa.Table:
     """Runs a query whose result is small."""
-    return db.execute(query).to_arrow_table()
+    return db.sql(query).to_arrow_table()
 
 
 def fetch_value(db: Database, query: str, *parameters: Any) -> Any:

@@ -150,7 +150,7 @@ def _drop_superseded(
 ) -> pa.Table:
     with open_tables(inputs, output=final) as db:
         db.register("candidates", rows)
-        db.execute("CREATE TEMP TABLE withdrawn AS SELECT *, hash(a) AS __id FROM candidates a")
+        db.execute("CREATE TEMP TABLE withdrawn AS SELECT *, hash(*COLUMNS(*)) AS __id FROM candidates")
         for key in keys:
             # A successor that waited for a late input row is judged by that row's event time.
             db.execute(
@@ -233,7 +233,7 @@ def _middle_arrival(inputs: Mapping[str, RowFiles], start: int, end: int) -> int
 def _find_successor(result: RowFiles, row: pa.Table, key: Sequence[str], cut: int) -> pa.Table:
     """Returns the most similar row that became available at the cut, or no row."""
     columns = ", ".join(f"b.{quote(name)}" for name in row.column_names if name != "__cut")
-    order = [*(f"{equal_in([name])} DESC" for name in key), "abs(a.__event - b.__event)", "hash(b)"]
+    order = [*(f"{equal_in([name])} DESC" for name in key), "abs(a.__event - b.__event)", columns]
     with open_tables({}, result=result) as db:
         db.register("a", row)
         return fetch_table(
