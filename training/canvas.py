@@ -19,6 +19,7 @@ from tondo.features.values.checks import set_fields, validate_duration
 from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
 from tondo.training.kinds import OUTPUT_KINDS, OutputKind, kind_for_objective
+from tondo.training.package.python_functions import reject_functions
 from tondo.training.splits import SPLIT_END_SETTINGS, Split
 from tondo.training.splits import Period as Period
 from tondo.training.splits import RandomSplit as RandomSplit
@@ -78,6 +79,9 @@ class Spine:
             raise DefinitionError(
                 f"the spine of {self.place} has no label", "Set label= to the target column."
             )
+        hint = "Compute it as a column of a derived table (Source(derived=…)), and train on that."
+        reject_functions(f"the label of {self.place}", self.labels(), hint)
+        reject_functions(f"where= of the spine of {self.place}", self.where, hint)
 
     @property
     def place(self) -> str:
@@ -320,6 +324,8 @@ class CanvasModel:
                 f"{self.family}: map_keys must be a number from 0 to {MAX_GATHERED_KEYS:,}",
                 "For example, map_keys=32 reads the 32 most frequent keys of each map.",
             )
+        for name, column in (self.columns or {}).items():
+            reject_functions(f"{self.family}: column {name!r}", column)
         self._check_output_type()
         self._check_refit_settings()
         if not self.metric:

@@ -64,11 +64,12 @@ class DiscoveryMethods(OperationClient):
                 page["features"] = rows
                 return as_result(page)
 
-    def describe(self, ref: str) -> Description:
+    def describe(self, ref: str, *, code: bool = False) -> Description:
         """Returns a definition's details, lineage and consumers.
 
         Args:
             ref: The name of a view, service, source or model, or a ``view:feature`` or
                 ``source.column`` reference.
+            code: Include the stored functions or query of a view, feature or source.
         """
-        return as_result(self._run_operation(operations.describe, of=ref))
+        return as_result(self._run_operation(operations.describe, of=ref, code=code))

@@ -10,6 +10,7 @@ import typer
 
 from tondo.app.client.session import current_client, load_library, platform
 from tondo.app.data.commands.statistics import format_statistics
+from tondo.app.errors import Usage
 from tondo.app.terminal.output import (
     Columns,
     Output,
@@ -95,10 +96,15 @@ def describe(
     ],
     project: ProjectOption = None,
     output: OutputOption = Output.table,
+    code: Annotated[
+        bool, typer.Option("--code", help="Also show the stored functions or query.")
+    ] = False,
 ) -> None:
     """Show a definition with its lineage, consumers and statistics."""
+    if code and project is not None:
+        raise Usage("--code shows only applied code", "Remove --project, or use tondo diff.")
     if project is None:
-        data = current_client().describe(ref)
+        data = current_client().describe(ref, code=code)
     else:
         from tondo.app.discovery.service.describe import describe as describe_in
         from tondo.app.discovery.service.search import index_library
@@ -113,7 +119,13 @@ def _format_description(data: Description) -> str:
     fields = {name: value for name, value in data.items() if name != "statistics"}
     if not data.get("usersElsewhere"):
         fields.pop("usersElsewhere", None)
+    code = data.get("code", ())
+    if code:
+        fields["code"] = [{k: v for k, v in each.items() if v and k != "source"} for each in code]
     text = format_yaml(fields)
+    for each in code:
+        for path, source in each["source"].items():
+            text += f"\n\n# {each['name']}@{each['digest'][:8]}: {path}\n{source.strip()}"
     return f"{text}\n\n{format_statistics(data['statistics'])}" if "statistics" in data else text
 
 

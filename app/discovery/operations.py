@@ -26,6 +26,7 @@ from tondo.app.installation.home import Home
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import not_found_error, scope_to_caller
 from tondo.app.operations.project_lookup import subject_project_lookup
+from tondo.app.user_code.service.inspection import describe_code
 
 
 @operation("GET", "/features", Role.VIEWER, Scope.CHOSEN)
@@ -61,6 +62,7 @@ def describe(
     platform: Platform,
     who: Identity,
     of: Annotated[str, Field(description="A view, feature, service, source, column or model.")],
+    code: Annotated[bool, Field(description="Include the stored functions or query.")] = False,
 ) -> Description:
     """Describes a view, feature, service, source, column or model, including its consumers.
 
@@ -79,6 +81,8 @@ def describe(
         raise not_found_error("", of)
     if "view" in description:
         add_statistics(platform.home, description)
+    if code:
+        description["code"] = describe_code(platform, who, description)
     redact_consumers(platform, who, description)
     return description
 

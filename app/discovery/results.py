@@ -8,6 +8,7 @@ from typing import NotRequired, final
 from typing_extensions import TypedDict
 
 from tondo.app.data.results.statistics import LatestStatistics
+from tondo.app.user_code.results import StoredCode
 
 
 class ListedFeature(TypedDict):
@@ -52,6 +53,7 @@ class DependentDeployment(TypedDict):
 
 class _Description(TypedDict):
     usersElsewhere: NotRequired[int]
+    code: NotRequired[list[StoredCode]]
 
 
 class DefinitionUsers(_Description):

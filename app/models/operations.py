@@ -333,7 +333,7 @@ def import_model(
         model_output=request.model_output,
         learned_until=parse_as_of(request.learned_until) if request.learned_until else None,
     )
-    return import_file(platform, run_request, request.trust, advance)
+    return import_file(platform, who, run_request, request.trust, advance)
 
 
 def _resolve_version(platform: Platform, reference: str) -> ModelVersion:

@@ -9,18 +9,13 @@ from __future__ import annotations
 import ast
 import hashlib
 import re
-import shutil
-import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Any
-from zipfile import BadZipFile, ZipFile, ZipInfo
 
 import orjson
-
-from tondo.features.errors import Conflict, DamagedData
 
 FORMAT = 1
 MANIFEST, CODE, FILES = "manifest.json", "code", "files"
@@ -47,27 +42,6 @@ class Bundle:
     def digest(self) -> str:
         """The SHA-256 of the manifest, in hex."""
         return hashlib.sha256(_manifest_bytes(self.manifest)).hexdigest()
-
-    def write_archive(self, path: Path) -> None:
-        """Writes the bundle as a ZIP file. Raises Conflict if a data file has changed."""
-        self._check_files()
-        with ZipFile(path, "w") as archive:
-            archive.writestr(ZipInfo(MANIFEST), _manifest_bytes(self.manifest))
-            for name, text in sorted(self.code.items()):
-                archive.writestr(ZipInfo(f"{CODE}/{name}"), text)
-            for name, file in sorted(self.files.items()):
-                member = ZipInfo(f"{FILES}/{name}")
-                with file.open("rb") as source, archive.open(member, "w") as target:
-                    shutil.copyfileobj(source, target)
-        self._check_files()
-
-    def _check_files(self) -> None:
-        for name, file in self.files.items():
-            if not file.is_file() or file_digest(file) != self.manifest[FILES][name]:
-                raise Conflict(
-                    f"{file} has changed since the definition that uses it was created",
-                    "Run the code that creates the definition again.",
-                )
 
 
 def build_manifest(
@@ -124,64 +98,3 @@ def file_digest(file: Path) -> str:
 def _hash_file(file: Path, version: tuple[int, ...]) -> str:
     with file.open("rb") as stream:
         return hashlib.file_digest(stream, "sha256").hexdigest()
-
-
-def verify_archive(path: Path, digest: str) -> dict[str, Any]:
-    """Returns an archive's manifest. Raises DamagedData unless its contents have this digest."""
-    try:
-        with ZipFile(path) as archive:
-            return _verify(archive, digest)
-    except (BadZipFile, KeyError, RecursionError, SyntaxError, TypeError, ValueError) as error:
-        raise DamagedData(
-            f"cannot read the code bundle {digest[:12]}: {error}",
-            "Apply the project again, with the platform's versions of Python and Tondo.",
-        ) from None
-
-
-def _verify(archive: ZipFile, digest: str) -> dict[str, Any]:
-    sizes = {member.filename: member.file_size for member in archive.infolist()}
-    data_bytes = sum(size for name, size in sizes.items() if name.startswith(f"{FILES}/"))
-    if data_bytes > MAX_BUNDLE_BYTES or sum(sizes.values()) - data_bytes > 4 * MAX_CODE_BYTES:
-        raise ValueError("it is too large")
-    content = archive.read(MANIFEST)
-    if hashlib.sha256(content).hexdigest() != digest:
-        raise ValueError("its digest does not match")
-    manifest: dict[str, Any] = orjson.loads(content)
-    if manifest["format"] != FORMAT:
-        raise ValueError(f"format {manifest['format']} is not supported")
-    expected = {
-        f"{part}/{name}": manifest[part][name] for part in (CODE, FILES) for name in manifest[part]
-    }
-    if sorted(archive.namelist()) != sorted((MANIFEST, *expected)):
-        raise ValueError("its files do not match its manifest")
-    for name, expected_digest in expected.items():
-        if ".." in PurePosixPath(name).parts or _member_digest(archive, name) != expected_digest:
-            raise ValueError(f"{name} is damaged")
-    return manifest
-
-
-def _member_digest(archive: ZipFile, name: str) -> str:
-    if name.startswith(f"{CODE}/"):
-        return source_digest(archive.read(name))
-    checksum = hashlib.sha256()
-    with archive.open(name) as stream:
-        while chunk := stream.read(1 << 20):
-            checksum.update(chunk)
-    return checksum.hexdigest()
-
-
-def unpack_archive(path: Path, digest: str, folder: Path) -> None:
-    """Verifies an archive, and creates ``folder`` with its contents atomically."""
-    verify_archive(path, digest)
-    folder.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".new-", dir=folder.parent) as scratch:
-        staging_folder = Path(scratch, "bundle")
-        (staging_folder / FILES).mkdir(parents=True)
-        with ZipFile(path) as archive:
-            for name in archive.namelist():
-                Path(archive.extract(name, staging_folder)).chmod(0o444)
-        try:
-            staging_folder.rename(folder)
-        except OSError:  # another process was faster
-            if not folder.exists():
-                raise

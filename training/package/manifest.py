@@ -19,6 +19,7 @@ from tondo.training.package.conversions import Conversion
 from tondo.training.package.output_definitions import (
     gathered_keys,
 )
+from tondo.training.package.python_functions import reject_functions
 
 SUPPORTED_FORMATS = (1, 2, 3, 4)
 """The supported manifest formats.
@@ -96,6 +97,7 @@ class Manifest:
 def serialize_column(column: MatrixColumn) -> list[Any]:
     """Serializes a column, omitting trailing None fields so that older digests stay valid."""
     data = [column.name, to_data(column.expr), column.length, column.categories, column.tokenizer]
+    reject_functions(f"column {column.name!r}", data[1])  # a custom step may have added it
     while data[-1] is None:
         data.pop()
     return data

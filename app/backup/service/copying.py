@@ -25,9 +25,9 @@ HOME_FOLDER = "home"
 """The subfolder of a backup that holds the copied files."""
 BACKUP_MANIFEST, DIGESTS_FILE = "backup.json", "SHA256SUMS"
 _FORMAT_VERSION = 1
-_CONTENT_ADDRESSED_FOLDERS = frozenset({"artifacts", "snapshots"})
+_CONTENT_ADDRESSED_FOLDERS = frozenset({"artifacts", "code", "snapshots"})
 """Folders whose files are immutable and must be copied byte for byte."""
-_EXCLUDED_PATHS = frozenset({"copies", "steps", "lake/locks", "control/features.db"})
+_EXCLUDED_PATHS = frozenset({"copies", "steps", "lake/locks", "code/staged", "control/features.db"})
 """Caches and locks, which are not backed up."""
 _TEMPORARY_SUFFIXES = ("lock", "lock.mdb", "-wal", "-shm", "-journal")
 

@@ -165,6 +165,8 @@ def copy_home(platform: Platform, copier: BackupCopier, on_progress: ProgressCal
             copier.copy(folder.relative_to(home.root).as_posix())
         for name in names:
             copier.copy(name)
+    # Last, because the catalog may have been copied after an apply that added code.
+    copier.copy(home.code.name)
 
 
 def _integrity_errors(copied_home: Home, clock: Clock) -> Iterator[str]:

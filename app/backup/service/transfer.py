@@ -12,6 +12,7 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM_KIND, audit_attempt
 from tondo.app.installation.compose import Platform, copy_tables
 from tondo.app.installation.home import Home
+from tondo.app.user_code.service.storing import copy_bundles
 from tondo.features.system.clock import Clock
 from tondo.features.system.progress import ProgressCallback
 
@@ -64,6 +65,10 @@ def _copy_data(source: Platform, target: Platform, on_progress: ProgressCallback
     for index, digest in enumerate(digests):
         on_progress("models", index, len(digests))
         artifacts.put(source.artifacts().path(digest))
+    code = source.code_store()
+    on_progress("code", 0, 0)
+    # An old bundle may lack a file that was erased. `tondo doctor` reports incomplete bundles.
+    copy_bundles(code, target.code_store(), filter(code.has, code.digests()))
     if source.has_lake:
         copy_tables(source, target, lambda name: on_progress(name, 0, 0))
     for definition in source.library().sources():
@@ -77,7 +82,7 @@ def _copy_data(source: Platform, target: Platform, on_progress: ProgressCallback
 def _archive_local_files(home: Home, clock: Clock) -> Path:
     """Moves obsolete local files to an archive folder, so that they are not read by mistake."""
     archive = home.root / f"before-{format_file_timestamp(clock.now())}"
-    for path in (home.artifacts, home.lake, home.gallery.parent, home.catalog):
+    for path in (home.artifacts, home.code, home.lake, home.gallery.parent, home.catalog):
         with suppress(FileNotFoundError):
             destination = archive / path.relative_to(home.root)
             destination.parent.mkdir(parents=True, exist_ok=True)

@@ -9,6 +9,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import quota_pinned_snapshots
 from tondo.app.times import format_time
+from tondo.app.user_code.service.storing import remove_unapplied_code
 from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.lake import Snapshot, table_not_found_error
@@ -63,6 +64,8 @@ def maintain(
 
     A dry run only reports the tags it would set and the number of snapshots it would expire.
     """
+    if not is_trial:
+        remove_unapplied_code(platform)
     if not platform.has_lake:
         return []
     lake, now = platform.lake(), platform.clock.now()

@@ -34,6 +34,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
 from tondo.app.installation.libraries import missing_client_errors
 from tondo.app.installation.settings import deprecation_warnings
+from tondo.app.user_code.service.inspection import verify_bundles
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.store import Version
@@ -331,6 +332,14 @@ def _keys(platform: Platform) -> Iterator[CheckOutcome]:
         yield CheckOutcome("operator key", OK, "mode 600, valid")
 
 
+def _code(platform: Platform) -> Iterator[CheckOutcome]:
+    bundle_count, problems = verify_bundles(platform)
+    for each in problems:
+        yield CheckOutcome("code", BROKEN if each.is_current else NOTICE, each.message, each.hint)
+    if bundle_count and not problems:
+        yield CheckOutcome("code", OK, f"all code bundles match their digests ({bundle_count:,})")
+
+
 def _chmod_hint(path: Path) -> str:
     return f"Run: chmod 600 {quote(str(path))}"
 
@@ -355,5 +364,5 @@ def _ray_token(platform: Platform) -> Iterator[CheckOutcome]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_placement, _alerts, _keys, _ray_token),
+    *(_placement, _code, _alerts, _keys, _ray_token),
 )

@@ -60,6 +60,7 @@ _OUT_OF_SCOPE_NOTES = (
 _MAX_PASSES = 4
 """Passes repeat while they find data, such as the output of jobs that were already running."""
 _PACKAGE_HINT = "train a new version and delete this model package (see tondo models prune --help)"
+_CODE_HINT = "apply its function without the string, retrain its models and delete this file"
 _UPLOAD_HINT = (
     ". The control API received or created this file, possibly for another project, and deletes "
     "it after a day. Wait until then or remove it, then erase again"
@@ -337,6 +338,8 @@ def _undecided_message(location: str) -> str:
 
 def _removal_hint(home: Home, name: str) -> str:
     """Says how to remove a string from a file. A changed package would no longer load."""
+    if (home.root / name).is_relative_to(home.code):
+        return _CODE_HINT
     is_in_package = (home.root / name).is_relative_to(home.artifacts)
     return _PACKAGE_HINT if is_in_package else "remove the file or the string"
 

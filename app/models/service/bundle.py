@@ -18,6 +18,8 @@ from tondo.app.errors import BadInput, DamagedData, TondoError
 from tondo.training.package.digest import list_files
 
 BUNDLE_FORMAT_VERSION = 1
+CODE_FOLDER, _FORMAT_WITH_CODE = "code", 2
+"""The artifact with the features' Python functions, and the format of files that have it."""
 MAX_BUNDLE_BYTES = 20_000_000_000
 """The maximum uncompressed size of a bundle, which limits the disk space for extraction."""
 _MAX_RECORD_BYTES = 50_000_000
@@ -95,7 +97,8 @@ def write_bundle(
             paths = list_files(artifact)
             files |= {f"{name}/{path.relative_to(artifact).as_posix()}": path for path in paths}
     sizes = {name: path.stat().st_size for name, path in files.items()}
-    content = orjson.dumps({"format": BUNDLE_FORMAT_VERSION, **record, "files": sizes})
+    version = _FORMAT_WITH_CODE if CODE_FOLDER in artifacts else BUNDLE_FORMAT_VERSION
+    content = orjson.dumps({"format": version, **record, "files": sizes})
     signature = sign(key_file, _SIGNATURE_PREFIX + content)
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr(_RECORD_FILE, content)
@@ -137,9 +140,11 @@ def _verify_bundle(archive: zipfile.ZipFile) -> Bundle:
     if not is_signature_valid:
         raise DamagedData("the file was altered after it was signed", _REEXPORT_HINT)
     record: _SignedRecord = orjson.loads(content)
-    if record["format"] != BUNDLE_FORMAT_VERSION:
+    has_code = any(name.startswith(f"{CODE_FOLDER}/") for name in record.get("files", ()))
+    expected_format = _FORMAT_WITH_CODE if has_code else BUNDLE_FORMAT_VERSION
+    if record["format"] != expected_format:
         raise BadInput(
-            f"unsupported format {record['format']}, expected {BUNDLE_FORMAT_VERSION}",
+            f"unsupported format {record['format']}, expected {expected_format}",
             "Upgrade Tondo.",
         )
     return Bundle(record, signature.key, archive)

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
+from tondo.app.access.roles import ALL_PROJECTS, Identity
 from tondo.app.access.signing import installation_public_key, validate_public_key
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.run_status import gate_failure_reason, has_active_run
@@ -22,6 +23,10 @@ from tondo.app.models.service.bundle import (
     open_bundle,
     write_bundle,
 )
+from tondo.app.models.service.exported_code import export_code, importing_code
+from tondo.app.operations.code_permission import authorize_code_upload
+from tondo.app.operations.declaring import local_identity
+from tondo.app.operations.project_lookup import projects_by_family
 from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.system.progress import ProgressCallback
@@ -29,6 +34,7 @@ from tondo.training.gallery import ModelVersion, check_not_pruned, from_data, to
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.digest import tree_digest
+from tondo.training.package.runtimes import FILES
 from tondo.training.results import ModelOrigin
 
 
@@ -49,13 +55,18 @@ def export_version(platform: Platform, reference: str, out: Path) -> ExportedMod
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
         file = Path(folder, "version")
         record: BundleRecord = {"version": to_data(version), "held": failure}
+        paths |= export_code(platform, paths["package"], Path(folder))
         key = write_bundle(file, record, paths, platform.home.signing_key)
         file.replace(out)
     return {"version": version.name, "file": str(out), "bytes": out.stat().st_size, "key": key}
 
 
 def import_file(
-    platform: Platform, request: RunRequest, trust: Iterable[str], on_progress: ProgressCallback
+    platform: Platform,
+    caller: Identity,
+    request: RunRequest,
+    trust: Iterable[str],
+    on_progress: ProgressCallback,
 ) -> TrainingResult | ImportedModel:
     """Registers a model file, or a version that another installation exported.
 
@@ -78,19 +89,26 @@ def import_file(
             f"{request.file.name} is an exported version, so it can only be imported unchanged",
             "Remove all options except --trust. Promote it with tondo models promote.",
         )
-    return import_version(platform, request.family, request.file, trusted_keys)
+    return import_version(platform, request.family, request.file, trusted_keys, caller)
 
 
 def import_version(
-    platform: Platform, family: str, file: Path, extra_keys: Iterable[str]
+    platform: Platform,
+    family: str,
+    file: Path,
+    extra_keys: Iterable[str],
+    caller: Identity | None = None,
 ) -> ImportedModel:
     """Registers an exported version as its family's next version.
 
     Importing a version again creates no duplicate, and restores its package if it was pruned.
-    Raises BadInput or DamagedData before writing anything if the file is untrusted or corrupt.
+    Raises BadInput or DamagedData before writing anything if the file is untrusted or corrupt, and
+    Forbidden if it has code that the caller (by default, a local user) may not upload.
     """
     installation_key = installation_public_key(platform.home.signing_key)
-    trusted_keys = {*extra_keys, *platform.settings.models.keys, installation_key}
+    operator_keys = {*platform.settings.models.keys, installation_key}
+    trusted_keys, caller = {*extra_keys, *operator_keys}, caller or local_identity()
+    project = projects_by_family(platform).get(family, ALL_PROJECTS)
     with open_bundle(file) as bundle:
         if bundle.signer not in trusted_keys:
             raise BadInput(
@@ -114,7 +132,13 @@ def import_version(
         ) as scratch_dir:
             folder = Path(scratch_dir)
             bundle.extract(folder)
-            _check_artifacts(exported_version, folder)
+            _check_digests(exported_version, folder)
+            # Validation runs a custom model's class, and callers can --trust their own key.
+            has_class = any((folder / "package").rglob(FILES["python"]))
+            if has_class and caller.name and bundle.signer not in operator_keys:
+                authorize_code_upload(platform.settings, caller, project)
+            with importing_code(platform, caller, project, family, folder):
+                _check_package(exported_version, folder)
             for name, _ in _artifact_digests(exported_version):
                 platform.artifacts().put(folder / name)
     with control(platform, "tondo models import") as control_service:
@@ -132,11 +156,15 @@ def _artifact_digests(version: ModelVersion) -> list[tuple[str, str]]:
     return [(name, digest) for name, digest in artifacts if digest]
 
 
-def _check_artifacts(version: ModelVersion, folder: Path) -> None:
-    """Raises DamagedData if the artifacts or predictions differ from the signed version."""
+def _check_digests(version: ModelVersion, folder: Path) -> None:
+    """Raises DamagedData if the artifacts differ from the signed version."""
     for name, digest in _artifact_digests(version):
         if not (folder / name).exists() or tree_digest(folder / name) != digest:
             raise DamagedData(f"the {name} does not match its signed digest")
+
+
+def _check_package(version: ModelVersion, folder: Path) -> None:
+    """Raises DamagedData if the predictions or the family differ from the signed version."""
     with_retries(lambda: validate_in_child(folder / "package", version.digest))
     family = load_package(folder / "package", version.digest).manifest.family
     if family != version.family:

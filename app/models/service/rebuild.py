@@ -8,7 +8,7 @@ import subprocess
 import tarfile
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -26,6 +26,8 @@ from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import locate_user_errors
 from tondo.features.definitions.library import resolve
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import from_data
+from tondo.features.definitions.user_code import code_digests
 from tondo.features.offline.join import create_local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild_training_set as rebuild_set
@@ -197,6 +199,12 @@ def _restore_plan(platform: Platform, version: ModelVersion, file: Path) -> Serv
         path = platform.artifacts().path(version.digest)
         return load_package(path, version.digest).plan
     except (NotFound, DamagedData):
+        # The project may no longer have a function's code or files, but the store does.
+        with suppress(NotFound):
+            folder = platform.home.training_sets / version.lineage.training_set
+            plan: ServicePlan = from_data(load_training_set(folder).plan)
+            if plan.name == version.service and code_digests(plan):
+                return plan
         library = load_library(find_import_roots(file)[1], platform.all_view_versions())
         plan = resolve(platform.with_table_schemas(library), version.service)
     fingerprints = {view_plan.role: view_plan.view.fingerprint for view_plan in plan.views}

@@ -9,14 +9,18 @@ import subprocess
 import tarfile
 import zlib
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import yaml
 
-from tondo.app.errors import BadInput
-from tondo.features.system.project_folders import PROJECT_FILES
+from tondo.app.errors import BadInput, DefinitionError, NotFound
+from tondo.app.projects.service.loading.execution import run_file
+from tondo.features.definitions.creations import Creation
+from tondo.features.definitions.user_code import code_digests
+from tondo.features.system.project_folders import DEFINITIONS_FILE, PROJECT_FILES
+from tondo.features.user_code.locations import captured_bundle
 
 _MAX_BYTES = 100_000_000
 
@@ -28,6 +32,8 @@ def pack_project(project: Path) -> Iterator[Path]:
     Raises BadInput if the project is too large.
     """
     sizes = {name: (project / name).stat().st_size for name in _list_files(project)}
+    if sum(sizes.values()) > _MAX_BYTES:
+        sizes = _without_function_files(project, sizes)
     if (size := sum(sizes.values())) > _MAX_BYTES:
         largest = max(sizes, key=sizes.__getitem__)
         raise BadInput(
@@ -40,6 +46,21 @@ def pack_project(project: Path) -> Iterator[Path]:
             for name in sizes:
                 archive.add(project / name, name)
         yield file
+
+
+def _without_function_files(project: Path, sizes: dict[str, int]) -> dict[str, int]:
+    """Omits the largest data files of functions until the rest fits. ``apply`` sends those."""
+    creations: list[Creation] = []
+    with suppress(DefinitionError, NotFound):  # the caller then reports the size
+        run_file((project / DEFINITIONS_FILE).resolve(), creations)
+    digests = code_digests([creation.definition for creation in creations])
+    bundles = filter(None, map(captured_bundle, digests))
+    function_files = {file.resolve() for bundle in bundles for file in bundle.files.values()}
+    remaining_sizes, excess_bytes = dict(sizes), sum(sizes.values()) - _MAX_BYTES
+    for name in sorted(sizes, key=sizes.__getitem__, reverse=True):
+        if excess_bytes > 0 and (project / name).resolve() in function_files:
+            excess_bytes -= remaining_sizes.pop(name)
+    return remaining_sizes
 
 
 def extract_project(file: Path, folder: Path, project: str) -> None:

@@ -59,6 +59,8 @@ def copy_bundles(source: CodeStore, target: CodeStore, digests: Iterable[str]) -
 
 def remove_unapplied_code(platform: Platform) -> None:
     """Removes the bundles that only plans and drafts have used, two days after their last use."""
+    if not (platform.settings.storage.url or platform.home.code.exists()):
+        return
     cutoff = time.time() - _STAGED_RETENTION_S  # compared with the times of files
     with lock_code_store(platform):
         platform.code_store().remove_staged(cutoff)

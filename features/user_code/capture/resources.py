@@ -6,6 +6,8 @@ import inspect
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
@@ -16,6 +18,7 @@ from tondo.features.user_code.specs import Files
 
 _PACKAGE = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*)(?P<extras>\[[\w,.-]+\])?")
 _PIN = re.compile(rf"{_PACKAGE.pattern}==(?P<version>\d[\w.+!-]*)")
+_ignores_missing_files = ContextVar("ignores_missing_files", default=False)
 
 
 def package_name(requirement: str) -> str:
@@ -57,13 +60,23 @@ def installed_pin(package: str) -> str:
         return f"{package}==VERSION"
 
 
+@contextmanager
+def ignore_missing_files() -> Iterator[None]:
+    """Captures functions without their missing files. Do not apply or join the definitions."""
+    token = _ignores_missing_files.set(True)
+    try:
+        yield
+    finally:
+        _ignores_missing_files.reset(token)
+
+
 def collect_files(files: Files, function: Callable[..., Any]) -> dict[str, Path]:
     """Lists data files by their name in the bundle. Paths are relative to the function's file."""
     collected_files, total_bytes = dict[str, Path](), 0
     for name, path in _named_paths(files):
         path = _base_folder(function) / path
         members = list(_list_files(name, path))
-        if not members:
+        if not members and not _ignores_missing_files.get():
             raise DefinitionError(
                 f"files=: {path} {'is empty' if path.is_dir() else 'not found'}",
                 "Paths are relative to the file that defines the function.",

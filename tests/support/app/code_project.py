@@ -6,7 +6,10 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tondo.features.user_code import locations
+from tondo.features.user_code.process_cache import current_cache
 
 DEFINITIONS = """
 from datetime import datetime
@@ -64,6 +67,7 @@ def edit(project: Path, old: str, new: str) -> None:
 
 def forget_code(cache: Path) -> None:
     """Makes this process like one on another machine, which has only the installation's store."""
+    current_cache().close()
     locations._CAPTURED.clear()
     locations._STORES.clear()
     shutil.rmtree(cache, ignore_errors=True)
@@ -72,3 +76,18 @@ def forget_code(cache: Path) -> None:
 def last_amount(client: Any, features: Any = "spending:last", **options: Any) -> float:
     """Joins the converted amount of ``PAYMENT``."""
     return float(client.join(ROWS, features, **options)["spending__last"][0].as_py())
+
+
+@pytest.fixture
+def cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty cache of bundles, in a process that has captured none."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(locations, "_CAPTURED", {})
+    monkeypatch.setattr(locations, "_STORES", {})
+    return tmp_path / "cache"
+
+
+@pytest.fixture
+def project(tmp_path: Path, cache: Path) -> Path:
+    """The folder of project shop, which is not applied."""
+    return write_project(tmp_path / "shop")

@@ -153,7 +153,12 @@ def load_library(path: Path, previous_views: Sequence[FeatureView] = ()) -> Libr
 
 def load_model(path: Path) -> CanvasModel:
     """Executes a model file and returns its ``MODEL`` variable."""
-    return _extract_model(run_file(path.resolve()), path)
+    from tondo.features.user_code.capture.resources import ignore_missing_files
+
+    # The file may import definitions whose data files are not in this upload or commit. Training
+    # joins the applied definitions, which have their files in the store.
+    with ignore_missing_files():
+        return _extract_model(run_file(path.resolve()), path)
 
 
 def _extract_model(module: ModuleType, path: Path) -> CanvasModel:

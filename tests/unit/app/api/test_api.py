@@ -28,6 +28,8 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope
 from tondo.features import Entity, FeatureView, Source, count
+from tondo.features.user_code.bundles import Bundle, build_manifest
+from tondo.features.user_code.listings import open_captured
 from tondo.training.gallery import Metric, ModelVersion
 
 ROUTES = {key: needs for group in ROUTE_GROUPS for key, needs in group.needs.items()}
@@ -78,7 +80,10 @@ QUERIES: dict[str, dict[str, str]] = {
     "/lineage": {"of": "feature/spending:mean_3h"},
     "/record": {"request": "r1"},
 }
+CODE, _ = open_captured(Bundle(build_manifest("math:sqrt", None, [], {}, {}), {}, {}))
 BODIES: dict[tuple[str, str], dict[str, Any]] = {
+    ("POST", "/code"): {"digest": CODE.digest, "listing": CODE.data()},
+    ("POST", "/code/missing"): {"digests": [CODE.digest]},
     ("POST", "/plan"): {"resources": []},
     ("POST", "/diff"): {"resources": []},
     ("POST", "/apply"): {"resources": []},

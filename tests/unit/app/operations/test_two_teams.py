@@ -62,7 +62,10 @@ AIMS = {
     "owner-at-stored-name": ("owner", Target(LAST, f"{LAST}.")),
 }
 OTHER_NAMES = re.compile(rf"[\w./%-]*\b(?:{FIRST}|{LAST})\b[\w./%-]*")
-SESSION_ROUTES = {"/files", "/files/{file}", "/folders", "/folders/{file}", "/mcp", "/tickets"}
+SESSION_ROUTES = {
+    *("/code", "/code/missing", "/files", "/files/{file}", "/folders", "/folders/{file}"),
+    *("/mcp", "/tickets"),
+}
 """Routes that are no operations, and change only the caller's own uploads and sessions."""
 FORMS = {
     "/deployments/{deployment}": ({"order": "undo", "reason": "worse"}, FAILED),
