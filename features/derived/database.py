@@ -60,7 +60,7 @@ def select_rows(rows: RowFiles, *, with_positions: bool = False) -> str:
     columns = ", ".join(f"{stored} AS {quote(name)}" for name, stored in stored_names.items())
     if rows.paths:
         positions = ", file_index AS __file, file_row_number AS __row" * with_positions
-        options = "union_by_name = true, hive_partitioning = false"
+        options = "union_by_name = true, hive_partitioning = false, can_have_nan = true"
         files = f"read_parquet({path_list(rows.paths)}, {options})"
         scan = f"SELECT *{positions} FROM {files} UNION ALL BY NAME {scan}"
         columns += ", __file, __row" * with_positions

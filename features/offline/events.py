@@ -115,6 +115,8 @@ def _read_file(
     for name in set(columns).difference(table.column_names):  # added after the file was written
         table = table.append_column(name, pa.nulls(table.num_rows, to_arrow(source.columns[name])))
     table = table.select(columns)
+    if not all(field.nullable for field in table.schema):  # DuckDB decides this for each file
+        table = pa.table(table.columns, table.column_names)
     mask = np.ones(table.num_rows, dtype=bool)
     for path in duplicate_files:
         row_numbers = open_partition(path, 0).column(0).to_numpy()

@@ -182,7 +182,8 @@ def test_an_erasure_during_a_run_stops_the_commit(shop: DerivedLake) -> None:
     assert not shop.files_on_disk()
 
 
-def test_killed_and_concurrent_runs_commit_once(shop: DerivedLake, root: Path) -> None:
+def test_killed_and_concurrent_runs_commit_once(shop: DerivedLake) -> None:
+    root = Path(__file__).parents[2]
     program = f"""
 import os
 from tests.support.features.derived_lake import DerivedLake, derived

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -58,6 +58,15 @@ def _with_small_offsets(field: pa.Field) -> pa.Field:
     return field.with_type(pa.string() if pa.types.is_large_string(kind) else kind)
 
 
+def _columns_without_bounds(footer: pq.FileMetaData) -> Iterator[str]:
+    """DuckDB omits the bounds of a row group with NaN. PyIceberg would use those of the others."""
+    for group in map(footer.row_group, range(footer.num_row_groups)):
+        for column in map(group.column, range(group.num_columns)):
+            stats = column.statistics
+            if stats is None or (stats.num_values and not stats.has_min_max):
+                yield column.path_in_schema
+
+
 def describe_files(table: Table, files: Sequence[WrittenFile]) -> tuple[DataFile, ...]:
     """Builds the manifest entries of data files from their footers."""
     schema = sanitize_column_names(table.schema())
@@ -70,6 +79,8 @@ def describe_files(table: Table, files: Sequence[WrittenFile]) -> tuple[DataFile
         with filesystem.open_input_file(path) as stream:
             footer, size = pq.read_metadata(stream), stream.size()
         statistics = data_file_statistics_from_parquet_metadata(footer, plan, field_ids)
+        for name in _columns_without_bounds(footer):
+            statistics.column_aggregates.pop(field_ids[name], None)
         return DataFile.from_args(
             content=DataFileContent.DATA,
             file_path=scheme + file.path,
