@@ -11,6 +11,7 @@ from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
     "cache": "the theoretical hit rate of a TTL cache",
+    "code": "calling the function directly; Feast; plain DuckDB and Ray Data",
     "console": "the same pages with one model",
     "experiments": "repeated t-tests; a fixed drift threshold of PSI > 0.1",
     "gallery": "a bare SQLite table; MLflow",
@@ -48,8 +49,9 @@ def run_bench(platform: Platform, name: str, size: int | None = None) -> Json:
     ``size`` is the number of events, rows or requests to generate. Raises Unavailable if something
     that it needs is not running or installed.
     """
+    module_name = "user_code" if name == "code" else name.replace("-", "_")
     try:
-        module = importlib.import_module(f"tondo.examples.bench.{name.replace('-', '_')}")
+        module = importlib.import_module(f"tondo.examples.bench.{module_name}")
         result: Json = module.run(platform, size)
     except ModuleNotFoundError as error:
         hint = f"Run pip install {error.name}."

@@ -25,9 +25,10 @@ from tondo.features.errors import ValueStateError
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregation_types import value_dtype
 from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
-from tondo.features.language.compile_columns import ColumnFunction, compile_columns
+from tondo.features.language.compile_columns import Column, ColumnFunction, compile_columns
 from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Expr
+from tondo.features.language.python_calls import python_calls
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
 from tondo.features.values.windows import Time, resolve_hop, window_start
@@ -77,6 +78,7 @@ class CompiledAggregation:
     _group: ColumnFunction | None
     _condition: ColumnFunction | None
     _before_image: str | None = None
+    _calls_function: bool = False
 
     @property
     def segment(self) -> int:
@@ -127,8 +129,8 @@ class CompiledAggregation:
         is_retraction = columns[self._before_image].fill_null(False).to_numpy(zero_copy_only=False)
         return np.where(is_retraction, -1, 1)
 
-    @staticmethod
     def _compute(
+        self,
         function: ColumnFunction | None,
         columns: Mapping[str, pa.Array],
         query_times: pa.Array,
@@ -137,13 +139,33 @@ class CompiledAggregation:
     ) -> tuple[pa.Array | None, Any]:
         if function is None:
             return None, error_mask
-        column = function(columns, query_times)
+        if self._calls_function and not is_selected.all():
+            inputs = {name: columns[name] for name in self.spec.columns()}
+            column = _compute_selected(function, inputs, is_selected)
+        else:
+            column = function(columns, query_times)
         if column.errors is not None:
             errors = column.errors & is_selected
             error_mask = errors if error_mask is None else error_mask | errors
         if error_mask is not None and not error_mask.any():
             error_mask = None
         return column.values, error_mask
+
+
+def _compute_selected(
+    function: ColumnFunction, columns: Mapping[str, pa.Array], is_selected: Any
+) -> Column:
+    """Computes only the selected rows, as a Python function may be slow or hang on others."""
+    rows = np.flatnonzero(is_selected)
+    column = function(
+        {name: array.take(rows) for name, array in columns.items()}, pa.nulls(len(rows))
+    )
+    values = column.values.take(pa.array(np.cumsum(is_selected) - 1, mask=~is_selected))
+    if column.errors is None:
+        return Column(values, None)
+    errors = np.zeros(len(is_selected), dtype=bool)
+    errors[rows] = column.errors
+    return Column(values, errors)
 
 
 def compile_aggregation(
@@ -184,6 +206,7 @@ def compile_aggregation(
         _group=compile_columns(spec.group, schema) if isinstance(spec.group, Expr) else None,
         _condition=None if spec.condition is None else compile_columns(spec.condition, schema),
         _before_image=before_image,
+        _calls_function=any(True for expr in spec.expressions() for _ in python_calls(expr)),
     )
 
 

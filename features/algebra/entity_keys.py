@@ -13,10 +13,12 @@ from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.expressions import Expr
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import as_dtype, to_arrow
 from tondo.features.values.keys import KEYLESS_PART
 
 
+@shared_calls()
 def event_keys(view: FeatureView, events: pa.Table) -> list[pa.Array]:
     """Returns each event's entity key. ``events`` must have the columns ``view.key_inputs``.
 

@@ -27,6 +27,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.previous import HIDDEN_PREFIX, uses_previous, with_hidden_columns
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import as_dtype
 from tondo.features.values.keys import key_bytes
 
@@ -69,6 +70,7 @@ class ViewAlgebra:
             self.columns
         )
 
+    @shared_calls()
     def take(self, events: pa.Table) -> list[AggregationInput]:
         """Returns each aggregation's input from well-formed events, in slot order."""
         columns = typed_columns(events, self.source, self.columns)
@@ -77,9 +79,11 @@ class ViewAlgebra:
     def rows(self, events: pa.Table) -> Iterator[EventRow]:
         """Yields a row for each event with a non-null key. The events must be well-formed."""
         columns = typed_columns(events, self.source, self.columns)
-        slot_inputs = [
-            to_input_values(slot.take(columns, events.num_rows), slot.dtype) for slot in self.slots
-        ]
+        with shared_calls():
+            slot_inputs = [
+                to_input_values(slot.take(columns, events.num_rows), slot.dtype)
+                for slot in self.slots
+            ]
         values = zip(*slot_inputs, strict=True) if slot_inputs else iter([()] * events.num_rows)
         keys = zip(
             *(to_plain_list(part, "") for part in event_keys(self.view, events)), strict=True

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.language.aggregation_kinds import KINDS
 from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
 from tondo.features.language.previous import without_previous
+from tondo.features.language.python_calls import python_calls, spec_of
 from tondo.features.language.types import annotate_types, failure_causes
+from tondo.features.user_code.failures import FailureExamples
 from tondo.features.values.dtypes import DType
 
 _MAX_NAMES = 5
@@ -41,7 +44,9 @@ def bad_value_remarks(plan: ServicePlan, bad_values: BadValueCounts, row_count: 
     error_counts = {ref: bad_values.errors[ref] for ref in output_refs if bad_values.errors[ref]}
     nan_counts = {ref: bad_values.nans[ref] for ref in output_refs if bad_values.nans[ref]}
     total_label = f"{row_count:,} row{'s' * (row_count != 1)}"
-    remarks = error_remarks(_plan_causes(plan), error_counts, total_label) if error_counts else []
+    causes, failures = _plan_causes(plan) if error_counts else {}, bad_values.failures
+    remarks = error_remarks(causes, error_counts, total_label, failures=failures)
+    remarks += key_failure_remarks((view.view for view in plan.views), failures)
     if nan_counts:
         remarks.append(
             f"Some values are NaN: {_format_counts(nan_counts, total_label)}. "
@@ -72,20 +77,47 @@ def error_remarks(
     errors: Mapping[str, int],
     total_label: str,
     effect: str = "These values are null even after fill_null(), and their online state is error",
+    failures: FailureExamples | None = None,
 ) -> list[str]:
     """Returns warnings about values that could not be computed, grouped by cause.
 
     ``total_label`` is a formatted row count, such as "9 rows".
     """
     groups: dict[tuple[tuple[str, ...], str], dict[str, int]] = {}
+    unreported = dict(failures or {})
     for ref, count in errors.items():
         groups.setdefault((causes[ref], _error_hint(causes[ref])), {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total_label)}. "
         f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
-        f"{hint}"
+        f"{hint}{_take_examples(reasons, unreported)}"
         for (reasons, hint), counts in groups.items()
     ]
+
+
+def _take_examples(causes: Collection[str], unreported: FailureExamples) -> str:
+    """Removes and formats the failures of the functions that the causes name."""
+    names = [name for name in unreported if function_failure_cause(name) in causes]
+    return "".join(f"\nFor example, {unreported.pop(name)}" for name in names)
+
+
+def function_failure_cause(function_name: str) -> str:
+    """Returns the cause that ``failure_causes`` gives for a call of this function."""
+    return f"a failure of the function {function_name}"
+
+
+def key_failure_remarks(views: Iterable[FeatureView], failures: FailureExamples) -> list[str]:
+    """Warns about failed functions that compute the keys of events, which no error count shows."""
+    remarks = (
+        f"The key of {view.name} uses a function that failed. An event whose key cannot be "
+        f"computed belongs to no entity.\nFor example, {failures[spec_of(call).name]}"
+        for view in views
+        for part in view.key.values()
+        if isinstance(part, Expr)
+        for call in python_calls(part)
+        if spec_of(call).name in failures
+    )
+    return list(dict.fromkeys(remarks))
 
 
 def _error_hint(causes: Collection[str]) -> str:
@@ -132,8 +164,12 @@ def _plan_causes(plan: ServicePlan) -> ErrorCauses:
         for ref, feature_causes in view_error_causes(view).items()
     }
     for view_plan in plan.views:
-        for name in view_plan.features if plan.keys_of(view_plan.role) else ():
-            causes[f"{view_plan.role}:{name}"] += (f"an error in the key of {view_plan.role}",)
+        keys = plan.keys_of(view_plan.role)
+        functions = {spec_of(call).name for key in keys for call in python_calls(key.expr)}
+        for name in view_plan.features if keys else ():
+            ref, key_cause = f"{view_plan.role}:{name}", f"an error in the key of {view_plan.role}"
+            function_causes = map(function_failure_cause, sorted(functions))
+            causes[ref] = tuple(dict.fromkeys((*causes[ref], key_cause, *function_causes)))
     for request in plan.requests:
         view = request.view.name
         for name, expr in request.derived:

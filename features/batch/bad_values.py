@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.batch.kernel import PointInTimeFeatures
+from tondo.features.user_code.failures import FailureExamples
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,9 +20,10 @@ class BadValueCounts:
     errors: Counter[str] = field(default_factory=Counter)
     nans: Counter[str] = field(default_factory=Counter)
     coarse: set[str] = field(default_factory=set)
+    failures: FailureExamples = field(default_factory=dict)
 
     def __bool__(self) -> bool:
-        return bool(self.errors or self.nans or self.coarse)
+        return bool(self.errors or self.nans or self.coarse or self.failures)
 
     def count(self, view: str, features: PointInTimeFeatures) -> None:
         """Counts the errors and NaNs in a view's computed features."""
@@ -39,3 +41,4 @@ class BadValueCounts:
             self.errors.update(other.errors)
             self.nans.update(other.nans)
             self.coarse.update(other.coarse)
+            self.failures.update(other.failures | self.failures)

@@ -25,6 +25,8 @@ from tondo.features.batch.map_lookups import find_lookups
 from tondo.features.batch.queries import Mask, to_contiguous
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
 from tondo.features.errors import BadInput
+from tondo.features.user_code.failures import collect_failures
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 _ERROR_PREFIX = "__error__"
@@ -47,7 +49,8 @@ def join_in_memory(
     BadInput if a spine column is missing or has the wrong type.
     """
     kernels = _create_kernels(plan, sources, is_reused=False)
-    return _join_spine(plan, kernels, spine, time_column, inclusive, bad_values)
+    with collect_failures(None if bad_values is None else bad_values.failures):
+        return _join_spine(plan, kernels, spine, time_column, inclusive, bad_values)
 
 
 def prepare_join(
@@ -72,6 +75,7 @@ def _create_kernels(
             yield partial(features_as_of, view, rows, known_from=available_times)
 
 
+@shared_calls()
 def _join_spine(
     plan: ServicePlan,
     kernels: Iterable[_Kernel],
@@ -94,6 +98,7 @@ def _join_spine(
     return assemble_output_table(plan, spine, time_column, stored_features, bad_values)
 
 
+@shared_calls()
 def with_computed_keys(
     plan: ServicePlan,
     views: Iterable[ViewPlan],
@@ -232,6 +237,7 @@ def assemble_output_table(
     return spine
 
 
+@shared_calls()
 def _compute_request_features(
     plan: ServicePlan,
     spine: pa.Table,

@@ -27,6 +27,7 @@ from tondo.features.batch.queries import (
     to_contiguous,
     to_int64_array,
 )
+from tondo.features.batch.reachable_events import aggregates_function_results, reachable_events
 from tondo.features.batch.request_events import RequestEvents
 from tondo.features.batch.series import WindowSeries, window_events
 from tondo.features.batch.sums import AggregateResult
@@ -36,6 +37,7 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.derivation import feature_references
 from tondo.features.language.expressions import Expr
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, to_arrow
 
 AS_OF_COLUMN = "__as_of"
@@ -54,6 +56,7 @@ class PointInTimeFeatures:
     coarse: frozenset[str] = frozenset()
 
 
+@shared_calls()
 def features_as_of(
     plan: ViewPlan,
     events: pa.Table,
@@ -82,6 +85,17 @@ def features_as_of(
         events = events.filter(pa.array(is_queried))
         event_codes, known_from = event_codes[is_queried], known_from[is_queried]
     events = with_previous(plan.view, events, plan.aggregations.values())
+    if aggregates_function_results(plan):
+        is_reachable = reachable_events(
+            plan,
+            event_codes,
+            to_micros_array(events.column(plan.view.source.event_time)),
+            spine_codes[has_query],
+            to_int64_array(times)[has_query],
+        )
+        if not is_reachable.all():
+            events = events.filter(pa.array(is_reachable))
+            event_codes, known_from = event_codes[is_reachable], known_from[is_reachable]
     timings = _event_timings(plan.view.source, events, known_from)
     reduced_plan, coarse_quantiles = plan, set[str]()
     if has_only_latest_values(plan):
@@ -113,6 +127,7 @@ class LatestValueIndex:
     The arguments and results are those of ``features_as_of``. Threads may share an index.
     """
 
+    @shared_calls()
     def __init__(self, plan: ViewPlan, events: pa.Table, known_from: Ints | None = None) -> None:
         events, known_from = _prepare_events(plan, events, known_from)
         events = with_previous(plan.view, events, plan.aggregations.values())

@@ -58,6 +58,7 @@ from tondo.features.batch.order import argsort_by_code_and_time, run_starts
 from tondo.features.batch.product_sums import Inputs, scaled_products
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.sources import Source
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.keys import key_bytes
 from tondo.features.values.windows import floor_to_hop, window_start
 
@@ -302,6 +303,7 @@ class TileUpdates:
             states[row.key].add(row)
 
 
+@shared_calls()
 def tile_updates(algebra: ViewAlgebra, events: pa.Table, settled: int | None = None) -> TileUpdates:
     """Computes the tile updates for well-formed events, ignoring events without a key.
 

@@ -19,6 +19,8 @@ from tondo.features.algebra.collections import format_map_key
 from tondo.features.algebra.entity_keys import event_keys
 from tondo.features.batch.bad_value_remarks import (
     error_remarks,
+    function_failure_cause,
+    key_failure_remarks,
     rounding_remarks,
     view_error_causes,
 )
@@ -45,6 +47,8 @@ from tondo.features.reading.column import BadColumn, ColumnContext
 from tondo.features.reading.format import Format
 from tondo.features.reading.type_inference import is_naive_time_type, to_logical_type
 from tondo.features.system.boundary import boundary
+from tondo.features.user_code.failures import FailureExamples, collect_failures
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, as_list, dtype_of, element_dtype, to_arrow
 from tondo.features.values.naming import did_you_mean
 
@@ -93,19 +97,23 @@ def test_view(
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
     spine[AS_OF_COLUMN] = pa.array([_parse_as_of(at, format)], to_arrow("time"))
     plan = ViewPlan.from_view(view.name, view, view.entity.keys, tuple(view.features))
-    result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
-    for remark in rounding_remarks([f"{view.name}:{name}" for name in result.coarse]):
+    with collect_failures() as failures:
+        result = features_as_of(plan, events, pa.table(spine | _request_columns(plan, request)))
+    coarse_refs = [f"{view.name}:{name}" for name in result.coarse]
+    for remark in rounding_remarks(coarse_refs) + key_failure_remarks([view], failures):
         _log.warning("%s", remark)
     failed = [n for n in result.columns if n in result.errors and result.errors[n].any()]
     if failed:
         causes = view_error_causes(plan)
-        _log_errors(view.name, {name: causes[f"{view.name}:{name}"] for name in failed})
+        _log_errors(view.name, {name: causes[f"{view.name}:{name}"] for name in failed}, failures)
     return {name: _first_value(column) for name, column in result.columns.items()}
 
 
-def _log_errors(view: str, causes: Mapping[str, tuple[str, ...]]) -> None:
+def _log_errors(
+    view: str, causes: Mapping[str, tuple[str, ...]], failures: FailureExamples
+) -> None:
     by_ref = {f"{view}:{name}": each for name, each in causes.items()}
-    for remark in error_remarks(by_ref, dict.fromkeys(by_ref, 1), "1 row"):
+    for remark in error_remarks(by_ref, dict.fromkeys(by_ref, 1), "1 row", failures=failures):
         _log.warning("%s", remark)
 
 
@@ -140,6 +148,7 @@ def _request_columns(plan: ViewPlan, request: Any) -> dict[str, pa.Array]:
 
 
 @boundary
+@shared_calls()
 def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     """Computes a request's features; see ``RequestView.test``. Invalid rows raise BadInput."""
     referenced_features = {
@@ -163,6 +172,7 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     query_time = _parse_as_of(at)
     _log_warnings(view)
     causes: dict[str, tuple[str, ...]] = {}
+    failures: FailureExamples = {}
     units = Units(
         view.request,
         {name: _test_quantity(name, row[name], schema[f"@{name}"]) for name in referenced_features},
@@ -177,10 +187,12 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
             causes[name] = tuple(dict.fromkeys(inherited))
             continue
         try:
-            values[column] = compile_row(expr, schema)(values, query_time)
+            with collect_failures() as new_failures:
+                values[column] = compile_row(expr, schema)(values, query_time)
         except ValueStateError as error:
-            causes[name] = (error.what,)
-    _log_errors(view.name, causes)
+            causes[name] = tuple(map(function_failure_cause, new_failures)) or (error.what,)
+            failures |= new_failures
+    _log_errors(view.name, causes, failures)
     columns = {n: pa.array([values[f"@{n}"]], to_arrow(schema[f"@{n}"])) for n in view.features}
     return {name: _first_value(column) for name, column in columns.items()}
 

@@ -37,6 +37,7 @@ from tondo.features.batch.join import (
 )
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
+from tondo.features.definitions.user_code import functions_in
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFiles, group_files, read_files
 from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
@@ -58,6 +59,7 @@ from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.reading.piece import row_ranges
 from tondo.features.system.lake_files import is_local
+from tondo.features.user_code.failures import FailureExamples, collect_failures
 
 TASK_ROWS = 1_000_000
 """The approximate number of events, or rows of the spine, that one task loads."""
@@ -97,6 +99,8 @@ def staged_join(
     ``sources`` maps source names to data files. Errors and NaNs are counted in ``bad_values``.
     Raises BadInput if the spine does not match the plan.
     """
+    if bad_values is not None and functions_in(job.plan):
+        run = collecting_failures(run, bad_values.failures)
     # If tasks exchange files through object storage, only this process can access the spine file
     # and the output path. An in-memory spine is written here to avoid sending it to a task.
     io_runner = run if is_local(job.spine) else run_sequentially
@@ -146,6 +150,23 @@ def run_sequentially(
 ) -> list[Result]:
     """A ``StageRunner`` that runs tasks sequentially in this process."""
     return [task(item) for item in work]
+
+
+def collecting_failures(run: StageRunner, failures: FailureExamples) -> StageRunner:
+    """Returns a runner that adds the function failures of its tasks to ``failures``."""
+
+    def run_stage(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:
+        outcomes = run(stage, partial(_run_collecting, task), work)
+        for _, task_failures in outcomes:
+            failures.update(task_failures | failures)
+        return [result for result, _ in outcomes]
+
+    return run_stage
+
+
+def _run_collecting(task: Callable[[Work], Result], work: Work) -> tuple[Result, FailureExamples]:
+    with collect_failures() as failures:
+        return task(work), failures
 
 
 def choose_bucket_count(row_count: int, workers: int, task_rows: int | None = None) -> int:

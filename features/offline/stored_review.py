@@ -140,6 +140,7 @@ def _joined_error_remarks(
         errors,
         f"{format_row_count(row_count)} of {source.table}",
         effect=f"Features that read {source.name} treat these values as null",
+        failures=bad_values.failures,
     )
 
 

@@ -165,6 +165,7 @@ def build_training_set(
                         "errors": bad_values.errors,
                         "nans": bad_values.nans,
                         "coarse": sorted(bad_values.coarse),
+                        "failures": bad_values.failures,
                     }
                 )
             )
@@ -196,7 +197,10 @@ def read_bad_values(folder: Path) -> BadValueCounts:
     try:
         counts = orjson.loads(path.read_bytes())
         return BadValueCounts(
-            Counter(counts["errors"]), Counter(counts["nans"]), set(counts.get("coarse", ()))
+            Counter(counts["errors"]),
+            Counter(counts["nans"]),
+            set(counts.get("coarse", ())),
+            counts.get("failures", {}),
         )
     except FileNotFoundError:
         return BadValueCounts()

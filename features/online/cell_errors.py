@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, islice
 
 from tondo.features.algebra.encoders import encode_integer
 from tondo.features.algebra.state import NEVER, OpenCell
@@ -14,14 +14,17 @@ from tondo.features.batch.bad_value_remarks import (
     ErrorCauses,
     SizeLimit,
     error_remarks,
+    key_failure_remarks,
     view_error_causes,
 )
 from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
 from tondo.features.online.views import ViewReader
+from tondo.features.user_code.failures import FailureExamples, collect_failures
 
 _OVERFLOW_MARKER = encode_integer(-1)
 """The size that an overflowed ``BoundedMap`` is stored with."""
@@ -32,9 +35,23 @@ class CellErrors:
     """For each feature, the number of entities whose value cannot be computed."""
 
     counts: Counter[str] = field(default_factory=Counter)
+    failures: FailureExamples = field(default_factory=dict)
 
     def count(self, view: FeatureView, cut: int, cells: Iterable[Cell]) -> Iterator[Cell]:
         """Yields the cells unchanged, and counts their errors as of ``cut`` (UTC µs)."""
+        counted = self._count(view, cut, cells)
+        return self._collect_failures(counted) if functions_in(view) else counted
+
+    def _collect_failures(self, cells: Iterator[Cell]) -> Iterator[Cell]:
+        """Cells are computed lazily, so their functions run while this reads them."""
+        while True:
+            with collect_failures(self.failures):
+                batch = list(islice(cells, 1_000))
+            if not batch:
+                return
+            yield from batch
+
+    def _count(self, view: FeatureView, cut: int, cells: Iterable[Cell]) -> Iterator[Cell]:
         causes = _error_causes(view)
         fallible_features = tuple(name for name in view.features if causes[f"{view.name}:{name}"])
         if not fallible_features:
@@ -55,12 +72,16 @@ class CellErrors:
     def add(self, other: CellErrors) -> None:
         """Adds the errors of other entities."""
         self.counts.update(other.counts)
+        self.failures = other.failures | self.failures
 
     def remarks(self, view: FeatureView, entities: int, *, is_incremental: bool) -> list[str]:
         """Summarizes the errors and their causes. ``entities`` is the number of cells counted."""
         noun = "entity" if entities == 1 else "entities"
         total_label = f"{entities:,} {'updated ' if is_incremental else ''}{noun}"
-        return error_remarks(_error_causes(view), self.counts, total_label)
+        remarks = error_remarks(
+            _error_causes(view), self.counts, total_label, failures=self.failures
+        )
+        return remarks + key_failure_remarks([view], self.failures)
 
 
 def _error_causes(view: FeatureView) -> ErrorCauses:

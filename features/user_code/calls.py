@@ -35,6 +35,7 @@ from tondo.features.values.dtypes import DType
 RowResolver = Callable[[FunctionSpec, tuple[DType, ...], Sequence[Any]], Sequence[Any]]
 ROW_RESOLVER: ContextVar[RowResolver | None] = ContextVar("row_resolver", default=None)
 """Replaces ``call_row`` where blocking is not allowed, as on an event loop."""
+_MAX_SHARED_CALLS = 32
 _MAX_SHARED_BYTES = 1 << 30
 """Beyond this size, arguments and results are not concatenated, as Arrow's offsets may overflow."""
 _EarlierCall = tuple[list[pa.Array], ColumnResults]
@@ -133,6 +134,7 @@ def _compute_shared(
     else:
         results = _compute_distinct(spec, dtypes, arrays)
     calls.append((arrays, results))
+    del calls[:-_MAX_SHARED_CALLS]
     return results
 
 

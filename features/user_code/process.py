@@ -189,6 +189,7 @@ class FunctionProcess(SupervisedProcess):
                 message = f"{self._label} did not load within {self.spec.load_limit / SECOND:g} s"
             option = {"timeout": "load_limit", "memory": "memory"}.get(error.failure.kind)
             raise FunctionUnavailable(message, f"Raise {option}=." if option else hint) from None
+        self.observations = Observations(**reply.get("observations", {}))
         if "error" in reply:
             self.end()
             _, message, traceback = reply["error"]

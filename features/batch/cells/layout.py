@@ -29,6 +29,7 @@ from tondo.features.batch.cells.suffixes import Suffixes
 from tondo.features.batch.cells.window_candidates import window_candidates
 from tondo.features.batch.order import Ints, Mask, run_starts
 from tondo.features.language.python_calls import calls_python
+from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.windows import floor_to_hop
 
 
@@ -62,6 +63,7 @@ def earliest_reachable_time(slots: Slots, cut: int) -> int:
     return min((_group_start(group, cut) for group in slots.groups), default=NEVER)
 
 
+@shared_calls()
 def pack_cells(algebra: ViewAlgebra, events: SortedEvents, cut: int) -> list[bytes]:
     """Returns each entity's cell as of ``cut`` (µs). No event may still be in the future."""
     groups = algebra.slots.groups
