@@ -37,7 +37,6 @@ from tondo.features.batch.join import (
 )
 from tondo.features.batch.kernel import AS_OF_COLUMN, features_as_of
 from tondo.features.definitions.plan import ServicePlan, ViewPlan, key_inputs_plan, lookup_rounds
-from tondo.features.definitions.user_code import functions_in
 from tondo.features.offline.buckets import assign_buckets
 from tondo.features.offline.events import EventFiles, group_files, read_files
 from tondo.features.offline.exchange import read_partition, write_partitioned, write_parts
@@ -99,7 +98,7 @@ def staged_join(
     ``sources`` maps source names to data files. Errors and NaNs are counted in ``bad_values``.
     Raises BadInput if the spine does not match the plan.
     """
-    if bad_values is not None and functions_in(job.plan):
+    if bad_values is not None:
         run = collecting_failures(run, bad_values.failures)
     # If tasks exchange files through object storage, only this process can access the spine file
     # and the output path. An in-memory spine is written here to avoid sending it to a task.

@@ -9,7 +9,7 @@ import hashlib
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -191,6 +191,14 @@ def load_training_set(folder: str | Path) -> TrainingSet:
         raise DamagedData(f"{path} is not a valid training set record: {error}", "") from None
 
 
+def _erase_failure_examples(path: Path) -> None:
+    """Removes the exceptions of functions, whose messages may quote any entity's events."""
+    with suppress(FileNotFoundError, orjson.JSONDecodeError):
+        counts = orjson.loads(path.read_bytes())
+        if counts.pop("failures", None):
+            write_file(path, orjson.dumps(counts))
+
+
 def read_bad_values(folder: Path) -> BadValueCounts:
     """Reads a training set's error and NaN counts. Raises DamagedData if they are corrupt."""
     path = folder / _BAD_VALUES_FILE
@@ -279,6 +287,7 @@ def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = Fal
     except (OSError, orjson.JSONDecodeError) as error:
         message = f"{folder} is not a training set: {error}"
         raise DamagedData(message, "Remove the folder.") from None
+    _erase_failure_examples(folder / _BAD_VALUES_FILE)
     files = [folder / SPINE_FILE, folder / DATA_FILE]
     is_affected = is_stale or any(contains_entity(path, subject) for path in files)
     if is_affected and not record.get("erased"):

@@ -18,7 +18,6 @@ from tondo.features.batch.bad_value_remarks import (
     view_error_causes,
 )
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import FeatureView
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
@@ -39,12 +38,8 @@ class CellErrors:
 
     def count(self, view: FeatureView, cut: int, cells: Iterable[Cell]) -> Iterator[Cell]:
         """Yields the cells unchanged, and counts their errors as of ``cut`` (UTC µs)."""
-        counted = self._count(view, cut, cells)
-        return self._collect_failures(counted) if functions_in(view) else counted
-
-    def _collect_failures(self, cells: Iterator[Cell]) -> Iterator[Cell]:
-        """Cells are computed lazily, so their functions run while this reads them."""
-        while True:
+        cells = self._count(view, cut, cells)
+        while True:  # cells are computed lazily, so functions run while they are read
             with collect_failures(self.failures):
                 batch = list(islice(cells, 1_000))
             if not batch:
@@ -72,7 +67,7 @@ class CellErrors:
     def add(self, other: CellErrors) -> None:
         """Adds the errors of other entities."""
         self.counts.update(other.counts)
-        self.failures = other.failures | self.failures
+        self.failures.update(other.failures | self.failures)
 
     def remarks(self, view: FeatureView, entities: int, *, is_incremental: bool) -> list[str]:
         """Summarizes the errors and their causes. ``entities`` is the number of cells counted."""

@@ -21,7 +21,7 @@ from tondo.features.offline.exchange import ExchangePath
 from tondo.features.offline.join import pin_snapshots, thread_runner
 from tondo.features.offline.lake import OFFSET_COLUMN, Condition, Lake
 from tondo.features.offline.outputs import nested_scratch_dir
-from tondo.features.offline.staged_join import StageRunner
+from tondo.features.offline.staged_join import StageRunner, collecting_failures
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.full_load import cells_before_cut, chunks_before_cut, write_full_tail
 from tondo.features.online.incremental import (
@@ -122,6 +122,7 @@ def materialize(
         if updated_keys is None:
             errors = CellErrors()
             with nested_scratch_dir(scratch) as folder:
+                run = collecting_failures(run, errors.failures)
                 cells = cells_before_cut(view, lake, snapshot, cut, folder, run, progress)
                 keys = write_full_tail(view, cells, store, version, errors)
             remarks = errors.remarks(view, keys, is_incremental=False)
