@@ -83,6 +83,8 @@ def strip_metadata(data: Any) -> Any:
     """Returns serialized data without descriptive fields, such as the owner and tags."""
     if isinstance(data, Mapping) and data.get("is") == "lit":
         return {k: v for k, v in data.items() if k != "unit"}  # the engines read only the number
+    if isinstance(data, Mapping) and data.get("is") == "python_function":
+        return {k: v for k, v in data.items() if k != "examples"}
     if isinstance(data, Mapping):
         return {
             k: strip_metadata(v)

@@ -16,6 +16,7 @@ from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Call, Operand, reject_incomplete_when, to_expr
 from tondo.features.language.python_calls import RecordCall
+from tondo.features.language.python_examples import encode_examples
 from tondo.features.language.python_signatures import (
     read_parameter,
     read_results,
@@ -45,11 +46,16 @@ class PythonFunction(DeclaredFunction):
     """
 
     def __init__(
-        self, declared: DeclaredFunction, spec: FunctionSpec, returns: Any, scope: Mapping[str, Any]
+        self,
+        declared: DeclaredFunction,
+        spec: FunctionSpec,
+        returns: Any,
+        examples: Sequence[Mapping[str, Any]],
+        scope: Mapping[str, Any],
     ) -> None:
         super().__init__(declared.function, declared.load, declared.files, declared.requirements)
         update_wrapper(self, self.function, updated=())
-        self._scope = scope
+        self._examples, self._scope = examples, scope
         self.__signature__ = _public_signature(declared)
         if returns is None:
             results = read_results(
@@ -90,7 +96,12 @@ class PythonFunction(DeclaredFunction):
             )
             for name in inputs
         )
-        spec = replace(self._spec, digest=self._capture(constants).digest, parameters=parameters)
+        spec = replace(
+            self._spec,
+            digest=self._capture(constants).digest,
+            parameters=parameters,
+            examples=encode_examples(self._examples, parameters),
+        )
         calls = {
             result.name: Call(PYTHON_OP, tuple(inputs.values()), (spec, result.name))
             for result in spec.results
@@ -172,6 +183,7 @@ def function(
     batch: bool = ...,
     batch_size: int | None = ...,
     returns: Any = ...,
+    examples: Sequence[Mapping[str, Any]] = ...,
     time_limit: int | timedelta | None = ...,
     load_limit: int | timedelta | None = ...,
     memory: float = ...,
@@ -186,6 +198,7 @@ def function(
     batch: bool = False,
     batch_size: int | None = None,
     returns: Any = None,
+    examples: Sequence[Mapping[str, Any]] = (),
     time_limit: int | timedelta | None = None,
     load_limit: int | timedelta | None = None,
     memory: float = DEFAULT_MEMORY,
@@ -201,6 +214,7 @@ def function(
         batch: Whether the function takes and returns columns instead of single values.
         batch_size: The maximum number of rows in a batch.
         returns: The type of one row's result, or types by field name, in place of the annotation.
+        examples: Arguments by name, one dictionary per row, for ``plan`` to try the function on.
         time_limit: The limit for one call. Defaults to 10 seconds.
         load_limit: The limit for imports and ``load``. Defaults to 2 minutes.
         memory: The limit for the function's process, in bytes.
@@ -226,7 +240,9 @@ def function(
         with error_context(context):
             _check_sizes(spec, memory)
             declared = DeclaredFunction(target, load, files, check_requirements(requirements))
-            return PythonFunction(declared, replace(spec, memory=int(memory)), returns, scope)
+            return PythonFunction(
+                declared, replace(spec, memory=int(memory)), returns, examples, scope
+            )
 
     return decorate if target is None else decorate(target)
 

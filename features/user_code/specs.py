@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from os import PathLike
 from typing import Any, Literal
 
@@ -64,6 +64,7 @@ class FunctionSpec:
         time_limit: The limit for one call, in µs.
         load_limit: The limit for imports and ``load``, in µs.
         memory: The limit for its process, in bytes.
+        examples: Rows for ``plan`` to try, as JSON columns. They do not affect fingerprints.
     """
 
     name: str
@@ -75,3 +76,4 @@ class FunctionSpec:
     time_limit: int = DEFAULT_TIME_LIMIT
     load_limit: int = DEFAULT_LOAD_LIMIT
     memory: int = DEFAULT_MEMORY
+    examples: str = field(default="", compare=False, repr=False)
