@@ -6,3 +6,4 @@ spec:
   family: baskets.offers
   version: "@champion"
   model: offers
+  deadline: 1s
