@@ -28,8 +28,10 @@ from tondo.app.projects.service.applying import (
     open_undo,
     plan_resources,
     validate_against_tables,
+    with_warnings,
 )
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
+from tondo.features.definitions.user_code import functions_in
 
 Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
@@ -95,7 +97,8 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
 def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """Returns the changes that applying the resources would make, and their consequences."""
     resources = _parse_resources(platform, who, wanted)
-    return _redact_warnings(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
+    change_set = plan_resources(_as_caller(platform, who), resources, wanted.whole)
+    return _redact_warnings(who, with_warnings(change_set, _try_functions(platform, resources)))
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -109,11 +112,13 @@ def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
 def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     """Applies resources atomically."""
     resources = _parse_resources(platform, who, wanted)
+    warnings = _try_functions(platform, resources)  # before the catalog is locked
     with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
-        if change.is_empty:
-            return _redact_warnings(who, change.planned)
-        return _redact_warnings(who, change.apply(wanted.planned_at, wanted.reason))
+        result = (
+            change.planned if change.is_empty else change.apply(wanted.planned_at, wanted.reason)
+        )
+        return _redact_warnings(who, with_warnings(result, warnings))
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
@@ -139,6 +144,14 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
     _require_project_resources(request.whole, resources)
     validate_against_tables(platform, resources)
     return resources
+
+
+def _try_functions(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+    if not functions_in([resource.definition for resource in resources]):
+        return []
+    from tondo.app.user_code.service.trials import try_resources  # slow to import
+
+    return try_resources(platform, resources)
 
 
 def _as_caller(platform: Platform, caller: Identity) -> Platform:

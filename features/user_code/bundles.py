@@ -30,13 +30,11 @@ class Bundle:
     Attributes:
         code: Source text by path within ``code/``.
         files: Local files by path within ``files/``.
-        imports: The top-level names of the libraries that the code imports.
     """
 
     manifest: Mapping[str, Any]
     code: Mapping[str, str]
     files: Mapping[str, Path]
-    imports: frozenset[str] = frozenset()
 
     @cached_property
     def digest(self) -> str:

@@ -50,7 +50,7 @@ HINTS = {
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A problem with a function. ``kind`` is "load" or a key of ``HINTS``."""
+    """A problem with a function. Most kinds have a standard hint in ``HINTS``."""
 
     kind: str
     message: str

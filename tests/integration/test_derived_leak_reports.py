@@ -39,7 +39,9 @@ def table(query: str, lookback: int | None = None) -> f.Source:
     return f.Source("totals", table="lake.totals", event_time="ts", derived=derived)
 
 
-def test_a_leak_shows_both_values_and_publishes_nothing_until_the_hint_is_followed(shop: Shop) -> None:
+def test_a_leak_shows_both_values_and_publishes_nothing_until_the_hint_is_followed(
+    shop: Shop,
+) -> None:
     sell(shop, [7, 7, 8], [0, MINUTE, HOUR])
     with pytest.raises(LeakFound) as error:
         shop.check(table(AT_FIRST_LINE))

@@ -80,7 +80,11 @@ def test_each_function_gets_the_right_verdict(shop: Shop, function: Any) -> None
         function.__name__,
         table=f"lake.{function.__name__}",
         event_time="ts",
-        schema={"basket": str, "ts": datetime, "x": list[float] if function is embeddings else float},
+        schema={
+            "basket": str,
+            "ts": datetime,
+            "x": list[float] if function is embeddings else float,
+        },
         derived=f.RayData(function, inputs=[CLICKS]),
     )
     shop.assert_verdict(source, ERRORS[function], cluster=RayCluster())

@@ -24,6 +24,7 @@ from tondo.features.definitions.mistakes.drafts import draft_warnings
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.definitions.sources import Source
+from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
@@ -108,11 +109,15 @@ def plan_drafts(
         if isinstance(draft, str) and draft in named_services:
             parts[index] = _with_views(parts[index], overrides)
     plan = resolve(library.with_views(overrides), _merge(parts))
-    views = (each.view if isinstance(each, ViewRole) else each for each in bound_members)
+    views = [each.view if isinstance(each, ViewRole) else each for each in bound_members]
     roles_in_draft = [each for each in bound_members if isinstance(each, ViewRole)]
     services = [FeatureService(_SERVICE_NAME, roles_in_draft)] if roles_in_draft else []
     context = [*(each.view for each in plan.views), *(each.view for each in plan.requests)]
     remarks = [*draft_warnings([*views, *services], context), *sources.remarks]
+    if functions_in(draft_data):
+        from tondo.app.user_code.service.trials import try_drafts  # slow to import
+
+        remarks += try_drafts(platform, library, [*views, *services])
     return DraftPlan(with_distinct_source_names(plan), sources.by_name, [*dict.fromkeys(remarks)])
 
 

@@ -165,7 +165,7 @@ def _plan_change(
         check_applied_order(platform, extract_views(resources))
         change_set = _with_local_warnings(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
-            change_set = _with_warnings(
+            change_set = with_warnings(
                 change_set, leftover_warnings(platform, resources, full_projects)
             )
     return PlannedChange(platform, commands, arguments, resources, change_set)
@@ -194,10 +194,11 @@ def _with_local_warnings(
     ]
     warnings += _inferred_schema_warnings(platform, resources)
     change_set = with_code_notes(platform, resources, change_set)
-    return _with_warnings(with_history_notes(platform, resources, change_set), warnings)
+    return with_warnings(with_history_notes(platform, resources, change_set), warnings)
 
 
-def _with_warnings(change_set: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
+def with_warnings(change_set: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
+    """Returns a change set with further warnings, leaving out those that it already has."""
     return {**change_set, "warnings": list(dict.fromkeys([*change_set["warnings"], *warnings]))}
 
 
@@ -256,7 +257,7 @@ def _plan_locally(
         current_resources = [stored.resource for stored in catalog.list()]
     data: ChangeSet = {**change_set.data(), "position": position}
     if not is_undo:
-        data = _with_warnings(data, leftover_warnings(platform, resources, full_projects))
+        data = with_warnings(data, leftover_warnings(platform, resources, full_projects))
     return _with_local_warnings(platform, resources, data), current_resources
 
 

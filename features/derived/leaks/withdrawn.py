@@ -66,9 +66,7 @@ class _Judge:
         self._limit = max(run.source.derived.lookback or 0, DAY)
         self._grace = self._limit + HOUR  # a local day can have 25 hours
         margin = -(-self._grace // DAY) * DAY
-        self.selection = Selection(
-            run.ranges and widen(run.ranges, margin)
-        )
+        self.selection = Selection(run.ranges and widen(run.ranges, margin))
         self.final = run.output
 
     def drop_by_id(self, rows: pa.Table) -> pa.Table:
@@ -150,7 +148,9 @@ def _drop_superseded(
 ) -> pa.Table:
     with open_tables(inputs, output=final) as db:
         db.register("candidates", rows)
-        db.execute("CREATE TEMP TABLE withdrawn AS SELECT *, hash(*COLUMNS(*)) AS __id FROM candidates")
+        db.execute(
+            "CREATE TEMP TABLE withdrawn AS SELECT *, hash(*COLUMNS(*)) AS __id FROM candidates"
+        )
         for key in keys:
             # A successor that waited for a late input row is judged by that row's event time.
             db.execute(

@@ -46,6 +46,6 @@ def capture(
     data_files = collect_files(files, function)
     pins = check_requirements([*check_requirements(requirements), *writer.requirements])
     manifest = build_manifest(f"{_MODULE}:{entry}", load_entry, pins, code, data_files)
-    bundle = Bundle(manifest, code, data_files, frozenset(writer.imports.libraries))
+    bundle = Bundle(manifest, code, data_files)
     remember_bundle(bundle)
     return bundle

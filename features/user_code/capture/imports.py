@@ -51,27 +51,24 @@ def public_location(value: Any) -> tuple[str, str] | None:
     return None
 
 
+def reject_tondo(module: str) -> None:
+    """Raises DefinitionError if captured code would have to import Tondo."""
+    if module.partition(".")[0] == "tondo":
+        raise DefinitionError(
+            f"its code uses {module}, which is not available where the code runs",
+            "Use plain Python there, such as timedelta(days=1) instead of days(1).",
+        )
+
+
 class Imports:
-    """Collects the libraries that code imports, and the project modules that it imports lazily.
+    """Collects the project modules that code imports lazily.
 
     A module that is imported inside a function is copied whole. It is not run here, because it may
     need requirements that this process lacks.
     """
 
     def __init__(self) -> None:
-        self.libraries: set[str] = set()
         self.project_modules: dict[str, str] = {}
-
-    def add_library(self, module: str) -> None:
-        """Records a library. Raises DefinitionError for Tondo itself."""
-        top_level = module.partition(".")[0]
-        if top_level == "tondo":
-            raise DefinitionError(
-                f"its code uses {module}, which is not available where the code runs",
-                "Use plain Python there, such as timedelta(days=1) instead of days(1).",
-            )
-        if top_level not in sys.stdlib_module_names:
-            self.libraries.add(top_level)
 
     def follow(self, tree: ast.AST, package: str) -> None:
         """Records the imports in a syntax tree, and makes relative ones absolute."""
@@ -89,7 +86,7 @@ class Imports:
         name, *children = dotted_name.split(".")
         spec = _find_project_module(name)
         if spec is None:
-            self.add_library(name)
+            reject_tondo(name)
         while spec is not None:
             self._copy(name, spec)
             if not children or spec.submodule_search_locations is None:

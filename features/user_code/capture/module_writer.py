@@ -21,7 +21,12 @@ from typing import Any
 
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.capture import source, syntax
-from tondo.features.user_code.capture.imports import Imports, is_library, public_location
+from tondo.features.user_code.capture.imports import (
+    Imports,
+    is_library,
+    public_location,
+    reject_tondo,
+)
 from tondo.features.user_code.capture.values import LOAD_HINT, ValueWriter
 from tondo.features.user_code.specs import DeclaredFunction
 
@@ -237,12 +242,12 @@ class ModuleWriter:
                 f"its code uses the module {module.__name__} as a value",
                 "Read its attributes by name, or import it inside the function.",
             )
-        self.imports.add_library(module.__name__)
+        reject_tondo(module.__name__)
         alias = "" if name == module.__name__ else f" as {name}"
         self._statements.append(f"import {module.__name__}{alias}")
 
     def _import_name(self, name: str, module: str, attribute: str) -> None:
-        self.imports.add_library(module)
+        reject_tondo(module)
         alias = "" if name == attribute else f" as {name}"
         if alias or module != "builtins":
             self._statements.append(f"from {module} import {attribute}{alias}")
@@ -343,7 +348,7 @@ class ModuleWriter:
         kind, write = type(value), self._values.write
         bases = [base for base in kind.__mro__[:-1] if base.__module__ not in ("abc", "typing")]
         if any(is_library(base.__module__) for base in bases):
-            self.imports.add_library(kind.__module__)
+            reject_tondo(kind.__module__)
             raise DefinitionError(
                 f"its code uses {self._current_name or name}, but a value of type {kind.__name__} "
                 "cannot be stored with the code",

@@ -26,7 +26,9 @@ def per_line(columns: str, rest: str = "") -> str:
     return f"SELECT line, customer, ts, known, {columns} FROM lines {rest}"
 
 
-def baskets(known: str = "max(known)", columns: str = "sum(amount) AS total", rest: str = "") -> str:
+def baskets(
+    known: str = "max(known)", columns: str = "sum(amount) AS total", rest: str = ""
+) -> str:
     return f"""SELECT basket, customer, min(ts) AS ts, {known} AS known, {columns}
         FROM lines GROUP BY basket, customer {rest}"""
 
@@ -109,7 +111,9 @@ HONEST = {
     ),
     "basket_at_last_line": Case(baskets(), event_id="basket", lookback=f.days(1)),
     "basket_without_id": Case(baskets(columns="list(item ORDER BY line) AS items")),
-    "basket_without_key": Case("SELECT max(ts) AS ts, sum(amount) AS x FROM clicks GROUP BY basket"),
+    "basket_without_key": Case(
+        "SELECT max(ts) AS ts, sum(amount) AS x FROM clicks GROUP BY basket"
+    ),
     "basket_with_unordered_list": Case(baskets(columns="list(DISTINCT item) AS items")),
     "basket_with_margin": Case(
         """SELECT customer, max(ts) AS ts, max(known) + INTERVAL 1 SECOND AS known, count(*) AS n

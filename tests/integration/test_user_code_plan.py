@@ -1,0 +1,135 @@
+"""Plan, apply and joins of drafts try each Python function on sample rows."""
+
+import time
+from datetime import UTC, datetime
+
+import pytest
+
+import tondo
+import tondo.features as f
+from tondo.app.user_code.service import trials
+
+pytestmark = pytest.mark.thorough
+AT = datetime(2025, 3, 1, tzinfo=UTC)
+PROJECT = """
+import random, time, yaml
+from datetime import datetime
+import numpy as np
+import tondo.features as f
+
+{code}
+
+x, text = f.col("x"), f.col("text")
+user = f.Entity("user", key="user")
+events = f.Source("events", table="lake.events", event_time="at",
+                  schema={{"user": str, "x": float, "text": str, "at": datetime}})
+totals = f.FeatureView("totals", entity=user, source=events, features={{"sum": f.sum(x)}})
+usage = {usage}
+"""
+ON_EVENTS = 'f.FeatureView("v", entity=user, source=events, features={{"y": {}}})'.format
+ON_REQUESTS = 'f.RequestView("v", request={{"x": float, "text": str}}, features={{"y": {}}})'.format
+CENTERED = "@f.function(batch=True, returns=float)\ndef g(x: np.ndarray): return x - x.mean()"
+RANDOM_FOR_SKUS = (
+    "@f.function({})\ndef g(text: str) -> float: return random.random() * ('SKU' in text)".format
+)
+
+
+@pytest.fixture
+def store(tmp_path):
+    return tondo.open(tmp_path / "home")
+
+
+@pytest.fixture
+def project(tmp_path):
+    folder = tmp_path / "shop"
+    folder.mkdir()
+    (folder / "project.yaml").write_text(
+        "{apiVersion: tondo/v1, kind: Project, metadata: {name: shop}}"
+    )
+
+    def write(code="", usage="None"):
+        (folder / "definitions.py").write_text(PROJECT.format(code=code, usage=usage))
+        return folder
+
+    return write
+
+
+def ingest(store):
+    store.ingest(
+        "events", [{"user": "u", "x": n - 5.0, "text": f"SKU{n}", "at": AT} for n in range(20)]
+    )
+
+
+@pytest.mark.parametrize(
+    "usage",
+    [
+        ON_EVENTS("f.sum(g(x))"),
+        ON_EVENTS("f.count().where(g(f.previous(x)) > 0)"),
+        ON_EVENTS("f.count().by(g(x) > 0)"),
+        ON_EVENTS("g(f.sum(x))"),
+        ON_REQUESTS("f.when(x > 0, g(x), 0.0)"),
+        ON_REQUESTS("g(f.ref('totals:sum'))"),
+    ],
+)
+def test_a_function_is_refused_wherever_it_is_used(store, project, usage):
+    with pytest.raises(f.DefinitionError, match=r"(?s)v:y: g failed.*depends on its batch"):
+        store.apply(project(CENTERED, usage))
+    assert {each["action"] for each in store.plan(project())["changes"]} == {"create"}
+
+
+@pytest.mark.parametrize("usage", [ON_EVENTS("f.sum(g(text))"), ON_REQUESTS("g(text)")])
+def test_examples_and_stored_rows_are_tried(store, project, usage):
+    with pytest.raises(f.DefinitionError, match="SKU77"):
+        store.plan(project(RANDOM_FOR_SKUS("examples=[{'text': 'SKU77'}]"), usage))
+    store.apply(project())
+    store.plan(project(RANDOM_FOR_SKUS(""), usage))
+    ingest(store)
+    with pytest.raises(f.DefinitionError, match="SKU"):
+        store.plan(project(RANDOM_FOR_SKUS(""), usage))
+
+
+def test_an_applied_function_that_fails_on_new_rows_gets_a_warning(store, project):
+    folder = project(RANDOM_FOR_SKUS(""), ON_EVENTS("f.sum(g(text))"))
+    store.apply(folder)
+    ingest(store)
+    assert "not deterministic" in " ".join(store.apply(folder)["warnings"])
+
+
+@pytest.mark.parametrize(
+    "feature", ["f.sum(g(x)).where(x > 0)", "f.sum(f.when(x <= 0, 0.0, g(x)))"]
+)
+def test_rows_that_a_condition_skips_are_never_passed(store, project, feature):
+    store.apply(project())
+    ingest(store)
+    code = "@f.function(time_limit=f.hours(1))\n"
+    code += "def g(x: float) -> float:\n while x <= 0: time.sleep(1)\n return x"
+    store.apply(project(code, ON_EVENTS(feature)))
+    rows = store.join([{"user": "u", "event_time": AT.replace(day=2)}], "v:y")
+    assert rows["v__y"].to_pylist() == [sum(range(15))]
+
+
+def test_a_clean_trial_is_not_repeated(store, project, monkeypatch):
+    store.apply(project())
+    folder = project("@f.function\ndef g(x: float) -> float: return -x", ON_REQUESTS("g(x)"))
+    store.plan(folder)
+    monkeypatch.setattr(trials, "try_function", lambda *_: pytest.fail("tried again"))
+    store.apply(folder)
+
+
+def test_an_unpinned_library_is_named_with_a_hint_that_works(store, project):
+    code = "@f.function({})\ndef g(x: float) -> str: return yaml.safe_dump(x)".format
+    (warning,) = store.plan(project(code(""), ON_REQUESTS("g(x)")))["warnings"]
+    option = warning.partition("Add ")[2].rstrip(".")
+    assert "pyyaml==" in option
+    assert store.plan(project(code(option), ON_REQUESTS("g(x)")))["warnings"] == []
+
+
+def test_a_draft_is_tried_before_it_is_joined(store, project):
+    @f.function
+    def age(x: float) -> int:
+        return int(time.time() / 86_400 - x)
+
+    store.apply(project())
+    draft = f.RequestView("draft", request={"x": float}, features={"age": age(f.col("x"))})
+    with pytest.raises(f.DefinitionError, match="clock"):
+        store.join([{"x": 1.0, "event_time": AT}], draft)
