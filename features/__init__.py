@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from tondo.features.language.functions.numbers import atan2
     from tondo.features.language.previous import previous
     from tondo.features.language.python_functions import function
-    from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
+    from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 
 __all__ = [
     "Aggregation",
@@ -85,6 +85,7 @@ __all__ = [
     "Iceberg",
     "Library",
     "NotFound",
+    "Orc",
     "Parquet",
     "Query",
     "RayData",
@@ -170,7 +171,7 @@ if not TYPE_CHECKING:  # with __getattr__, a type checker would accept any name
             "language.functions.lists": "concat_list",
             "language.functions.numbers": "atan2",
             "definitions.library": "Library resolve",
-            "outside.places": "Delta Iceberg Parquet Query",
+            "outside.places": "Delta Iceberg Orc Parquet Query",
             "definitions.plan": "ServicePlan",
         },
         _reject_unknown_name,

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
 from typing import Any
 
 import pyarrow as pa
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.expressions import AlwaysTrue, BooleanExpression
-from pyiceberg.io.pyarrow import ArrowScan, schema_to_pyarrow
+from pyiceberg.io.pyarrow import ArrowScan, PyArrowFileIO, schema_to_pyarrow
 from pyiceberg.schema import Schema
 from pyiceberg.table import FileScanTask, StaticTable, Table
 from pyiceberg.table.snapshots import Snapshot
@@ -24,6 +25,7 @@ from tondo.features.offline.iceberg.catalogs import (
 from tondo.features.offline.iceberg.tables import pushdown_filter
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
+from tondo.features.outside.iceberg_files import check_data_file
 from tondo.features.outside.places import Iceberg
 from tondo.features.outside.table import (
     ColumnTypes,
@@ -32,6 +34,7 @@ from tondo.features.outside.table import (
     wrap_driver_errors,
 )
 from tondo.features.reading.piece import row_ranges
+from tondo.features.reading.table_formats import newest_iceberg_metadata_path
 
 
 class IcebergEvents(ExternalTable):
@@ -86,6 +89,7 @@ class IcebergEvents(ExternalTable):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
             for task in self._tasks or self._plan_files(table, snapshot, row_filter):
+                check_data_file(table, task.file, projection)
                 for batch in scan.to_record_batches([task]):
                     yield external_schema.cast(batch, types, self._remarks)
 
@@ -145,10 +149,24 @@ class IcebergEvents(ExternalTable):
         with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             try:
                 if location.is_file:
-                    return StaticTable.from_metadata(str(location.table), storage_properties())
+                    return _load_from_path(str(location.table))
                 return open_named_catalog(location.catalog).load_table(location.table)
             except (NoSuchTableError, FileNotFoundError):
                 raise NotFound(f"Iceberg table {location} not found", CATALOG_HINT) from None
+
+
+def _load_from_path(path: str) -> Table:
+    """Loads a table from a metadata file, or from its folder in a Hadoop catalog."""
+    properties = storage_properties()
+    if not path.endswith(".metadata.json"):
+        io = PyArrowFileIO(properties)
+        scheme, bucket, root = io.parse_location(path)
+        newest = newest_iceberg_metadata_path(io.fs_by_scheme(scheme, bucket), PurePosixPath(root))
+        # A Hadoop catalog commits by creating this file. PyIceberg trusts version-hint.text, which
+        # may be outdated or missing. With other catalogs, the newest file may be uncommitted.
+        if newest and newest.startswith("metadata/v"):
+            path = f"{path}/{newest}"
+    return StaticTable.from_metadata(path, properties)
 
 
 def _has_expired_between(

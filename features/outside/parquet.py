@@ -32,24 +32,24 @@ from tondo.features.outside.table import (
     ExternalTable,
     wrap_driver_errors,
 )
-from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import (
     COMPRESSION_BY_SUFFIX,
     FILE_KIND_BY_SUFFIX,
     DataFile,
+    is_hidden,
     is_partition,
     parse_partition_values,
 )
 from tondo.features.reading.piece import FileBatch, row_ranges
-from tondo.features.reading.table import TypedRows, cast_batch
+from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
+from tondo.features.reading.table import TypedRows, cast_batch, open_file
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 from tondo.features.values.frozen import FrozenMap
 
 _CHECKSUM_BITS = 22
 _MAX_LISTED_FILES = 5
 _ESTIMATED_ROW_BYTES = 20
-_DATA_FILE_SUFFIXES = ("", ".parquet", ".parq", ".pq")
 _CONNECTION_HINT = "Check the address and the credentials in the environment."
 
 
@@ -61,6 +61,9 @@ class _FileVersion(NamedTuple):
 
 class ParquetEvents(ExternalTable):
     """A folder of Parquet files, read with the same conversions as ingestion."""
+
+    _FORMAT = "Parquet"
+    _SUFFIXES: tuple[str, ...] = (".parquet", ".parq", ".pq")
 
     def __init__(self, source: Source, files: Sequence[_FileVersion] = ()) -> None:
         super().__init__(source)
@@ -116,18 +119,19 @@ class ParquetEvents(ExternalTable):
         counts = NullCounts()
         for file in map(self._file, self._snapshot_files(snapshot)):
             with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
-                footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
-                external_schema = ExternalSchema.from_source(
-                    self.source, footer.schema.to_arrow_schema()
-                )
-                counts.rows += footer.num_rows
+                types = self.source.columns
+                file_rows = TypedRows.from_file(file, types, self.source.format)
+                schema, row_count = _top_level_schema(file_rows.reader), file_rows.reader.rows
+                external_schema = ExternalSchema.from_source(self.source, schema)
+                recorded_counts = self._recorded_null_counts(file_rows, columns)
+                counts.rows += row_count
                 columns_to_scan = {}
                 for name in dict.fromkeys([*columns, *others]):
                     if name not in external_schema.names:
-                        if file.folders.get(name) is None:
-                            counts.add_absent(name, footer.num_rows)
+                        if file_rows.file.folders.get(name) is None:
+                            counts.add_absent(name, row_count)
                     elif name in columns:
-                        null_count = _footer_null_count(footer, external_schema.names[name])
+                        null_count = recorded_counts.get(name)
                         if null_count is not None and external_schema.preserves_nulls([name]):
                             counts.nulls[name] += null_count
                         else:
@@ -145,7 +149,8 @@ class ParquetEvents(ExternalTable):
         _, root = self._location
         entries = self._list_files()
         if newer_file_count := sum(
-            _mtime_ms(file) > snapshot >> _CHECKSUM_BITS for file in self._data_files(entries)
+            _mtime_ms(file) > snapshot >> _CHECKSUM_BITS
+            for file in self._committed(self._data_files(entries))
         ):
             yield (
                 f"{self.address}: skipped {newer_file_count:,} "
@@ -153,21 +158,25 @@ class ParquetEvents(ExternalTable):
                 "time of this join. Folders are not versioned: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
-        skipped_files = (entry for entry in entries if not _is_data_file(root, entry))
+        data_files = [entry for entry in entries if _is_data_file(root, entry, self._SUFFIXES)]
+        committed_paths = {file.path for file in self._committed(data_files)}
+        if names := sorted(f.base_name for f in data_files if f.path not in committed_paths):
+            yield f"{self.address}: skipped {_list_names(names)}: {UNCOMMITTED_REASON}"
+        skipped_files = (e for e in entries if not _is_data_file(root, e, self._SUFFIXES))
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in skipped_files)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
-            overflow_note = (
-                f" and {len(names) - _MAX_LISTED_FILES:,} more"
-                if len(names) > _MAX_LISTED_FILES
-                else ""
-            )
             yield (
-                f"{self.address}: skipped "
-                f"{', '.join(names[:_MAX_LISTED_FILES])}{overflow_note}. Only "
-                "files that end "
-                "in .parquet, .parq or .pq, or have no suffix, are read. Names that start "
+                f"{self.address}: skipped {_list_names(names)}. Only files that end in "
+                f"{' or '.join(self._SUFFIXES)}, or have no suffix, are read. Names that start "
                 "with _ or a dot are ignored"
             )
+
+    def _recorded_null_counts(
+        self, rows: TypedRows, columns: Sequence[str]
+    ) -> dict[str, int | None]:
+        """Returns the null counts that a file's footer has for declared columns."""
+        footer = pq.read_metadata(rows.file.path.as_posix(), filesystem=rows.file.storage)
+        return {n: _footer_null_count(footer, rows.names[n]) for n in columns if n in rows.names}
 
     def _ambiguous_columns(self, columns: Sequence[str]) -> list[str]:
         """Returns the columns to check for conversion warnings.
@@ -204,7 +213,7 @@ class ParquetEvents(ExternalTable):
 
     def _file_schema(self, info: FileInfo) -> pa.Schema:
         file = self._file(info)
-        schema = _top_level_schema(ParquetRows.open(file, self.source.format, {}))
+        schema = _top_level_schema(open_file(file, self.source.format, {}))
         partition_fields = [
             (name, pa.string()) for name in file.folders if name not in schema.names
         ]
@@ -214,7 +223,9 @@ class ParquetEvents(ExternalTable):
         filesystem, _ = self._location
         storage = None if isinstance(filesystem, LocalFileSystem) else filesystem
         path = Path(info.path)
-        return DataFile(path, "parquet", None, FrozenMap(parse_partition_values(path)), storage)
+        return DataFile(
+            path, self._FORMAT.lower(), None, FrozenMap(parse_partition_values(path)), storage
+        )
 
     @cached_property
     def _location(self) -> tuple[FileSystem, str]:
@@ -241,7 +252,10 @@ class ParquetEvents(ExternalTable):
         """Lists the data files. Raises BadInput if table metadata marks any file as obsolete."""
         storage, root = self._location
         entries = self._list_files()
-        data_files = self._data_files(entries)
+        data_files = self._committed(self._data_files(entries))
+        if not data_files:
+            hint = "Wait for the streaming query to commit a batch with rows."
+            raise NotFound(f"{self.address}: {UNCOMMITTED_REASON}", hint)
         folders = {PurePosixPath(entry.path).parent for entry in entries}
         tables = [folder.parent for folder in folders if folder.name in METADATA_FOLDERS]
         tables += [folder for folder in _candidate_table_roots(root) if folder.name]
@@ -254,9 +268,9 @@ class ParquetEvents(ExternalTable):
     def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
         """Selects the data files from ``entries``, oldest first."""
         _, root = self._location
-        data_files = [entry for entry in entries if _is_data_file(root, entry)]
+        data_files = [entry for entry in entries if _is_data_file(root, entry, self._SUFFIXES)]
         if not data_files:
-            raise NotFound(f"no Parquet files found in {self.address}", _CONNECTION_HINT)
+            raise NotFound(f"no {self._FORMAT} files found in {self.address}", _CONNECTION_HINT)
         return sorted(data_files, key=lambda file: (_mtime_ms(file), file.path))
 
     def _snapshot_files(self, snapshot: int) -> list[FileInfo]:
@@ -266,8 +280,16 @@ class ParquetEvents(ExternalTable):
             if _mtime_ms(file) <= snapshot >> _CHECKSUM_BITS
         ]
         if not files or _compute_snapshot_id(files) != snapshot:
+            files = self._committed(files)
+        if not files or _compute_snapshot_id(files) != snapshot:
             raise self._changed_files_error()
         return files
+
+    def _committed(self, files: Sequence[FileInfo]) -> list[FileInfo]:
+        storage, root = self._location
+        with wrap_driver_errors(self.address, _CONNECTION_HINT):
+            is_committed = commit_filter(storage, PurePosixPath(root))
+        return [file for file in files if is_committed(file.base_name)]
 
     def _files_with(self, snapshot: int, types: ColumnTypes) -> list[FileInfo]:
         """Lists a snapshot's files. Raises Conflict if the newest one lacks a column."""
@@ -323,25 +345,30 @@ def _mtime_ms(file: FileInfo) -> int:
     return int(file.mtime_ns // 1_000_000)
 
 
+def _list_names(names: Sequence[str]) -> str:
+    omitted = len(names) - _MAX_LISTED_FILES
+    return ", ".join(names[:_MAX_LISTED_FILES]) + f" and {omitted:,} more" * (omitted > 0)
+
+
 def _may_have_rows(path: PurePosixPath) -> bool:
     """Checks whether a path looks like data rather than a marker, checksum or metadata."""
     suffixes = {suffix.lower() for suffix in path.suffixes}
     is_metadata = ".crc" in suffixes or not set(METADATA_FOLDERS).isdisjoint(path.parts)
     return not is_metadata and bool(
-        suffixes & {*FILE_KIND_BY_SUFFIX, *COMPRESSION_BY_SUFFIX, ".snappy", ".orc", ".avro"}
+        suffixes & {*FILE_KIND_BY_SUFFIX, *COMPRESSION_BY_SUFFIX, ".snappy", ".avro"}
     )
 
 
 def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
     """Yields parent folders that could be the root of an enclosing table."""
     folder = Path(root)
-    while is_partition(folder) or folder.name == "data" or folder.suffix == ".parquet":
+    while is_partition(folder) or folder.name == "data" or folder.suffix in (".parquet", ".orc"):
         folder = folder.parent
         yield PurePosixPath(folder)
 
 
-def _is_data_file(root: str, file: FileInfo) -> bool:
-    """Checks whether a file contains Parquet data, ignoring names that start with "_" or "."."""
+def _is_data_file(root: str, file: FileInfo, suffixes: Sequence[str]) -> bool:
+    """Checks whether a file is not hidden, and has one of the suffixes or none."""
     parts = file.path[len(root) :].strip("/").split("/")
     suffix = os.path.splitext(file.path)[1].lower()
-    return suffix in _DATA_FILE_SUFFIXES and not any(part.startswith(("_", ".")) for part in parts)
+    return suffix in ("", *suffixes) and not any(map(is_hidden, parts))

@@ -39,6 +39,15 @@ class Parquet(_FolderTable):
 
 
 @dataclass(frozen=True, slots=True)
+class Orc(_FolderTable):
+    """An ORC file or folder. Hive partitions such as ``country=de`` become columns.
+
+    Args:
+        path: An absolute path, or a URL such as ``s3://bucket/trips``.
+    """
+
+
+@dataclass(frozen=True, slots=True)
 class Delta(_FolderTable):
     """A Delta table that is read in place.
 
@@ -54,7 +63,8 @@ class Iceberg:
     Configure catalogs in ``.pyiceberg.yaml`` or with ``PYICEBERG_CATALOG__…`` variables.
 
     Args:
-        table: ``namespace.table``, or the absolute path or URL of a metadata file.
+        table: ``namespace.table``, or the absolute path or URL of a metadata file or of a
+            table's folder in a Hadoop catalog.
         catalog: The name of the PyIceberg catalog that contains the table.
     """
 
@@ -120,7 +130,7 @@ class Query:
         return f"{self.database}#{self.sql if self.is_table else digest}"
 
 
-ExternalLocation: TypeAlias = Parquet | Delta | Iceberg | Query
+ExternalLocation: TypeAlias = Parquet | Orc | Delta | Iceberg | Query
 """An external table. ``str()`` returns its unique address, which has no credentials."""
 EXTERNAL_TYPES: tuple[type[Any], ...] = get_args(ExternalLocation)
 

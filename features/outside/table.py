@@ -17,7 +17,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import OFFSET_COLUMN, PARTITION_COLUMN, Condition, filter_rows
 from tondo.features.offline.null_counts import NullCounts
-from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
+from tondo.features.outside.places import Delta, Iceberg, Orc, Parquet, Query
 from tondo.features.reading.casts import arrow_type_kind
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import TICKS_PER_SECOND, Format
@@ -365,6 +365,10 @@ def open_external(source: Source) -> ExternalTable:
         from tondo.features.outside.iceberg import IcebergEvents
 
         return IcebergEvents(source, location)
+    if isinstance(location, Orc):
+        from tondo.features.outside.orc import OrcEvents
+
+        return OrcEvents(source)
     if isinstance(location, Parquet):
         from tondo.features.outside.parquet import ParquetEvents
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any
@@ -13,37 +13,39 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
+from tondo.features.reading.julian_dates import check_julian_dates
 from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
+from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.pandas_periods import periods_as_text, with_periods_as_strings
 from tondo.features.reading.piece import BATCH_ROWS, FileBatch, FileReader, row_ranges
 from tondo.features.values.dtypes import SCALAR_TYPES, DType
+from tondo.features.values.frozen import FrozenMap
 
 
 @dataclass(frozen=True, slots=True)
 class ParquetRows(FileReader):
     """Reads rows from a Parquet file.
 
-    ``instants`` lists the INT96 timestamp columns. That type has no time zone, but all writers
-    except Impala store it in UTC.
+    ``instants`` maps columns with INT96 timestamps to their types in UTC. INT96 has no time
+    zone, but all writers except Impala store it in UTC. ``julian`` lists the columns that Spark
+    wrote in its legacy calendar.
     """
 
-    instants: frozenset[str] = frozenset()
+    instants: Mapping[str, pa.DataType] = FrozenMap()
+    julian: frozenset[str] = frozenset()
 
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ParquetRows:
         """Reads the file's footer."""
         with _open_parquet(file) as parquet:
-            metadata, parquet_schema = parquet.metadata, parquet.schema
-            leaves = map(parquet_schema.column, range(len(parquet_schema.names)))
-            int96_columns = frozenset(leaf.path for leaf in leaves if leaf.physical_type == "INT96")
-            utc_columns = (
-                frozenset() if str(metadata.created_by).startswith("impala") else int96_columns
-            )
+            instants = FrozenMap(dict(_int96_types(parquet)))
             fields = [
-                pa.field(field.name, SCALAR_TYPES["time"]) if field.name in utc_columns else field
+                field.with_type(instants.get(field.name, field.type))
                 for field in with_periods_as_strings(parquet.schema_arrow)
             ]
-            return cls(file, *flatten_schema(pa.schema(fields)), metadata.num_rows, utc_columns)
+            top, names, schema = flatten_schema(pa.schema(fields))
+            julian = _julian_columns(parquet.metadata.metadata or {}, names, instants)
+            return cls(file, top, names, schema, parquet.metadata.num_rows, instants, julian)
 
     def read_batches(
         self, names: Sequence[str], groups: Sequence[int] | None = None
@@ -57,8 +59,13 @@ class ParquetRows(FileReader):
             ):
                 batch.validate(full=True)  # strings may contain invalid UTF-8
                 rows = periods_as_text(batch)
-                columns = {name: self._extract_column(rows, name) for name in names}
-                yield FileBatch(columns, batch.num_rows, first_row)
+                for name in self.instants.keys() & top_level_names:
+                    times = rows.column(name).cast(self.instants[name])
+                    rows = rows.set_column(rows.schema.get_field_index(name), name, times)
+                columns = {name: nested_column(rows, name) for name in names}
+                julian = {name: columns[name] for name in names if name in self.julian}
+                remarks = list(check_julian_dates(self.file.name, julian))
+                yield FileBatch(columns, batch.num_rows, first_row, remarks=remarks)
                 first_row += batch.num_rows
 
     def groups(self) -> list[list[int]]:
@@ -67,9 +74,34 @@ class ParquetRows(FileReader):
             groups = map(parquet.metadata.row_group, range(parquet.metadata.num_row_groups))
             return list(map(list, row_ranges([group.num_rows for group in groups], BATCH_ROWS)))
 
-    def _extract_column(self, batch: pa.RecordBatch, name: str) -> pa.Array:
-        column = nested_column(batch, name)
-        return column.cast(SCALAR_TYPES["time"]) if name in self.instants else column
+
+def _int96_types(parquet: pq.ParquetFile) -> Iterator[tuple[str, pa.DataType]]:
+    """Yields the columns that have INT96 instants at any depth, and their types with UTC."""
+    schema = parquet.schema
+    is_int96 = [schema.column(index).physical_type == "INT96" for index in range(len(schema))]
+    if not any(is_int96) or str(parquet.metadata.created_by).startswith("impala"):
+        return
+    flags = iter(is_int96)
+
+    def convert(values: pa.Array) -> pa.Array:
+        return values.cast(SCALAR_TYPES["time"]) if next(flags) else values
+
+    for field in parquet.schema_arrow:
+        utc_field = field.with_type(map_leaves(pa.nulls(0, field.type), convert).type)
+        leaves = zip(leaf_fields(field), leaf_fields(utc_field), strict=True)
+        if any(old.type != new.type for old, new in leaves):
+            yield field.name, utc_field.type
+
+
+def _julian_columns(
+    metadata: Mapping[bytes, bytes], names: Sequence[str], int96_columns: Collection[str]
+) -> frozenset[str]:
+    def is_julian(name: str) -> bool:
+        is_int96 = name in int96_columns or name.partition(".")[0] in int96_columns
+        return b"org.apache.spark.legacy" + (b"INT96" if is_int96 else b"DateTime") in metadata
+
+    is_spark_2 = metadata.get(b"org.apache.spark.version", b"").startswith(b"2.")
+    return frozenset(name for name in names if is_spark_2 or is_julian(name))
 
 
 class ArrowRows(FileReader):

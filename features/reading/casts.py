@@ -152,9 +152,14 @@ def _ints_as_bools(column: ColumnContext, numbers: pa.Array) -> pa.Array:
 
 def _build_decimal_cast(parse: CastFunction) -> CastFunction:
     """Converts decimals through text: Arrow's cast to float is often wrong in the last digit."""
-    return lambda column, numbers: parse(
-        replace(column, decimal="."), pc.cast(numbers, pa.string())
-    )
+
+    def cast(column: ColumnContext, numbers: pa.Array) -> pa.Array:
+        strings = pc.cast(numbers, pa.string())
+        # With a large scale, zero is written as 0E-18, which is not a valid integer.
+        strings = pc.if_else(pc.starts_with(strings, "0E"), "0", strings)
+        return parse(replace(column, decimal="."), strings)
+
+    return cast
 
 
 def _format_uuids(column: ColumnContext, values: pa.Array) -> pa.Array:

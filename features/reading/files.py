@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import hashlib
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import takewhile
@@ -17,13 +17,19 @@ import pyarrow as pa
 from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput, NotFound
-from tondo.features.reading.table_formats import check_files_are_current
+from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
+from tondo.features.reading.table_formats import (
+    check_files_are_current,
+    check_has_all_files,
+    is_iceberg_metadata,
+)
 from tondo.features.values.frozen import FrozenMap
 
 FILE_KIND_BY_SUFFIX = {
     ".parquet": "parquet",
     ".pq": "parquet",
     ".parq": "parquet",
+    ".orc": "orc",
     ".arrow": "arrow",
     ".feather": "arrow",
     ".csv": "csv",
@@ -46,7 +52,9 @@ COMPRESSION_BY_SUFFIX = {
     ".bz2": "bz2",
     ".lz4": "lz4",
 }
-SUPPORTED_SUFFIXES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
+SUPPORTED_SUFFIXES = (
+    ".parquet, .orc, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
+)
 _NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 
 
@@ -54,7 +62,7 @@ _NULL_PARTITION = "__HIVE_DEFAULT_PARTITION__"
 class DataFile:
     """A data file. ``folders`` maps Hive partition columns to their string values.
 
-    ``storage`` is the ``pyarrow`` file system that a Parquet file is on, if not the local one.
+    ``storage`` is the ``pyarrow`` file system that a Parquet or ORC file is on, if not local.
     """
 
     path: Path
@@ -78,10 +86,10 @@ def list_data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     files = [file for path in paths for file in _list_files(Path(path))]
     if not files:
         raise BadInput("no files specified", f"Pass one or more files: {SUPPORTED_SUFFIXES}.")
-    parquet_files = [
-        file for file in files if FILE_KIND_BY_SUFFIX.get(file.suffix.lower()) == "parquet"
+    table_files = [
+        file for file in files if FILE_KIND_BY_SUFFIX.get(file.suffix.lower()) in ("parquet", "orc")
     ]
-    absolute_paths = [PurePosixPath(file.resolve()) for file in parquet_files]
+    absolute_paths = [PurePosixPath(file.resolve()) for file in table_files]
     folders = (folder for file in absolute_paths for folder in file.parents)
     check_files_are_current(LocalFileSystem(), absolute_paths, folders)
     return [data_file(file) for file in files]
@@ -119,25 +127,32 @@ def _list_files(path: Path) -> Iterator[Path]:
     if not files:
         message = "; ".join([f"no files found in {path}", *skipped_file_warnings([path])])
         raise BadInput(message, f"Pass a file or a folder of files: {SUPPORTED_SUFFIXES}.")
+    check_has_all_files(path, files)
     yield from files
 
 
-def _walk_folder(folder: Path) -> Iterator[tuple[Path, str | None]]:
+def _walk_folder(
+    folder: Path, is_committed: Callable[[str], bool] | None = None
+) -> Iterator[tuple[Path, str | None]]:
     """Walks a folder in sorted order, yielding each entry and the reason to skip it, if any."""
+    if is_committed is None or not is_partition(folder):
+        is_committed = commit_filter(LocalFileSystem(), PurePosixPath(folder.absolute()))
     for entry in sorted(folder.iterdir()):
-        if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
+        if is_hidden(entry.name):
             yield (
                 entry,
                 "files whose names start with _ or a dot are only read if passed explicitly",
             )
         elif entry.is_file():
-            yield entry, None
+            yield entry, None if is_committed(entry.name) else UNCOMMITTED_REASON
+        elif is_iceberg_metadata(entry):
+            yield entry, "the metadata of an Iceberg table has no rows"
         elif not entry.is_dir():
             yield entry, "broken links and special files cannot be read"
         elif entry.is_symlink():
             yield entry, "symbolic links to folders are only followed if passed explicitly"
         elif os.access(entry, os.R_OK | os.X_OK):
-            yield from _walk_folder(entry)
+            yield from _walk_folder(entry, is_committed)
         else:
             yield entry, "permission denied"
 
@@ -160,6 +175,11 @@ def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[str]:
             yield f"skipped {checksum_count:,} checksum file{'s' * (checksum_count > 1)} (.crc)"
 
 
+def is_hidden(name: str) -> bool:
+    """Checks for names such as ``_SUCCESS``. As in Spark, the partition ``_day=1`` has data."""
+    return name.startswith(".") or (name.startswith("_") and "=" not in name)
+
+
 def is_partition(folder: Path) -> bool:
     """Checks whether a folder is a Hive partition (``key=value``)."""
     return folder.name.find("=") > 0
@@ -174,7 +194,7 @@ def parse_partition_values(path: Path) -> dict[str, str | None]:
     return dict(reversed(columns))
 
 
-_FORMAT_NAMES = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "parquet": "Parquet"}
+_FORMAT_NAMES = {"arrow": "Arrow", "csv": "CSV", "json": "JSON", "orc": "ORC", "parquet": "Parquet"}
 
 _READ_ERRORS = (pa.ArrowException, OSError, EOFError, UnicodeDecodeError, csv.Error)
 

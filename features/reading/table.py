@@ -19,6 +19,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
 from tondo.features.reading.layout import TextTableReader
 from tondo.features.reading.names import duplicate_names, is_pandas_index, match_columns
+from tondo.features.reading.orc_files import OrcRows
 from tondo.features.reading.piece import FileBatch, FileReader
 from tondo.features.reading.type_inference import (
     INFERRED_TYPES,
@@ -28,11 +29,13 @@ from tondo.features.reading.type_inference import (
 from tondo.features.reading.typed_totals import total_row_warnings
 from tondo.features.reading.workbook import SheetRows
 from tondo.features.values.dtypes import DType, from_arrow, to_arrow
+from tondo.features.values.frozen import FrozenMap
 
 _READERS_BY_KIND: Mapping[str, Any] = {
     "arrow": ArrowRows,
     "csv": DelimitedRows,
     "json": JsonRows,
+    "orc": OrcRows,
     "parquet": ParquetRows,
     "workbook": SheetRows,
 }
@@ -82,7 +85,12 @@ class TypedRows:
         """Opens a file and matches its columns to the schema."""
         reader = open_file(file, format, schema)
         names = [name for name in schema if not name.startswith("__")]  # skip internal columns
-        return cls(file, reader, schema, format, match_columns(file.name, names, reader.names))
+        headers = match_columns(file.name, names, reader.names)
+        other_names = [name for name in names if name not in headers]
+        if folders := match_columns(file.name, other_names, list(file.folders)):
+            values = {name: file.folders[folder] for name, folder in folders.items()}
+            file = replace(file, folders=FrozenMap({**file.folders, **values}))
+        return cls(file, reader, schema, format, headers)
 
     @property
     def columns(self) -> Collection[str]:

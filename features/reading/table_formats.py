@@ -1,4 +1,4 @@
-"""Rejects Parquet files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
+"""Rejects data files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
 
 These formats leave old files in place, and only their metadata records which files are current.
 """
@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
+from typing import Any
 from urllib.parse import unquote
 
 import orjson
-from pyarrow.fs import FileSelector, FileSystem, FileType
+from pyarrow.fs import FileSelector, FileSystem, FileType, LocalFileSystem
 
 from tondo.features.errors import BadInput
 
@@ -33,7 +34,7 @@ def check_files_are_current(
     """
     for root in sorted(set(folders)):
         delta_files, iceberg_files, hudi_files = (
-            _list_file_names(storage, root / name) for name in METADATA_FOLDERS
+            list_file_names(storage, root / name) for name in METADATA_FOLDERS
         )
         if not (delta_files or iceberg_files or hudi_files):
             continue
@@ -46,22 +47,58 @@ def check_files_are_current(
         if metadata_name := _newest_iceberg_metadata(iceberg_files):
             metadata_path = f"{address}/metadata/{metadata_name}"
             names = {file.name for file in table_files if file.is_relative_to(root / "data")}
-            if names and not names <= _current_iceberg_files(metadata_path):
-                raise _stale_files_error(address, "an Iceberg", f"Iceberg({metadata_path!r})")
+            if names:
+                _check_iceberg_files(address, metadata_path, names)
         if "hoodie.properties" in hudi_files and table_files:
             raise _stale_files_error(address, "a Hudi", None)
+
+
+def is_iceberg_metadata(folder: Path) -> bool:
+    """Checks whether a local folder has the metadata of an Iceberg table."""
+    return folder.name == "metadata" and _local_iceberg_metadata(folder.parent) is not None
+
+
+def check_has_all_files(folder: Path, files: Sequence[Path]) -> None:
+    """Raises BadInput if a folder is an Iceberg table whose data files are not ``files``."""
+    if metadata_path := _local_iceberg_metadata(folder):
+        address, names = str(folder.absolute()), {file.name for file in files}
+        if names != _check_iceberg_files(address, metadata_path, names):
+            raise BadInput(
+                f"{address} is an Iceberg table with data files in other folders",
+                _in_place_hint(_iceberg_reader(address, metadata_path)),
+            )
+
+
+def newest_iceberg_metadata_path(storage: FileSystem, root: PurePosixPath) -> str | None:
+    """Returns the path of a table's newest metadata file, relative to its folder."""
+    name = _newest_iceberg_metadata(list_file_names(storage, root / "metadata"))
+    return name and f"metadata/{name}"
+
+
+def _local_iceberg_metadata(folder: Path) -> str | None:
+    path = newest_iceberg_metadata_path(LocalFileSystem(), PurePosixPath(folder.absolute()))
+    return path and f"{folder.absolute()}/{path}"
+
+
+def _in_place_hint(reader: str) -> str:
+    return f"Read it in place with Source(at={reader}), or export it as Parquet."
+
+
+def _iceberg_reader(address: str, metadata_path: str) -> str:
+    """Prefers the folder of a table in a Hadoop catalog, which also has its later versions."""
+    return f"Iceberg({address if '/metadata/v' in metadata_path else metadata_path!r})"
 
 
 def _stale_files_error(address: str, kind: str, reader: str | None) -> BadInput:
     return BadInput(
         f"{address} is {kind} table, so its data files may contain overwritten or deleted rows",
-        f"Read it in place with Source(at={reader}), or export it as Parquet."
+        _in_place_hint(reader)
         if reader
         else "Export its current rows as Parquet, and read those files.",
     )
 
 
-def _list_file_names(storage: FileSystem, folder: PurePosixPath) -> list[str]:
+def list_file_names(storage: FileSystem, folder: PurePosixPath) -> list[str]:
     """Lists a folder's file names. Returns [] if the folder is missing or unreadable."""
     try:
         entries = storage.get_file_info(FileSelector(str(folder), allow_not_found=True))
@@ -107,12 +144,29 @@ def _newest_iceberg_metadata(names: Iterable[str]) -> str | None:
     return names_by_version[max(names_by_version)] if names_by_version else None
 
 
-def _current_iceberg_files(metadata_path: str) -> set[str]:
-    """Returns the names of the current data files that have no deleted rows."""
+def _check_iceberg_files(address: str, metadata_path: str, names: set[str]) -> set[str]:
+    """Returns the names of a table's data files. Raises BadInput if ``names`` would be misread."""
     from pyiceberg.table import StaticTable
 
+    reader = _iceberg_reader(address, metadata_path)
     try:
-        tasks = StaticTable.from_metadata(metadata_path).scan().plan_files()
-        return {PurePosixPath(task.file.file_path).name for task in tasks if not task.delete_files}
+        table = StaticTable.from_metadata(metadata_path)
+        tasks = {PurePosixPath(t.file.file_path).name: t for t in table.scan().plan_files()}
     except (OSError, ValueError):  # a copy of a table still refers to the original's manifests
-        return set()
+        raise _stale_files_error(address, "an Iceberg", reader) from None
+    if any(name not in tasks or tasks[name].delete_files for name in names):
+        raise _stale_files_error(address, "an Iceberg", reader)
+    if _has_renamed_columns(table):
+        raise BadInput(
+            f"{address} is an Iceberg table with renamed or replaced columns, which its data files "
+            "may have under other names",
+            _in_place_hint(reader),
+        )
+    return set(tasks)
+
+
+def _has_renamed_columns(table: Any) -> bool:
+    from pyiceberg.schema import index_name_by_id
+
+    columns = {item for each in table.schemas().values() for item in index_name_by_id(each).items()}
+    return len(columns) > min(len(dict(columns)), len({name for _, name in columns}))

@@ -54,6 +54,7 @@ ONLY_HERE_MAY = {
     "features/offline/iceberg": {"pyiceberg", "sqlalchemy"},
     "features/outside/delta": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},
+    "features/outside/iceberg_files": {"pyiceberg"},
     "features/outside/query": {"adbc_driver_manager"},
     "features/reading/pandas_periods": {"pandas"},
     "features/reading/table_formats": {"pyiceberg"},
