@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from importlib.util import find_spec
 from pathlib import Path
 
 from tondo.examples.bench.report import Json
@@ -14,10 +13,7 @@ _FULL_SIZE_RUNS = 3
 
 
 def measure(folder: Path, entities: int) -> tuple[Json, dict[str, float | None]]:
-    """Joins up to 10 M events. The ratios are None if DuckDB is not installed."""
-    ratios: dict[str, float | None] = {f"joins_{case}_vs_duckdb": None for case in _CASES}
-    if find_spec("duckdb") is None:
-        return {"joins": "not measured: run pip install duckdb"}, ratios
+    """Joins up to 10 M events."""
     from tondo.examples.bench import joined, point_in_time  # both import DuckDB
 
     events = min(_EVENTS_PER_ENTITY * entities, point_in_time.EVENT_COUNT)
@@ -30,6 +26,7 @@ def measure(folder: Path, entities: int) -> tuple[Json, dict[str, float | None]]
         {engine: usage.cpu_s for engine, usage in joined_usage.items()},
     )
     values: Json = {"joins_plain_events": events}
+    ratios: dict[str, float | None] = {}
     for case, seconds in zip(_CASES, cpu_seconds, strict=True):
         values[f"joins_{case}_cpu_seconds"] = {name: round(s, 3) for name, s in seconds.items()}
         ratios[f"joins_{case}_vs_duckdb"] = seconds["tondo"] / seconds["duckdb"]
