@@ -17,6 +17,7 @@ from tests.support.ports import free_port, free_ports
 if TYPE_CHECKING:
     from tests.servers.cassandra import CassandraNode
     from tests.servers.kafka import KafkaServer
+    from tests.servers.spark import Spark
 
 
 @pytest.fixture(scope="package")
@@ -36,6 +37,15 @@ def others_find_cassandra(request: pytest.FixtureRequest) -> Iterator[None]:
         node = request.getfixturevalue("cassandra")
         if not node._listens():
             node.start()
+
+
+@pytest.fixture(scope="package")
+def spark(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Spark]:
+    """One Spark session for all tests."""
+    from tests.servers.spark import spark_session
+
+    with spark_session(tmp_path_factory.mktemp("spark")) as session:
+        yield session
 
 
 @pytest.fixture(scope="package")
