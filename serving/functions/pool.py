@@ -23,7 +23,7 @@ from tondo.features.system.supervised_process import ProcessEnded, ProcessTimedO
 from tondo.features.user_code.process import CallInterrupted, FunctionProcess
 from tondo.serving.capacity.cpu_affinity import unpin_thread
 from tondo.serving.functions.process import WatchedProcess
-from tondo.serving.functions.queue import CallQueue, QueuedRow
+from tondo.serving.functions.queue import MAX_SUSPECT_WAITERS, MAX_WAITERS, CallQueue, QueuedRow
 from tondo.serving.models.cache import format_error_reason
 
 MAX_PROCESSES = 3
@@ -100,14 +100,16 @@ class _Worker:
 class FunctionPool:
     """The processes of one function. Thread-safe; only ``wait_until_started`` blocks.
 
-    Without ``stays_warm``, the last process also stops when it has been idle for a minute.
+    A pool without ``stays_warm`` is for suspect calls. It has a shorter queue, and its last process
+    stops after an idle minute.
     """
 
     def __init__(
         self, function: TypedFunction, listener: PoolListener, *, stays_warm: bool = True
     ) -> None:
         self._function, self._listener, self._stays_warm = function, listener, stays_warm
-        self._queue, self._pace = CallQueue(), _Pace()
+        self._queue = CallQueue(MAX_WAITERS if stays_warm else MAX_SUSPECT_WAITERS)
+        self._pace = _Pace()
         self._workers: list[_Worker] = []
         self._lock = threading.RLock()
         self._has_work = threading.Condition(self._lock)
@@ -274,6 +276,8 @@ class FunctionPool:
                 self._pace.record_stall(len(worker.rows))
             self._hand_over(worker, running)
             self._replenish()
+            if not self._responsive_workers():
+                self._queue.shed(_QUEUE_FULL)
             if is_hung := elapsed_s > self._pace.hang_s():
                 self._blame(worker)
             is_awaited = any(row.is_needed for row in worker.kept_rows)

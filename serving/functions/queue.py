@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from tondo.features.online.function_calls import CallBatch, CallFailure
 
-MAX_WAITERS = 128
-"""The limit behind a slow function, which leaves half of a replica's connections to others."""
+MAX_WAITERS, MAX_SUSPECT_WAITERS = 112, 16
+"""The limits behind a slow function, which leave half of a replica's connections to others."""
 _MAX_BURST = 1_024
 _SLOW_QUEUE_S = 0.25
 
@@ -39,7 +39,8 @@ class _Entry:
 class CallQueue:
     """A bounded queue in which requests take turns. Not thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_waiters: int) -> None:
+        self._max_waiters = max_waiters
         self._entries = deque[_Entry]()
 
     def has_work(self) -> bool:
@@ -55,7 +56,7 @@ class CallQueue:
 
     def is_full(self) -> bool:
         """Whether to reject requests. A queue that moves quickly may be longer."""
-        if not self.has_work() or len(self._entries) < MAX_WAITERS:
+        if not self.has_work() or len(self._entries) < self._max_waiters:
             return False
         is_slow = monotonic() - self._entries[0].queued_at > _SLOW_QUEUE_S
         return is_slow or len(self._entries) >= _MAX_BURST
@@ -87,8 +88,16 @@ class CallQueue:
                 break
         return rows
 
+    def shed(self, failure: CallFailure) -> None:
+        """Fails the newest requests of a burst that has turned out to be too slow."""
+        while len(self._entries) > self._max_waiters and self.is_full():
+            self._fail_newest(failure)
+
     def fail_all(self, failure: CallFailure) -> None:
         """Fails and removes all queued calls."""
         while self._entries:
-            for row in self._entries.popleft().rows:
-                row.batch.resolve(row.position, failure)
+            self._fail_newest(failure)
+
+    def _fail_newest(self, failure: CallFailure) -> None:
+        for row in self._entries.pop().rows:
+            row.batch.resolve(row.position, failure)

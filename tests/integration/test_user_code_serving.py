@@ -9,6 +9,7 @@ import sys
 import time
 from contextlib import closing, suppress
 from functools import cache
+from itertools import islice
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -287,11 +288,13 @@ def test_requests_beyond_the_queue_limit_get_their_default_at_once(server):
     server.serve(service="row")
 
     async def scenario():
-        requests = []
-        while "overload" not in server.counts("tondo_function_failures_total"):
-            assert len(requests) < 8 * MAX_WAITERS
-            requests.append(asyncio.create_task(server.read(f"hang {len(requests)}")))
-            await asyncio.sleep(0.005)
+        texts = (f"hang {n}" for n in range(MAX_WAITERS + 50))
+        requests = [asyncio.create_task(server.read(text, timeout_s=200)) for text in texts]
+        for request in islice(asyncio.as_completed(requests, timeout=30), 40):
+            assert await request == [-1]
+        assert server.counts("tondo_function_failures_total")["overload"] >= 30
+        server.replica.stop_functions()
+        await asyncio.gather(*requests)
 
     asyncio.run(scenario())
 
