@@ -214,17 +214,18 @@ class StreamWorker:
         self._thread.start()
         self._snapshot_thread.start()
 
-    def catch_up(self, offset: int, through: int) -> dict[str, Any]:
+    def catch_up(self, offset: int, through: int, wait: bool = True) -> dict[str, Any]:
         """Blocks until events before ``offset`` are online. ``through`` is in UTC µs.
 
-        Waits only briefly for views that call Python functions.
+        Waits only briefly for views that call Python functions, and not at all without ``wait``.
         """
         with self._lock:
             processor = self._opened()
             processor.catch_up(offset, through, wait=False)
-            stats = self._updated_stats(processor)
-        processor.wait_for_functions(_FUNCTION_WAIT_S)
-        return stats
+        if wait:
+            processor.wait_for_functions(_FUNCTION_WAIT_S)
+        with self._lock:
+            return self._updated_stats(self._opened())
 
     def land(self) -> dict[str, int]:
         """Commits all appended events to the lake and returns the number of new rows."""

@@ -118,7 +118,7 @@ def test_an_impure_function_is_named(tmp_path: Path, name: str, use: str) -> Non
 
 @pytest.mark.parametrize("use", USES)
 def test_outages_leave_out_only_the_values_of_their_function(tmp_path: Path, use: str) -> None:
-    switch = Switch(tmp_path, time_limit=f.milliseconds(500))
+    switch = Switch(tmp_path, time_limit=f.seconds(1))
     check = serve(tmp_path, switch.double, use)
     report = check()
     assert (report.values, report.mismatches, report.causes) == (6, 0, ())

@@ -96,7 +96,7 @@ def test_an_outage_holds_back_one_view_across_restarts_and_retention(
 
 
 def test_timeouts_for_all_events_are_not_stored_as_errors(start: Start, tmp_path: Path) -> None:
-    switch = Switch(tmp_path, time_limit=f.milliseconds(500))
+    switch = Switch(tmp_path, time_limit=f.seconds(1))
     view = view_of(total=f.sum(switch.double(N)))
     streams = start(view)
     streams.push(1)

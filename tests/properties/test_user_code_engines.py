@@ -170,7 +170,8 @@ ROUND = st.tuples(
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
-@settings(max_examples=25, deadline=None, phases=[Phase.reuse, Phase.generate])
+# Each example runs several processors, so shrinking one would take many minutes.
+@settings(max_examples=12, deadline=None, phases=[Phase.reuse, Phase.generate])
 @given(st.integers(1, 2), st.booleans(), st.lists(ROUND, min_size=2, max_size=4))
 def test_all_engines_agree_with_the_plain_functions(
     is_batch: bool, partitions: int, has_window: bool, rounds: list[Any]

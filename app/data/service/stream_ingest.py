@@ -22,7 +22,6 @@ from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.processors import (
     get_running_actor,
     open_local_processors,
-    run_functions_locally,
 )
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import (
@@ -40,6 +39,7 @@ from tondo.features.offline.load_review import (
     format_row_count,
 )
 from tondo.features.offline.open_schema import RequiredColumns
+from tondo.features.online.function_use import event_functions
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
@@ -105,8 +105,8 @@ def ingest_stream(
         "leftOut": dict(skipped_columns),
         "remarks": [*report.remarks, *(conflict_warnings if report.rows else ())],
     }
-    if cluster is None:
-        result["remarks"] += run_functions_locally(platform, source)
+    if any(map(event_functions, platform.active_definitions().views_for_source(source))):
+        result["remarks"] += _wait_for_functions(platform, source)
     if violations:
         result["brokenRules"] = violations
     return result
@@ -197,11 +197,28 @@ def _flush_and_count(platform: Platform, source: Source) -> dict[str, int]:
         ray = connect(cluster)
         workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
         result_refs = [
-            w.catch_up.remote(end, 0) for w, end in zip(workers, end_offsets, strict=True)
+            w.catch_up.remote(end, 0, wait=False)
+            for w, end in zip(workers, end_offsets, strict=True)
         ]
         stats = wait_for_actors(ray, result_refs)
         wait_for_actors(ray, [worker.land.remote() for worker in workers])
     return {outcome: sum(each[outcome] for each in stats) for outcome in OUTCOMES}
+
+
+def _wait_for_functions(platform: Platform, source: Source) -> list[str]:
+    """Lets views with Python functions catch up, and returns a warning for each that has not."""
+    cluster, stats = platform.cluster(), list[Mapping[str, Any]]()
+    if cluster is None:
+        hint = "It continues when you materialize it or start the platform"
+        for processor, _ in open_local_processors(platform, source):
+            processor.wait_for_functions()
+            stats.append(processor.stats())
+    else:
+        ray, hint = connect(cluster), "To see its progress, run: tondo status"
+        workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
+        stats = wait_for_actors(ray, [worker.catch_up.remote(0, 0) for worker in workers])
+    causes = {lag["view"]: lag["cause"] for each in stats for lag in each.get("lagging_views", ())}
+    return [f"view {view} is behind its stream: {cause}. {hint}" for view, cause in causes.items()]
 
 
 def _open_log(platform: Platform, source: Source) -> Any:

@@ -25,7 +25,6 @@ from tondo.app.streams.service.feeds import open_exclusive_feed
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
-from tondo.features.online.function_use import event_functions
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.logs import add_log_fields, log_as_json
 
@@ -113,20 +112,6 @@ def open_local_processors(
                 yield processor, log.end(partition)
                 if settings.stream.checkpoint_dir or settings.storage.url:
                     processor.snapshot()
-
-
-def run_functions_locally(platform: Platform, source: Source) -> list[str]:
-    """Updates the views that call Python functions, and returns a warning for each that lags."""
-    warnings = {}
-    if any(map(event_functions, platform.active_definitions().views_for_source(source))):
-        for processor, _ in open_local_processors(platform, source):
-            processor.wait_for_functions()
-            for lag in processor.stats().get("lagging_views", ()):
-                warnings[lag["view"]] = (
-                    f"view {lag['view']} is held back: {lag['cause']}. To catch up, run: "
-                    f"tondo features materialize {lag['view']}"
-                )
-    return [*warnings.values()]
 
 
 def checkpoint_folder(platform: Platform) -> Path:

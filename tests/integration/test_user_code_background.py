@@ -1,0 +1,114 @@
+"""A broken Python function blocks neither loads, erasure nor the snapshots of other views."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+import tondo.features as f
+from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
+from tests.support.features.function_streams import Switch
+from tests.support.features.online_commands import installation
+from tondo import open as open_store
+from tondo.app.catalog.resources import make, resource_from_definition
+from tondo.app.control.plan import plan
+from tondo.app.data.service.outage_snapshots import take_snapshots
+from tondo.app.erasure.service.job import erase, parse_subject
+from tondo.app.installation.compose import open_platform
+from tondo.features.online.view_ids import view_id
+from tondo.features.user_code.failures import FunctionUnavailable
+from tondo.features.user_code.process_cache import current_cache
+
+pytestmark = pytest.mark.thorough
+DEFINITIONS = """
+import os
+
+import tondo.features as f
+
+def load():
+    if os.path.exists(BROKEN):
+        raise RuntimeError("no model")
+
+@f.function(load=load)
+def size(model, town: str) -> int:
+    return len(town)
+
+user = f.Entity("user", key="user")
+pair = f.Entity("pair", key=["user", "size"], type=[str, int])
+users = f.Source("users", table="lake.users", schema={"user": str, "town": str})
+orders = f.Source("orders", table="lake.orders", stream="orders", event_time="t",
+                  schema={"user": str, "town": str, "t": "time"})
+town = size(f.col("town"))
+homes = f.FeatureView("homes", entity=user, source=users, features={"n": f.last(town)})
+plain = f.FeatureView("plain", entity=user, source=orders, features={"n": f.count()})
+sizes = f.FeatureView("sizes", entity=user, source=orders, features={"n": f.sum(town)})
+keyed = f.FeatureView("keyed", entity=pair, source=orders, key={"size": town},
+                      features={"n": f.count()})
+"""
+
+
+def test_loads_and_erasure_continue(tondo_home, tondo, tmp_path):
+    folder, broken = tmp_path / "shop", tmp_path / "broken"
+    folder.mkdir()
+    (folder / "definitions.py").write_text(DEFINITIONS.replace("BROKEN", repr(str(broken))))
+    store = open_store()
+    store.apply(folder)
+
+    def load(town, *options):
+        path, users = tmp_path / f"{town}.csv", ("annika", "bob")
+        store.ingest("users", [{"user": user, "town": town} for user in users])
+        rows = (f"{user},{town},2025-01-01T00:00:00Z" for user in users)
+        path.write_text("\n".join(["user,town,t", *rows]))
+        result = tondo("features", "ingest", "orders", path, *options)
+        assert result.code == 0, result.err
+        return " ".join((result.out + result.err).split())
+
+    def values(user):
+        return [*store.get(["plain:n", "sizes:n"], {"user": user})["values"].values()]
+
+    def erase_annika():
+        platform = open_platform(None)
+        subject = parse_subject(platform.library(), "user", {"user": "annika"})
+        return erase(platform, platform.library(), subject, nothing)
+
+    load("Oslo")
+    for view in ("plain", "sizes", "keyed"):
+        store.materialize(view)
+    assert "behind" not in load("Rome", "--stream")
+    assert values("bob") == [2, 8]
+
+    broken.touch()
+    current_cache().close()
+    assert "no model" in load("Paris", "--stream")
+    assert values("bob") == [3, 8]
+    assert "no model" not in load("Ulm")
+    store.materialize("plain")
+    assert "view keyed could not be rebuilt" in str(erase_annika()["left"])
+    assert values("annika") == [0, None]
+
+    broken.unlink()
+    assert erase_annika()["left"] == []
+    assert store.get("keyed:n", {"user": "annika", "size": 4})["values"] == {"keyed__n": 0}
+    store.materialize("sizes")
+    assert (values("annika"), values("bob")) == ([0, None], [4, 16])
+
+
+def test_other_views_get_their_daily_snapshots(tmp_path):
+    platform, switch = installation(tmp_path / "home", store="redis"), Switch(tmp_path)
+    doubled = replace(VIEW, name="doubled", features={"n": f.sum(switch.double(f.col("b")))})
+    definitions = [PAIR, SOURCE, VIEW, doubled, f.FeatureService("s", [doubled, VIEW])]
+    resources = [
+        *map(resource_from_definition, definitions),
+        make("Project", "shop", {"tier": 1}),
+        make("ModelFamily", "shop.f", {"service": "s"}),
+        make("Deployment", "d", {"family": "shop.f"}, project="shop"),
+    ]
+    with platform.catalog_writer("test") as catalog:
+        catalog.write(plan([], resources).writes, "test")
+    switch.set("unavailable")
+    with pytest.raises(FunctionUnavailable, match=r"view doubled: .*no model"):
+        take_snapshots(platform, platform.library(), nothing)
+    assert platform.outage_store().versions(view_id(VIEW))
+    switch.set("")
+    assert [s["keys"] for s in take_snapshots(platform, platform.library(), nothing)] == [2, 2]
