@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -10,15 +11,25 @@ import tondo.features as f
 from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
 from tests.support.features.function_streams import Switch
 from tests.support.features.online_commands import installation
+from tests.support.logged import logged
+from tests.unit.conftest import create_table
 from tondo import open as open_store
+from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.catalog.resources import make, resource_from_definition
 from tondo.app.control.plan import plan
 from tondo.app.data.service.outage_snapshots import take_snapshots
 from tondo.app.erasure.service.job import erase, parse_subject
 from tondo.app.installation.compose import open_platform
+from tondo.app.monitoring.service.served_check import check_consistency
+from tondo.features.definitions.library import resolve
+from tondo.features.online.reader import FeatureReader
 from tondo.features.online.view_ids import view_id
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.features.user_code.process_cache import current_cache
+from tondo.serving.inputs.degradation import compute_degradation
+from tondo.serving.inputs.plan import request_shape
+from tondo.serving.models.model import RespondingVersion, ScoreResult
+from tondo.serving.prediction_logs.records import PredictionEntry
 
 pytestmark = pytest.mark.thorough
 DEFINITIONS = """
@@ -112,3 +123,38 @@ def test_other_views_get_their_daily_snapshots(tmp_path):
     assert platform.outage_store().versions(view_id(VIEW))
     switch.set("")
     assert [s["keys"] for s in take_snapshots(platform, platform.library(), nothing)] == [2, 2]
+
+
+def test_the_check_and_its_alert_name_the_function(tmp_path):
+    platform, rate_path = installation(tmp_path / "home"), str(tmp_path / "rate")
+
+    def read_rate() -> int:
+        return int(Path(rate_path).read_text())
+
+    @f.function(load=read_rate)
+    def convert(rate: int, n: int) -> int:
+        return rate * n
+
+    features = {"plain": f.col("n") + 1, "price": convert(f.col("n"))}
+    view = f.RequestView("r", request={"n": int}, features=features)
+    resources = [*map(resource_from_definition, [view, f.FeatureService("s", [view])])]
+    with platform.catalog_writer("test") as catalog:
+        catalog.write(plan([], resources).writes, "test")
+    Path(rate_path).write_text("2")
+    service, rows, now = resolve(platform.library(), "s"), [{"n": 5}], platform.clock.now()
+    reader = FeatureReader(service, platform.online(), cache_us=0, clock=platform.clock)
+    shape, served = request_shape(service), reader.read(rows, [now])
+    scored = ScoreResult([0.5], served, compute_degradation(shape.outputs, served))
+    entry = PredictionEntry("r", RespondingVersion("f", 1), shape, rows, now, scored, 7)
+    create_table(platform.lake(), "lake.predictions_f", logged(entry))
+
+    Path(rate_path).write_text("3")
+    result = check_consistency(platform, platform.library(), "s", nothing)
+    assert (result["values"], result["mismatches"]) == (2, 1)
+    assert "function 'convert'" in result["remarks"][0]
+    assert "function 'convert'" in next(skew_alerts(platform)).text
+
+    Path(rate_path).unlink()
+    result = check_consistency(platform, platform.library(), "s", nothing)
+    assert (result["values"], result["mismatches"], result["unchecked"]) == (1, 0, ["r__price"])
+    assert "r__price" in next(skew_alerts(platform)).why
