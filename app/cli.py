@@ -27,6 +27,7 @@ from tondo.app.client.session import new_session
 from tondo.app.cluster.commands import kubernetes, lifecycle
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
+from tondo.app.derived import commands as derived
 from tondo.app.diagnostics.commands import logs, metrics, slo, status, top
 from tondo.app.discovery import commands as discovery
 from tondo.app.erasure import commands as erasure
@@ -130,6 +131,7 @@ for command in (
 _features_app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
 discovery.register(_features_app)
 retrieval.register(features.app)
+features.app.command()(derived.derive)
 for group in (features.app, streams.app, erasure.app):
     _features_app.add_typer(group)
 

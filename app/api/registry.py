@@ -27,6 +27,7 @@ _AREA_BY_MODULE = {
     "projects.operations": _RESOURCES_AREA,
     "discovery.operations": ApiArea("Features", "features"),
     "data.operations": _DATA_AREA,
+    "derived.operations": _DATA_AREA,
     "streams.operations": _DATA_AREA,
     "operations.files_and_work": ApiArea("Data", "files"),
     "models.operations": _MODELS_AREA,

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, resource_from_definition
 from tondo.app.errors import Conflict
+from tondo.features.definitions.derivations import map_inputs
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import (
@@ -27,8 +28,8 @@ def sort_definitions(resources: Iterable[Resource]) -> list[Resource]:
     return sorted((r for r in resources if r.kind in DEFINITIONS), key=_dependency_order)
 
 
-def _dependency_order(resource: Resource) -> tuple[bool, int]:
-    """Returns a sort key by kind, placing sources with joins after the views that they join."""
+def _dependency_order(resource: Resource) -> tuple[bool, int, int]:
+    """Returns a sort key by kind, placing sources after their inputs and the views they join."""
     rank_by_kind = {
         "Entity": 0,
         "Source": 1,
@@ -38,7 +39,12 @@ def _dependency_order(resource: Resource) -> tuple[bool, int]:
     }
     definition, rank = resource.definition, rank_by_kind[resource.kind]
     source = definition.source if isinstance(definition, FeatureView) else definition
-    return rank > 2 or (isinstance(source, Source) and bool(source.joins)), rank
+    return rank > 2, _nesting_depth(source) if isinstance(source, Source) else 0, rank
+
+
+def _nesting_depth(source: Source) -> int:
+    nested_sources = (*source.inputs.values(), *(join.view.source for join in source.joined_views))
+    return max((1 + _nesting_depth(each) for each in nested_sources), default=0)
 
 
 def extract_definitions(resources: Iterable[Resource]) -> list[Definition]:
@@ -114,9 +120,9 @@ def _refresh_nested(
             return refresh(member)
         return member if isinstance(member, str) else refresh(member)
 
-    if isinstance(definition, Source) and definition.joins:
+    if isinstance(definition, Source):
         views = [replace(join, view=refresh(join.view)) for join in definition.joined_views]
-        return replace(definition, joins=views)
+        return map_inputs(replace(definition, joins=views) if views else definition, refresh)
     if isinstance(definition, FeatureView):
         return replace(
             definition, entity=refresh(definition.entity), source=refresh(definition.source)

@@ -33,7 +33,8 @@ def direct_dependencies(resource: Resource) -> set[str]:
         return set()  # deleted together with its deployment
     definition = resource.definition
     if isinstance(definition, Source):
-        return {f"FeatureView/{join.view.name}" for join in definition.joined_views}
+        views = {f"FeatureView/{join.view.name}" for join in definition.joined_views}
+        return views | {f"Source/{source.name}" for source in definition.inputs.values()}
     if isinstance(definition, FeatureView):
         return {f"Entity/{definition.entity.name}", f"Source/{definition.source.name}"}
     if isinstance(definition, FeatureService):
@@ -62,6 +63,8 @@ def reference_field(resource: Resource) -> tuple[str, str]:
         return "ModelFamily", "given"
     if resource.kind == "Schedule" and resource.spec.get("view"):
         return "FeatureView", "view"
+    if resource.kind == "Schedule" and resource.spec.get("source"):
+        return "Source", "source"
     return REFERENCE_FIELDS[resource.kind]
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
+from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.results import (
     FieldDifference,
@@ -15,6 +16,7 @@ from tondo.app.catalog.results import (
     ResourceDiff,
 )
 from tondo.app.catalog.specs import readable_spec
+from tondo.features.definitions.derivations import RayData, Select
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import Definition, FeatureService, FeatureView, ViewRole
@@ -113,6 +115,8 @@ def _definition_fields(definition: Definition) -> Iterator[tuple[str, Any]]:
         value = getattr(definition, field.name)
         if field.name in _DURATION_FIELDS and value is not None:
             yield field.name, duration(value)
+        elif isinstance(value, Select | RayData):
+            yield from _flatten(field.name, describe_derivation(value))
         elif field.name not in _DERIVED_FIELDS and not field.name.startswith("_"):
             yield from _flatten(field.name, value)
 
@@ -141,7 +145,7 @@ def _nested_definitions(resource: Resource | None) -> dict[str, Any]:
     definition = resource.definition if resource is not None else None
     parts: list[Any] = []
     if isinstance(definition, Source):
-        parts = [join.view for join in definition.joined_views]
+        parts = [*(join.view for join in definition.joined_views), *definition.inputs.values()]
     elif isinstance(definition, FeatureView):
         parts = [definition.entity, definition.source]
     elif isinstance(definition, FeatureService):

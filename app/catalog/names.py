@@ -34,6 +34,7 @@ from tondo.app.catalog.selecting import is_glob_pattern
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError, NotFound
+from tondo.features.definitions.derivations import map_inputs
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Entity, Source
@@ -68,7 +69,7 @@ _REFERENCE_FIELDS: Mapping[str, Mapping[str, str]] = {
     "ModelFamily": {"service": "FeatureService"},
     "Monitor": {"family": "ModelFamily"},
     "Rule": {"given": "Monitor"},
-    "Schedule": {"family": "ModelFamily", "view": VIEW},
+    "Schedule": {"family": "ModelFamily", "view": VIEW, "source": "Source"},
 }
 """Maps each kind to its reference fields and the namespace that each field refers to."""
 
@@ -468,8 +469,10 @@ class _ResourceRenamer:
         """Renames a source. On a name collision, also allocates a separate table and stream."""
         if source.joins:
             source = replace(source, joins=[self._rename_nested(join) for join in source.joins])
+        source = map_inputs(source, self._rename_source)
         name = self._definition_name("Source", source.name)
-        rename = self._resolve_shared_name if name == source.name else self._stored_name
+        may_share = name == source.name and source.derived is None
+        rename = self._resolve_shared_name if may_share else self._stored_name
         stream = source.stream and rename(STREAM, source.stream)
         table = source.table if source.at else rename(TABLE, source.table)
         if (name, table, stream) == (source.name, source.table, source.stream):

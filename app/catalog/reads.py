@@ -44,8 +44,8 @@ def is_under_any_root(address: str, roots: Collection[str]) -> bool:
 def _walk_sources(definition: Any) -> Iterator[Source]:
     if isinstance(definition, Source):
         yield definition
-        for join in definition.joined_views:
-            yield from _walk_sources(join)
+        for part in (*definition.joined_views, *definition.inputs.values()):
+            yield from _walk_sources(part)
     elif isinstance(definition, ViewRole):
         yield from _walk_sources(definition.view)
     elif isinstance(definition, FeatureView):

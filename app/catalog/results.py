@@ -113,3 +113,17 @@ class ChangeSet(TypedDict):
     counts: dict[str, int]
     warnings: list[str]
     position: NotRequired[int]
+
+
+class DerivationFields(TypedDict):
+    """How a source is derived: by ``sql``, or by a ``function`` whose code has this ``digest``.
+
+    ``inputs`` maps the names in the code to sources.
+    """
+
+    inputs: dict[str, str]
+    sql: NotRequired[str]
+    function: NotRequired[str]
+    digest: NotRequired[str]
+    lookback: NotRequired[str]
+    timeout: NotRequired[str]

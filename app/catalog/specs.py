@@ -559,18 +559,23 @@ class RuleSpec(Spec):
 
 
 class ScheduleSpec(Spec):
-    """Trains a model family on a ``cron`` schedule, on new data, or after upstream models.
+    """Trains a model family, materializes a view or derives a table, by ``cron`` or on changes.
 
     Attributes:
         upstream: The model families or ``family@alias`` references whose changes trigger training.
         cool_down: The minimum delay after a run before a change can trigger another run.
+            Defaults to a day for a family, and otherwise to a minute.
         missed: Whether to catch up on the latest missed run or skip all missed runs. Runs are
             missed while the platform is down or another run is in progress.
-        view: A view to materialize on the ``cron`` schedule. Cannot be combined with ``family``.
+        view: A view to materialize.
+        source: A derived source to recompute, after any derived inputs.
+        skip_check: Whether to publish the rows of ``source`` without the leak check.
     """
 
     family: str = ""
     view: str = ""
+    source: str = ""
+    skip_check: bool = False
     cron: CronExpression = ""
     timezone: TimeZoneName = "UTC"
     new_data: bool = False
@@ -582,14 +587,36 @@ class ScheduleSpec(Spec):
         default_factory=dict
     )
 
+    @model_validator(mode="before")
+    @classmethod
+    def _shorten_cool_down(cls, data: Any) -> Any:
+        """Refreshes follow their data closely, because they are much cheaper than training."""
+        if (
+            isinstance(data, Mapping)
+            and not data.get("family")
+            and unquoted_to_json(data.get("new_data"))
+        ):
+            return {"cool_down": "1min", **data}
+        return data
+
+    @model_serializer(mode="wrap")
+    def _omit_defaults(self, write: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits unset fields of derived tables, so that older stored specs compare equal."""
+        data: dict[str, Any] = write(self)
+        return {n: v for n, v in data.items() if v or n not in ("source", "skip_check")}
+
     @model_validator(mode="after")
     def _validate_trigger(self) -> ScheduleSpec:
-        if bool(self.family) == bool(self.view):
-            raise ValueError("set either family (to train) or view (to materialize)")
-        if self.view and (self.new_data or self.upstream or self.promote or self.settings):
-            raise ValueError("new_data, upstream, promote and settings require family to be set")
-        if self.view and not self.cron:
-            raise ValueError("the schedule has no trigger: set cron")
+        if sum(map(bool, (self.family, self.view, self.source))) != 1:
+            raise ValueError(
+                "set either family (to train), view (to materialize) or source (to derive)"
+            )
+        if not self.family and (self.upstream or self.promote or self.settings):
+            raise ValueError("upstream, promote and settings require family to be set")
+        if self.skip_check and not self.source:
+            raise ValueError("skip_check requires source to be set")
+        if not (self.family or self.cron or self.new_data):
+            raise ValueError("the schedule has no trigger: set cron or new_data")
         if not (self.cron or self.new_data or self.upstream):
             raise ValueError("the schedule has no trigger: set cron, new_data or upstream")
         if self.family in [read_reference(name)[0] for name in self.upstream]:

@@ -9,6 +9,7 @@ from tondo.app.audit.client import AuditMethods
 from tondo.app.automation.client import AutomationMethods
 from tondo.app.data.client import DataMethods
 from tondo.app.deployments.client import DeploymentMethods
+from tondo.app.derived.client import DerivedTableMethods
 from tondo.app.diagnostics.client import DiagnosticMethods
 from tondo.app.discovery.client import DiscoveryMethods
 from tondo.app.experiments.client import ExperimentMethods
@@ -38,6 +39,7 @@ class Installation(
     AuditMethods,
     AutomationMethods,
     DataMethods,
+    DerivedTableMethods,
     DeploymentMethods,
     DiagnosticMethods,
     DiscoveryMethods,

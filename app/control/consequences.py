@@ -12,6 +12,7 @@ from tondo.app.control.warnings.source_changes import retroactive_effects
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions.expectations import Expect
+from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Entity, Source
 from tondo.features.definitions.views import FeatureView
@@ -41,6 +42,9 @@ class ImpactAnalyzer:
     def describe_create(self, resource: Resource) -> tuple[str, ...]:
         """Returns the notes and follow-up steps for a new resource."""
         view = resource.definition
+        if isinstance(view, Source) and view.derived is not None:
+            inputs = ", ".join(source.name for source in view.inputs.values())
+            return (f"run tondo features derive {view.name} (from {inputs})",)
         if isinstance(view, Source) and view.has_facts:
             return (
                 "no event time: rows in the first load apply to all past timestamps, and later "
@@ -77,7 +81,14 @@ class ImpactAnalyzer:
             views = (
                 f"read by view {name}" for name in self._dependent_names(resource, "FeatureView")
             )
-            return (*views, *self._stored_row_effects(old_resource.definition, definition))
+            sources = (
+                f"read by derived source {source.name}"
+                for source in self.library.sources()
+                if definition in source.inputs.values()
+                and f"Source/{source.name}" not in self.hidden
+            )
+            row_effects = self._stored_row_effects(old_resource.definition, definition)
+            return (*sources, *views, *row_effects)
         if resource.kind in ("FeatureView", "RequestView"):
             effects += [
                 f"served by service {n}" for n in self._dependent_names(resource, "FeatureService")
@@ -87,6 +98,15 @@ class ImpactAnalyzer:
     def _stored_row_effects(self, old: object, new: object) -> Iterator[str]:
         """Describes how a change to a source affects its stored rows."""
         if not isinstance(old, Source) or not isinstance(new, Source):
+            return
+        if new.derived is not None and (
+            old.derived is None
+            or (old.table, derivation_digest(old)) != (new.table, derivation_digest(new))
+        ):
+            yield (
+                f"all of {new.table} must be recomputed before its views can be joined or "
+                f"materialized: run tondo features derive {new.name}"
+            )
             return
         if old.at is not None or self.sizes.get(old.table, TableSize(0)).rows:
             yield from retroactive_effects(old, new)
@@ -191,6 +211,8 @@ def _ingest_options(source: Source) -> dict[str, object]:
 
 
 def _reload_hint(source: Source) -> str:
+    if source.derived is not None:
+        return f"to replace all stored rows, run tondo features derive {source.name} --full"
     command = f"tondo features ingest {source.name} FILES"
     if source.stream is not None:  # streamed rows cannot be reloaded from files
         return f"to replace the rows in a time range, run {command} --replace FROM/UNTIL"

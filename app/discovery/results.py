@@ -7,6 +7,8 @@ from typing import NotRequired, final
 
 from typing_extensions import TypedDict
 
+from tondo.app.catalog.results import DerivationFields
+from tondo.app.data.results.lake import DerivedTableState
 from tondo.app.data.results.statistics import LatestStatistics
 from tondo.app.user_code.results import StoredCode
 
@@ -156,6 +158,7 @@ class ColumnReaders(DefinitionUsers):
     """The features that read a set of columns, and the consumers of those features."""
 
     features: list[str]
+    derivedSources: NotRequired[list[str]]
 
 
 @final
@@ -168,6 +171,8 @@ class SourceDescription(ColumnReaders):
     owner: str
     description: str
     columns: dict[str, str]
+    derived: NotRequired[DerivationFields]
+    state: NotRequired[DerivedTableState]
 
 
 @final

@@ -189,6 +189,8 @@ def _format_plan(plan: ErasurePlan) -> str:
         lines.append(f"prediction logs to search: {', '.join(plan['predictionLogs'])}")
     if plan["trainingSets"]:
         lines.append(f"training sets: {', '.join(plan['trainingSets'])}")
+    if tables := plan.get("derivedTables"):
+        lines.append(f"derived tables to recompute: {', '.join(tables)}")
     if plan["otherViews"]:
         lines.append(f"views to rebuild if they count the events: {', '.join(plan['otherViews'])}")
     if plan["undecided"]:

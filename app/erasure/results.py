@@ -24,6 +24,7 @@ class ErasurePlan(TypedDict):
     trainingSets: list[str]
     materializeAgain: list[str]
     otherViews: list[str]
+    derivedTables: NotRequired[list[str]]
 
 
 class ErasedPlace(TypedDict):

@@ -76,12 +76,20 @@ class ErasureRequest:
 
 @dataclass(slots=True)
 class PendingErasures:
-    """The requests in order of arrival, the views to rebuild, and the streams that must wait."""
+    """The requests in order of arrival, the views to rebuild, and the streams that must wait.
+
+    Attributes:
+        stale_tables: The derived tables that may still have values from erased rows.
+        held_tables: For each incomplete erasure, the external tables that still have its keys.
+            Nothing may be derived from them.
+    """
 
     requests: dict[str, ErasureRequest] = field(default_factory=dict)
     stale_views: list[StaleView] = field(default_factory=list)
     paused_workers: Sequence[str] = ()
     paused_topics: Sequence[str] = ()
+    stale_tables: Sequence[str] = ()
+    held_tables: dict[str, Sequence[str]] = field(default_factory=dict)
 
     def subjects_by_table(self) -> dict[str, list[Subject]]:
         """Returns matchers for the rows that must not enter each table."""
@@ -118,6 +126,8 @@ def read_pending(home: Home) -> PendingErasures:
             [*map(_decode_stale_view, data["stale_views"])],
             data["paused_workers"],
             data["paused_topics"],
+            data.get("stale_tables", ()),
+            data.get("held_tables", {}),
         )
     except FileNotFoundError:
         return PendingErasures()

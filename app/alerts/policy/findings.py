@@ -27,7 +27,7 @@ FAST_BURN_RATE = 14.4
 
 OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk", "service"]
 """Alert kinds for platform component outages."""
-AutomationKind = Literal["materialization", "training"]
+AutomationKind = Literal["derivation", "materialization", "training"]
 """Alert kinds for jobs triggered by a schedule or rule."""
 REOPEN_WINDOWS: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),

@@ -25,7 +25,7 @@ from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.alert_store import ActiveSilence, AlertStore, StoredAlert
 from tondo.app.alerts.service.automation_alerts import (
     job_alerts,
-    materialization_alerts,
+    refresh_alerts,
     training_alerts,
 )
 from tondo.app.alerts.service.background_check import BackgroundCheck, CheckTiming, refresh
@@ -95,7 +95,8 @@ class Alerting:
             "unserved": partial(self._check_serving, now),
             "budget": partial(self._check_budgets, now),
             "training": partial(training_alerts, catalog, now),
-            "materialization": partial(materialization_alerts, catalog, now),
+            "materialization": partial(refresh_alerts, catalog, "materialization", now),
+            "derivation": partial(refresh_alerts, catalog, "derivation", now),
             "job": partial(job_alerts, self._home),
             **{name: partial(self._latest_findings, name) for name in self._background_checks},
         }

@@ -1,4 +1,4 @@
-"""Pure functions that decide when and why a schedule trains its model."""
+"""Pure functions that decide when and why a schedule runs."""
 
 from __future__ import annotations
 
@@ -85,3 +85,18 @@ def decide_by_changes(
     if now < last_started_at + spec.cool_down:
         return NotDue(f"cooling down until {format_time(last_started_at + spec.cool_down)}")
     return StartRun(f"{', '.join(changed_inputs)} changed")
+
+
+def decide_by_backlog(
+    backlog: str, attempted_backlog: str, has_failed: bool, cool_down_end: int, now: int
+) -> ScheduleDecision:
+    """Decides whether new data should refresh a view or a derived table.
+
+    A backlog identifies the unprocessed data and definitions, and is empty if there are none. One
+    that failed is not attempted again, because the same code and rows would fail again.
+    """
+    if backlog == attempted_backlog or not (backlog or has_failed):
+        return NotDue("nothing has changed since the last run")
+    if now < cool_down_end:
+        return NotDue(f"cooling down until {format_time(cool_down_end)}")
+    return StartRun("the data or the definition changed" if backlog else "the failure was fixed")

@@ -63,8 +63,9 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
         active_runs = catalog.list_by_phase("Run", *ACTIVE_PHASES)
-    if spec.view:
-        hint = f"Run: tondo features materialize {spec.view}"
+    if not spec.family:
+        command = f"materialize {spec.view}" if spec.view else f"derive {spec.source} --full"
+        hint = f"Run: tondo features {command}"
         raise BadInput(f"Schedule/{schedule} does not train a model", hint)
     for run in active_runs:
         is_same_family = run.resource.spec["model"] == spec.family  # any caller can set why

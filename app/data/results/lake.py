@@ -55,3 +55,12 @@ class PublishedTable(TypedDict):
     name: str
     problem: str
     hint: str
+
+
+class DerivedTableState(TypedDict):
+    """When a table was last derived, why it is ``behind`` its inputs, and if it was ``checked``."""
+
+    derivedAt: str | None
+    behind: str | None
+    checked: bool
+    inputSnapshots: dict[str, int]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.discovery.results import (
     ColumnDescription,
     ColumnReaders,
@@ -161,7 +162,7 @@ def _describe_service(
 def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
-    return {
+    description: SourceDescription = {
         "source": name,
         "table": source.table,
         "stream": source.stream,
@@ -170,6 +171,9 @@ def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -
         "columns": dict(schema),
         **_column_consumers(discovery, [f"column/{name}.{column}" for column in schema]),
     }
+    if source.derived is not None:
+        description["derived"] = describe_derivation(source.derived)
+    return description
 
 
 def _describe_column(discovery: DiscoveryContext, ref: str) -> ColumnDescription:
@@ -240,7 +244,10 @@ def _column_consumers(discovery: DiscoveryContext, nodes: Sequence[str]) -> Colu
         for downstream_node in discovery.index.downstream_nodes(node)
     }
     consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
-    return {"features": _feature_names(downstream_nodes), **consumers}
+    readers: ColumnReaders = {"features": _feature_names(downstream_nodes), **consumers}
+    if names := _names_of_kind("derivation", downstream_nodes):
+        readers["derivedSources"] = [name.removesuffix(":*") for name in names]
+    return readers
 
 
 def upstream_columns(discovery: DiscoveryContext, node: str) -> list[str]:

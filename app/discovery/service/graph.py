@@ -96,28 +96,20 @@ def _expand_groups(edges: list[tuple[str, str]]) -> Callable[[str], frozenset[st
 
 
 def _assign_layers(nodes: set[str], links: list[tuple[str, str]]) -> Mapping[str, int]:
-    """Assigns each node a layer. Nodes of one kind share a layer, except derived features."""
+    """Assigns each node a layer. Nodes of one kind share a layer, unless they form a chain."""
     inputs = defaultdict(list)
     for upstream, downstream in links:
         inputs[downstream].append(upstream)
 
-    @cache
-    def chain_length(feature: str) -> int:
-        """Returns the length of the longest chain of features upstream of a feature."""
-        return max(
-            (
-                1 + chain_length(input_node)
-                for input_node in inputs[feature]
-                if input_node.startswith("feature/")
-            ),
-            default=0,
-        )
+    ranks = {node: _NODE_KINDS.index(node.partition("/")[0]) for node in nodes}
 
-    kind_ranks = {node: _NODE_KINDS.index(node.partition("/")[0]) for node in nodes}
-    max_chain_length = max(
-        (chain_length(node) for node, kind in kind_ranks.items() if kind == 1), default=0
-    )
-    return {
-        node: kind + (chain_length(node) if kind == 1 else max_chain_length if kind > 1 else 0)
-        for node, kind in kind_ranks.items()
-    }
+    @cache
+    def chain_length(node: str) -> int:
+        """Returns the length of the longest chain of nodes of the same kind upstream of a node."""
+        same_kind = (each for each in inputs[node] if ranks[each] == ranks[node])
+        return max((1 + chain_length(each) for each in same_kind), default=0)
+
+    layer_counts = [1] * len(_NODE_KINDS)
+    for node, rank in ranks.items():
+        layer_counts[rank] = max(layer_counts[rank], 1 + chain_length(node))
+    return {node: sum(layer_counts[:rank]) + chain_length(node) for node, rank in ranks.items()}

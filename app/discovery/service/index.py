@@ -18,10 +18,12 @@ import orjson
 from tondo.app.catalog.resources import Resource
 from tondo.app.discovery.policy.words import SearchQuery, split_words
 from tondo.app.discovery.results import ListedFeature
-from tondo.app.discovery.service.lineage import lineage_edges
+from tondo.app.discovery.service.lineage import derivation_edges, lineage_edges
 from tondo.app.discovery.service.rows import UNKNOWN_DTYPE, feature_listing_rows
 from tondo.app.errors import Unavailable
+from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, RequestView
 
 _SCHEMA_VERSION = 2
@@ -219,11 +221,19 @@ class FeatureIndex:
             rows = feature_listing_rows(library, library.any_view(definition.name))
         # If a view's types are still unknown, an empty stamp makes the next refresh retry it.
         has_types = all(row["dtype"] != UNKNOWN_DTYPE for row in rows)
+        lineage, input_names = lineage_edges(resource), list[str]()
+        source = definition.source if isinstance(definition, FeatureView) else definition
+        if isinstance(source, Source) and source.derived is not None:
+            input_names = [each.name for each in upstream_sources(source)]
+            if source is definition:
+                lineage += derivation_edges(library.source(source.name))
+                # Inferred columns can change without a change in the catalog.
+                has_types = all(each.schema for each in (source, *source.inputs.values()))
         self._db.execute(
             "INSERT INTO resources VALUES (?, ?)", (address, stamp if has_types else "")
         )
         for row in rows:
-            search_fields, tags = _search_fields(row), "\n".join(row["tags"])
+            search_fields, tags = _search_fields(row, input_names), "\n".join(row["tags"])
             filter_values = (
                 row["entity"],
                 row["source"],
@@ -237,9 +247,9 @@ class FeatureIndex:
             )
             row_values = (cursor.lastrowid, address, orjson.dumps(row))
             self._db.execute("INSERT INTO rows VALUES (?, ?, ?)", row_values)
-        words = {word for row in rows for word in split_words(*_search_fields(row))}
+        words = {word for row in rows for word in split_words(*_search_fields(row, input_names))}
         self._db.executemany("INSERT INTO words VALUES (?, ?)", [(address, w) for w in words])
-        edges = [(address, *edge) for edge in lineage_edges(resource)]
+        edges = [(address, *edge) for edge in lineage]
         self._db.executemany("INSERT INTO reads VALUES (?, ?, ?)", edges)
 
     @contextmanager
@@ -258,12 +268,12 @@ class FeatureIndex:
 _INSERT_FEATURE_SQL = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 
 
-def _search_fields(row: ListedFeature) -> tuple[str, str, str, str]:
+def _search_fields(row: ListedFeature, input_names: Sequence[str]) -> tuple[str, str, str, str]:
     """Returns a feature's searchable fields: name, tags, description and definition."""
     metadata = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
     field_values = (
         row["ref"],
-        *map(" ".join, (row["tags"], metadata, (row["expression"], *row["columns"]))),
+        *map(" ".join, (row["tags"], metadata, (row["expression"], *row["columns"], *input_names))),
     )
     name, labels, description, definition = (text.lower() for text in field_values)
     return name, labels, description, definition

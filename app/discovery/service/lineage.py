@@ -3,6 +3,7 @@
 Nodes are named ``kind/name``: ``column/landings.arr_delay``, ``feature/carrier_delay:trend``,
 ``service/…``, ``model/…``, ``deployment/…``. ``feature/carrier_delay:*`` is a whole view, and
 ``events/carrier_delay`` represents the view's key, timestamp and id columns.
+``derivation/baskets:*`` is the code of a derived source.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Iterator
 
 from tondo.app.catalog.resources import Resource
 from tondo.features.definitions.joined import joined_column
+from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
@@ -38,6 +40,19 @@ def lineage_edges(resource: Resource) -> list[LineageEdge]:
     if resource.kind == "Deployment":
         return [(f"deployment/{resource.name}", f"model/{resource.spec['family']}")]
     return []
+
+
+def derivation_edges(source: Source) -> list[LineageEdge]:
+    """Links each column of a derived source to every input column, since its code may read any."""
+    node = f"derivation/{source.name}:*"
+    return [
+        *((column, node) for column in _column_nodes(source)),
+        *((node, column) for each in source.inputs.values() for column in _column_nodes(each)),
+    ]
+
+
+def _column_nodes(source: Source) -> list[str]:
+    return [f"column/{source.name}.{name}" for name in source.schema or source.named_columns]
 
 
 def _view_edges(view: FeatureView | RequestView) -> Iterator[LineageEdge]:

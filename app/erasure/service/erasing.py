@@ -144,7 +144,7 @@ def _process_batch(
         scope = replace(scope, runtime=runtime)
         runtime.sync()
         runs = sorted({run for request in batch for run in request.runs})
-        findings = job.erase_and_verify(scope, proofs[0], on_progress, runs)
+        findings = job.erase_and_verify(scope, proofs[0], on_progress, runs, ids)
         _add_backup_results(findings, _erase_in_backups(scope, ids, on_progress))
         if len(batch) > 1:
             findings["batch"] = ids

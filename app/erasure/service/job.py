@@ -26,6 +26,7 @@ from tondo.app.erasure.results import (
 from tondo.app.erasure.service import locations, stale_views
 from tondo.app.erasure.service.audit import audit_failures
 from tondo.app.erasure.service.computed_keys import rows_with_computed_key
+from tondo.app.erasure.service.derived_tables import DerivedTableEraser
 from tondo.app.erasure.service.excluded_paths import unrelated_paths
 from tondo.app.erasure.service.former_homes import check_former_homes
 from tondo.app.erasure.service.locations import LocationResult
@@ -170,20 +171,31 @@ def erase_and_verify(
     pending_proof: ErasureRecord,
     on_progress: ProgressCallback,
     runs: Collection[str] = (),
+    batch_ids: Collection[str] = (),
 ) -> ErasureFindings:
     """Cleans every location, verifies the result, and returns the findings for the proof.
 
     ``runs`` are the training runs that may have read the entity's rows before they were hidden.
+    ``batch_ids`` are the erasures that are processed together.
     """
-    record_versions, views = partial(_record_stale_versions, pending_proof), RebuildReport()
-    first_pass, survey = _run_cleaning_pass(scope, on_progress, record_versions)
+    derived, views = (
+        DerivedTableEraser(scope, {pending_proof["erasure"], *batch_ids}),
+        RebuildReport(),
+    )
+
+    def record_stale_data(survey: Survey) -> None:
+        _record_stale_versions(pending_proof, survey)
+        derived.record(survey, is_first_pass=True)
+
+    first_pass, survey = _run_cleaning_pass(scope, on_progress, record_stale_data)
     changed_tables, second_pass = survey.changed, list[LocationResult]()
     keys_without_rows = survey.count_keys_without_rows()
     for _ in range(_MAX_PASSES - 1):
         first_pass += [result for result in second_pass if result.rows]
+        first_pass += derived.recompute(on_progress)
         stale_views.rebuild_stale_views(survey, views, on_progress)
         active_runs = [run for run in runs if is_run_active(scope.platform.home.training / run)]
-        second_pass, survey = _run_cleaning_pass(scope, on_progress)
+        second_pass, survey = _run_cleaning_pass(scope, on_progress, derived.record)
         if not any(result.rows for result in second_pass):
             break
     stale_views.forget_rebuilt_views(scope)
@@ -205,6 +217,7 @@ def erase_and_verify(
         *(f"{p.kind} {p.name}: data remained after the first pass" for p in second_pass if p.rows),
         *map(_undecided_message, sorted(undecided_locations)),
         *survey.unread,
+        *derived.leftovers(),
         *rows_with_computed_key(scope),
         *(
             f"run {run} may have read the entity's rows: erase again when it has finished"
@@ -242,6 +255,7 @@ def erase_and_verify(
         "remains": [
             *locations.describe_retained_data(scope),
             *erased_copies,
+            *derived.remains(),
             *(
                 f"online view {name} is no longer used, and still counts the erased events"
                 for name in sorted(views.unused)

@@ -49,13 +49,13 @@ def keyless_rows(survey: Survey, origins: Iterable[RowLineage], path: Path) -> I
             mask, rows = subject.row_mask(rows), rows.select(names)
             entity_rows, other_rows = rows.filter(mask), rows.filter(pc.invert(mask))
             duplicates = other_rows.filter(match_known_rows(other_rows, entity_rows))
-            yield _cast_to_schema(
+            yield cast_to_schema(
                 entity_rows.filter(pc.invert(match_known_rows(entity_rows, duplicates))),
                 pa.schema(fields),
             )
 
 
-def _cast_to_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+def cast_to_schema(rows: pa.Table, schema: pa.Schema) -> pa.Table:
     """Casts rows to ``schema``. Rows that cannot be cast were never copied, and are dropped."""
     cast_rows = [schema.empty_table()]
     for index in range(rows.num_rows):

@@ -23,6 +23,7 @@ from tondo.app.erasure.service.inventory import (
     OwnedVersion,
     ViewUse,
 )
+from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.request_events import own_columns
 from tondo.features.definitions.sources import DEAD_LETTERS_SUFFIX, Entity, Source
 from tondo.features.definitions.views import FeatureView
@@ -118,10 +119,24 @@ class KeyLineage:
         return ownership
 
     def reads_entity(self, source: Source) -> bool:
-        """Checks whether a source or any of its joins may contain the entity's rows."""
+        """Checks whether a source or any of its joins or inputs may contain the entity's rows."""
+        if any(map(self.reads_entity, source.inputs.values())):
+            return True
         return self.has_entity(source.table) or any(
             self.reads_entity(join.view.source) for join in source.joined_views
         )
+
+    def derived_tables(self) -> dict[str, list[Source]]:
+        """Maps each table that was ever derived from the entity's rows to all its inputs."""
+        inputs_by_table = {
+            table: [source for each in versions for source in upstream_sources(each.item)]
+            for table, versions in self.sources.items()
+        }
+        return {
+            table: inputs
+            for table, inputs in inputs_by_table.items()
+            if any(map(self.reads_entity, inputs))
+        }
 
     def view_key_columns(self, view: FeatureView) -> tuple[KeyColumns, ...]:
         """Returns the view's key columns that contain this entity's keys."""
@@ -130,7 +145,7 @@ class KeyLineage:
     def projects(self) -> set[str]:
         """Returns every project that has ever stored the entity's keys or read its rows."""
         readers = {use.project for use in self._uses if self.reads_entity(use.view.source)}
-        tables = (self.table(name) for name in self.sources if self.has_entity(name))
+        tables = map(self.table, {*filter(self.has_entity, self.sources), *self.derived_tables()})
         return {*self._key_columns_by_project, *readers}.union(
             *(verdict.projects for verdict in tables)
         )

@@ -161,7 +161,7 @@ class ErasureScope:
         """Builds the erasure plan from the definitions, without reading any rows."""
         lineage, training_sets_dir = self.lineage, self.platform.home.training_sets
         tables = {name: lineage.table(name) for name in lineage.tables}
-        return {
+        plan: ErasurePlan = {
             "entity": self.subject.entity.name,
             "projects": [project for project in self.projects if project],
             "acrossProjects": self.crosses_projects,
@@ -176,6 +176,9 @@ class ErasureScope:
             "materializeAgain": self.views_with_key_values(),
             "otherViews": self._views_of_other_entities(),
         }
+        if derived_tables := lineage.derived_tables():
+            plan["derivedTables"] = sorted(derived_tables)
+        return plan
 
     def _views_of_other_entities(self) -> list[str]:
         """Returns the current views where other entities' features may count the erased events."""
@@ -183,6 +186,8 @@ class ErasureScope:
         views = (each.item for each in chain(*self.inventory.views.values()) if each.is_current)
 
         def may_count_events(view: FeatureView) -> bool:
+            if any(map(lineage.reads_entity, view.source.inputs.values())):
+                return True
             table = view.source.table
             other_roles = {*lineage.table(table).erased} - {*lineage.view_key_columns(view)}
             return lineage.has_column(table, [*other_roles]) or any(

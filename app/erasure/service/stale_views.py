@@ -52,19 +52,46 @@ def record_stale_views(survey: Survey, shared_id_tables: Collection[str]) -> Non
         survey.scope.runtime.sync()
 
 
+def record_views_of_table(scope: ErasureScope, table: str) -> None:
+    """Durably records every version that was built from a table whose rows were recomputed."""
+    for is_outage_snapshot in (False, True):
+        if (store := _open_store(scope, is_outage_snapshot)) is None:
+            continue
+        for name in (view for view in store.views() if not view.endswith(RESERVATION_SUFFIX)):
+            sources = [each.item.source for each in scope.inventory.view_versions(name)]
+            if any(reads_table(source, {table}) for source in sources):
+                versions = frozenset(store.versions(name))
+                is_joined = any(source.table != table for source in sources)
+                view = StaleView(
+                    name, is_outage_snapshot, versions, frozenset(), False, is_joined, False
+                )
+                with edit_pending(scope.platform.home) as pending:
+                    pending.stale_views.append(view)
+
+
+def reads_table(source: Source, tables: Collection[str]) -> bool:
+    """Whether a source, or a view that it joins, is stored in one of the tables."""
+    return any(each.table in tables for each in _input_sources(source))
+
+
 def rebuild_stale_views(
     survey: Survey, report: RebuildReport, on_progress: ProgressCallback
 ) -> None:
     """Materializes each stale view at its current cut, and drops its stale versions."""
     scope, platform = survey.scope, survey.platform
-    stale_views = read_pending(platform.home).stale_views
+    pending = read_pending(platform.home)
+    stale_views = pending.stale_views
     views = active_views(platform) if stale_views else {}
     for stale_view in stale_views:
         if not _remaining_versions(scope, stale_view):
             continue
         if (view := views.get(stale_view.view)) is None:
             report.unused.add(stale_view.view)
-        elif scope.shares_servers or _has_external_rows(view.source, survey):
+        elif (
+            scope.shares_servers
+            or _has_external_rows(view.source, survey)
+            or reads_table(view.source, pending.stale_tables)
+        ):
             report.skipped.add(view.name)
         elif view.name not in report.failed:
             try:

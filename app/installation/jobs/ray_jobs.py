@@ -19,6 +19,7 @@ PARENT_METADATA_KEY = "parent"
 """The job metadata key for the job that started a training run or nested job."""
 CHORE_KINDS = (
     "check",
+    "derive",
     "erase",
     "experiment",
     "maintain",

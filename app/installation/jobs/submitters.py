@@ -37,8 +37,8 @@ if TYPE_CHECKING:
 
 TOKEN_PREFIX = "tondo-job."
 """The prefix of a job's bearer token."""
-AUTOMATION_PREFIXES = ("Schedule/", "Rule/")
-"""Name prefixes of the resources that start training runs automatically."""
+AUTOMATION_PREFIXES = ("Schedule/", "Rule/", "Source/")
+"""Name prefixes of the resources that run a project's code automatically."""
 _SEAL_PURPOSE, _PROOF_PURPOSE = "seal", "proof"
 JOBS_ADDRESS_VARIABLE, _SERVE_ADDRESS_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """The variables that set the server address for Ray's job client and the Serve CLI."""

@@ -38,7 +38,9 @@ def with_history_notes(
         if change["kind"] == "FeatureView" and change["action"] in (CREATE, MEANING):
             view = views[change["name"]].definition
             tables = set(platform.tables()) if tables is None else tables
-            if isinstance(view, FeatureView) and view.source.table in tables:
+            if isinstance(view, FeatureView) and view.source.derived is not None:
+                pass  # the stored rows may be about to be recomputed
+            elif isinstance(view, FeatureView) and view.source.table in tables:
                 notes += _view_notes(platform, view)
             elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
                 with suppress(TondoError, ModuleNotFoundError):  # reported at read time
@@ -85,7 +87,7 @@ def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator
         table = platform.lake().describe(source.table)
         existing_columns = (*table.schema.names, source.before_image)  # this flag is optional
         new_columns = [repr(name) for name in source.given_columns if name not in existing_columns]
-        if new_columns and table.rows:
+        if new_columns and table.rows and source.derived is None:
             yield (
                 f"the {table.rows:,} existing rows in table {source.table} "
                 f"have no values for {', '.join(new_columns)}"

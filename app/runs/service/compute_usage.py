@@ -95,7 +95,10 @@ def track_usage(file: Path) -> Iterator[Usage]:
 
 
 def new_standalone_usage_file(home: Home, clock: Clock, family: str) -> Path:
-    """Returns a new usage file path for training outside a run, such as a rebuild."""
+    """Returns a new usage file path for training outside a run, such as a rebuild.
+
+    For work that belongs to no model, ``family`` is ``@PROJECT``.
+    """
     folder, now = home.training / _STANDALONE_USAGE_DIR, clock.now()
     folder.mkdir(parents=True, exist_ok=True)
     for started_at, _, file in _standalone_usage_files(home):

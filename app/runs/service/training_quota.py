@@ -99,6 +99,11 @@ def check_training_quota(platform: Platform, family: str, run_id: str) -> None:
     _raise_if_over_quota(TrainingQuotas(platform, run_id, current_job_id()).over(family))
 
 
+def check_project_quota(platform: Platform, project: str) -> None:
+    """Raises Conflict if a project cannot start another run or job now."""
+    _raise_if_over_quota(TrainingQuotas(platform).project_wait_reason(project))
+
+
 @contextmanager
 def job_admission(platform: Platform, project: str, parent_job: str = "") -> Iterator[None]:
     """Checks the quota and holds the admission lock while a user job is submitted.
@@ -190,8 +195,9 @@ def _usage_by_project(
         p: training_usage(runs[p], open_runs[p] - {excluded_run}, now) for p in {*runs, *open_runs}
     }
     for family, compute_time in iter_standalone_usage(platform.home, now - USAGE_WINDOW):
-        project_usage = usage[projects.get(family, "")]
-        usage[projects.get(family, "")] = replace(
+        project = family[1:] if family.startswith("@") else projects.get(family, "")
+        project_usage = usage[project]
+        usage[project] = replace(
             project_usage,
             cpu_hours=project_usage.cpu_hours + compute_time.cpu * SECOND / HOUR,
             gpu_hours=project_usage.gpu_hours + compute_time.gpu * SECOND / HOUR,

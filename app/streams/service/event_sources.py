@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 
 def require_stream(source: Source) -> None:
     """Raises NotFound if the source has no stream."""
+    if source.derived is not None:
+        raise NotFound(
+            f"source {source.name!r} is derived, so it does not accept events",
+            f"Send them to its inputs, then run: tondo features derive {source.name}",
+        )
     if source.stream is None:
         raise NotFound(
             f"source {source.name!r} has no stream, so it does not accept events",

@@ -21,6 +21,7 @@ from tondo.actors.online.prediction_writer import start_prediction_writer
 from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.outages import OutageDetector
 from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
+from tondo.app.automation.service.backlogs import Backlogs
 from tondo.app.automation.service.periodic_tasks import (
     AdaptationScheduler,
     MonitorScheduler,
@@ -28,11 +29,11 @@ from tondo.app.automation.service.periodic_tasks import (
     RolloutCheckScheduler,
     close_lost_runs,
 )
+from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, RefreshScheduler
 from tondo.app.automation.service.rule_events import AuditedRegistry
 from tondo.app.automation.service.rules import create_rule_engine
 from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
-from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.backup.service.standby import (
     StandbyReplicator,
     is_standby_enabled,
@@ -51,6 +52,7 @@ from tondo.app.deployments.policy.dedicated_replicas import LoadSample, ReplicaS
 from tondo.app.deployments.policy.gpu_replicas import limit_forwarding
 from tondo.app.deployments.service.takeover import describe_input_drift
 from tondo.app.deployments.service.validation import PackageValidator
+from tondo.app.derived.service.table_run import source_project
 from tondo.app.errors import Unavailable
 from tondo.app.installation.actor_names import (
     CACHE_ACTOR_PREFIX,
@@ -77,6 +79,7 @@ from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import collect_input_histograms
 from tondo.app.projects.service.feature_order import is_online_for_model
 from tondo.app.runs.service.training import start, submit_unless_active
+from tondo.app.runs.service.training_quota import check_project_quota
 from tondo.app.slo.policy.service_levels import SLO_WINDOW, is_budget_exhausted
 from tondo.app.slo.service.ledger import SloLedger
 from tondo.app.slo.service.proxy_sync import ProxySync, publish_saved_state, uses_proxy_counts
@@ -180,6 +183,7 @@ def _build_chores(
     start_erasure = partial(
         ray_jobs.start, "erase", "pending", ["features", "erasures", "--resume"]
     )
+    backlogs = Backlogs(platform, catalog)
     return PeriodicTasks(
         clock,
         {
@@ -206,7 +210,13 @@ def _build_chores(
             ),
             "Materialize": (
                 _CHORE_INTERVAL,
-                ViewScheduler(catalog, clock, RayMaterializations(ray_jobs)),
+                RefreshScheduler(catalog, clock, RayMaterializations(ray_jobs), backlogs.for_view),
+            ),
+            "Derive": (
+                _CHORE_INTERVAL,
+                RefreshScheduler(
+                    catalog, clock, RayDerivations(ray_jobs), backlogs.for_source, DERIVED_TABLES
+                ),
             ),
             "ReadOutcomes": (
                 _CHORE_INTERVAL,
@@ -281,14 +291,42 @@ class RayMaterializations:
 
     jobs: RayJobs
 
-    def start(self, view: str) -> bool:
+    def start(self, view: str, *flags: str) -> bool:
         """Submits a view's materialization job. Returns False if it must wait for another one."""
         limit = self.jobs.platform.settings.online.concurrent_loads
-        return self.jobs.start("materialize", view, ["features", "materialize", view], limit)
+        name = _qualified_name(self.jobs.platform, "FeatureView", view)
+        return self.jobs.start(
+            "materialize", view, ["features", "materialize", name, *flags], limit
+        )
 
     def outcome(self, view: str) -> JobOutcome | None:
         """Returns the outcome of a view's latest job, or None if unfinished."""
         return self.jobs.outcome("materialize", view)
+
+
+@dataclass(frozen=True, slots=True)
+class RayDerivations:
+    """Derives scheduled tables in Ray jobs, up to ``online.concurrent_loads`` at once."""
+
+    jobs: RayJobs
+
+    def start(self, source: str, *flags: str) -> bool:
+        """Submits a table's job. Returns False if it must wait, and raises if over its quota."""
+        platform = self.jobs.platform
+        check_project_quota(platform, source_project(platform, source))
+        command = ["features", "derive", _qualified_name(platform, "Source", source), *flags]
+        return self.jobs.start("derive", source, command, platform.settings.online.concurrent_loads)
+
+    def outcome(self, source: str) -> JobOutcome | None:
+        """Returns the outcome of a table's latest job, or None if unfinished."""
+        return self.jobs.outcome("derive", source)
+
+
+def _qualified_name(platform: Platform, kind: str, name: str) -> str:
+    """Returns ``project/name``, because a plain name is ambiguous if two projects use it."""
+    with platform.catalog() as catalog:
+        stored = catalog.find(kind, name)
+    return f"{stored.resource.project}/{name}" if stored and stored.resource.project else name
 
 
 def poll_replica_counts(clock: Clock, settings: Settings, ledger: SloLedger) -> None:

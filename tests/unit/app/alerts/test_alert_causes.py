@@ -18,7 +18,7 @@ from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import coverage_gap_rows, outage_rows
 from tondo.app.automation.service.periodic_tasks import MonitorScheduler, PeriodicTasks
-from tondo.app.automation.service.view_schedules import ViewScheduler
+from tondo.app.automation.service.refresh_schedules import RefreshScheduler
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import ValidationVerdict, VersionCandidate
 from tondo.app.catalog.platform_parts import CHECKS
@@ -263,7 +263,7 @@ def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench)
         start=lambda view: starts.append(minute) is None, outcome=lambda view: outcome
     )
     bench.put("Schedule", "daily", view="buying", cron="1 0 * * *")
-    schedules = ViewScheduler(bench.catalog, bench.clock, jobs)
+    schedules = RefreshScheduler(bench.catalog, bench.clock, jobs)
     for minute in range(12):
         schedules()
         assert bench.tick(MINUTE).keys() == ({"materialization"} if minute > 1 else set())

@@ -99,6 +99,7 @@ BODIES: dict[tuple[str, str], dict[str, Any]] = {
     ("POST", "/monitors/{monitor}/check"): {},
     ("POST", "/sources/{source}/rows"): {"rows": ["0" * 32]},
     ("POST", "/views/{view}/materialization"): {},
+    ("POST", "/sources/{source}/derivation"): {},
     ("POST", "/previews"): {"rows": "0" * 32},
     ("POST", "/rows"): {"rows": [{"card": "a"}]},
     ("POST", "/sets"): {"features": "spending:*", "from": "2013-01-01Z", "until": "2013-01-02Z"},

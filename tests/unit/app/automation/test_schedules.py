@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.app.released_home import unpacked
+from tondo.app.automation.service.refresh_schedules import RefreshScheduler
 from tondo.app.automation.service.schedules import TrainingScheduler
 from tondo.app.automation.service.training_retries import TrainingRetries
-from tondo.app.automation.service.view_schedules import ViewScheduler
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.cron import latest_occurrence, occurrences_after, occurrences_between
 from tondo.app.catalog.resources import make
@@ -82,7 +82,7 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
         ({}, "no trigger: set cron, new_data or upstream"),
         ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
         ({"family": "", "view": "buying"}, "no trigger: set cron"),
-        ({"family": "", "view": "buying", "new_data": True}, "require family to be set"),
+        ({"family": "", "view": "buying", "promote": True}, "require family to be set"),
         ({"upstream": [f"{FAMILY}@champion"]}, "upstream of itself"),
     ],
 )
@@ -261,7 +261,7 @@ class Jobs:
         self.started, self.ends = list[str](), dict[str, str | None]()
         self.unreachable = set[str]()
 
-    def start(self, view: str) -> bool:
+    def start(self, view: str, *flags: str) -> bool:
         """Starts one, unless another has not ended."""
         self._reach(view)
         if None in self.ends.values():
@@ -283,7 +283,7 @@ class Jobs:
 def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> None:
     """A view that had to wait is next, and a failed one is tried again at its next time."""
     jobs = Jobs()
-    look = ViewScheduler(world.catalog, world.clock, jobs)
+    look = RefreshScheduler(world.catalog, world.clock, jobs)
     world.schedule(family="", view="a", cron="0 * * * *")
     world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
     assert (look(), world.look(HOUR), look(), look()) == (False, 0, True, False)
@@ -300,7 +300,7 @@ def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> 
 def test_a_view_whose_job_is_refused_says_so_and_stops_no_other(world: World) -> None:
     """Its time is not lost, and neither is the result of a job that ends during the outage."""
     jobs = Jobs()
-    look = ViewScheduler(world.catalog, world.clock, jobs)
+    look = RefreshScheduler(world.catalog, world.clock, jobs)
     world.schedule(family="", view="a", cron="0 * * * *")
     world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
     look()

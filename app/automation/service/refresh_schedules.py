@@ -1,11 +1,17 @@
-"""Materializes views on schedule and records the outcomes."""
+"""Materializes views and derives tables on schedule, and records the outcomes."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tondo.app.automation.policy.schedules import NotDue, StartRun, decide_by_time
+from tondo.app.automation.policy.schedules import (
+    NotDue,
+    StartRun,
+    decide_by_backlog,
+    decide_by_time,
+)
 from tondo.app.automation.service.schedules import build_error_status, next_due_time
 from tondo.app.catalog.cron import occurrences_after
 from tondo.app.catalog.resources import Status, StatusCondition, StoredResource
@@ -19,30 +25,49 @@ from tondo.app.times import format_time, parse_time
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.system.clock import Clock
 
-_MATERIALIZING = "Materializing"
+
+@dataclass(frozen=True, slots=True)
+class RefreshKind:
+    """The spec field that names what a schedule refreshes, and the wording of its status."""
+
+    field: str
+    activity: str
+    busy_reason: str
+    destination: str
 
 
-class MaterializationRunner(Protocol):
-    """Starts and tracks materialization jobs."""
+VIEWS = RefreshKind("view", "Materializing", "another view is being materialized", "online store")
+DERIVED_TABLES = RefreshKind("source", "Deriving", "another table is being derived", "lake")
 
-    def start(self, view: str) -> bool:
-        """Starts materializing a view. Returns False if it must wait for another job."""
 
-    def outcome(self, view: str) -> JobOutcome | None:
-        """Returns the outcome of a view's last job, or None if it is still running."""
+class RefreshRunner(Protocol):
+    """Starts and tracks the jobs of one kind of refresh."""
+
+    def start(self, name: str, /, *flags: str) -> bool:
+        """Starts refreshing a view or table. Returns False if it must wait for another job."""
+
+    def outcome(self, name: str, /) -> JobOutcome | None:
+        """Returns the outcome of the last job, or None if it is still running."""
 
 
 @dataclass(frozen=True, slots=True)
-class ViewScheduler:
-    """Starts scheduled materialization jobs and updates each schedule's status."""
+class RefreshScheduler:
+    """Starts scheduled refreshes and updates each schedule's status.
+
+    ``find_backlog`` identifies the data that a view or table lacks; see ``decide_by_backlog``.
+    """
 
     catalog: Catalog
     clock: Clock
-    jobs: MaterializationRunner
+    jobs: RefreshRunner
+    find_backlog: Callable[[str], str] = lambda name: ""
+    kind: RefreshKind = VIEWS
 
     def __call__(self) -> bool:
         """Starts the jobs that are due, oldest first; returns whether any started."""
-        schedules = [s for s in self.catalog.list("Schedule") if s.resource.spec.get("view")]
+        schedules = [
+            s for s in self.catalog.list("Schedule") if s.resource.spec.get(self.kind.field)
+        ]
         schedules.sort(key=lambda schedule: schedule.status.detail.get("next") or "")
         return sum(map(self._try_reconcile, schedules)) > 0
 
@@ -50,38 +75,59 @@ class ViewScheduler:
         try:
             return self._reconcile(schedule)
         except TondoError as error:
-            status = build_error_status(schedule.status, _MATERIALIZING, error, self.clock.now())
+            status = build_error_status(
+                schedule.status, self.kind.activity, error, self.clock.now()
+            )
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
     def _reconcile(self, schedule: StoredResource) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
-        busy_condition = schedule.status.condition(_MATERIALIZING)
+        name, activity = spec.view or spec.source, self.kind.activity
+        busy_condition = schedule.status.condition(activity)
         was_busy = busy_condition is not None and busy_condition.status
-        outcome = self.jobs.outcome(spec.view) if was_busy else None
+        outcome = self.jobs.outcome(name) if was_busy else None
         is_busy, last_run_condition = (
             was_busy and outcome is None,
-            _last_run_condition(schedule, spec.view, outcome),
+            _last_run_condition(
+                schedule, f"{name} is up to date in the {self.kind.destination}", outcome
+            ),
         )
         due_at = next_due_time(schedule, spec, now)
-        decision = decide_by_time(spec, due_at, f"for {spec.view}" if is_busy else "", now)
+        decision = decide_by_time(spec, due_at, f"for {name}" if is_busy else "", now)
         retry_at, retry_count = _next_retry(schedule, outcome, now)
         if isinstance(decision, NotDue) and retry_at is not None and now >= retry_at:
             decision = StartRun("the last job timed out or was interrupted")
-        if isinstance(decision, StartRun) and not self.jobs.start(spec.view):
-            decision = NotDue("another view is being materialized")
-        if not isinstance(decision, NotDue):
+        attempt = schedule.status.detail.get("attempt")
+        backlog = self.find_backlog(name) if spec.new_data and not is_busy else ""
+        backlog = backlog and f"{schedule.generation}-{backlog}"  # an edit may fix a failure
+        if isinstance(decision, NotDue) and spec.new_data and not is_busy:
+            decision = decide_by_backlog(
+                backlog,
+                attempt["backlog"] if attempt else "",
+                last_run_condition is not None and not last_run_condition.status,
+                parse_time(attempt["at"]) + spec.cool_down if attempt else now,
+                now,
+            )
+        flags = ["--skip-check"] if spec.skip_check else []
+        if isinstance(decision, StartRun) and not self.jobs.start(name, *flags):
+            decision = NotDue(self.kind.busy_reason)
+        if isinstance(decision, StartRun):
+            attempt = {"backlog": backlog, "at": format_time(now)}
+        if spec.cron and not isinstance(decision, NotDue):
             due_at = next(occurrences_after(spec.cron, spec.timezone, now), None)
         is_busy = is_busy or isinstance(decision, StartRun)
-        phase = _MATERIALIZING if is_busy else "Waiting"
+        phase = activity if is_busy else "Waiting"
         conditions = [
-            StatusCondition(_MATERIALIZING, is_busy, phase, decision.why),
+            StatusCondition(activity, is_busy, phase, decision.why),
             *([last_run_condition] if last_run_condition else []),
         ]
         detail: dict[str, Any] = {
             "next": due_at and format_time(due_at),
             "lastResult": last_run_condition and last_run_condition.reason,
         }
+        if spec.new_data and attempt:
+            detail["attempt"] = attempt
         if retry_count:
             detail |= {
                 "retry": None if is_busy or retry_at is None else format_time(retry_at),
@@ -96,15 +142,13 @@ class ViewScheduler:
 
 
 def _last_run_condition(
-    schedule: StoredResource, view: str, outcome: JobOutcome | None
+    schedule: StoredResource, success_text: str, outcome: JobOutcome | None
 ) -> StatusCondition | None:
     """Builds the status condition for the last job. Pass ``outcome`` if the job just finished."""
     if outcome is None:
         return schedule.status.condition("LastRunSucceeded")
     failure = outcome.failure
-    reason, text = (
-        (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date in the online store")
-    )
+    reason, text = (FAILED, failure) if failure else (SUCCEEDED, success_text)
     return StatusCondition("LastRunSucceeded", not failure, reason, text)
 
 

@@ -1,0 +1,73 @@
+"""Describes derived sources, and checks them against the other resources."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from textwrap import dedent
+from typing import cast
+
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.results import DerivationFields
+from tondo.app.errors import DefinitionError
+from tondo.features.definitions.derivations import Derivation, Select, upstream_sources
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
+from tondo.features.durations import duration
+
+
+def describe_derivation(derivation: Derivation) -> DerivationFields:
+    """Returns a derivation's code, inputs and options in readable form."""
+    inputs = cast("dict[str, Source]", derivation.inputs)
+    fields: DerivationFields = {"inputs": {alias: source.name for alias, source in inputs.items()}}
+    if isinstance(derivation, Select):
+        fields["sql"] = dedent(derivation.sql).strip()
+    else:
+        fields["function"], fields["digest"] = derivation.code.name, derivation.code.digest
+    if derivation.lookback is not None:
+        fields["lookback"] = duration(derivation.lookback)
+    if derivation.timeout is not None:
+        fields["timeout"] = duration(derivation.timeout)
+    return fields
+
+
+def derived_sources(sources: Iterable[Source]) -> list[Source]:
+    """Returns the derived ones among the sources and all their inputs, upstream first."""
+    ordered = (each for source in sources for each in (*upstream_sources(source), source))
+    return list({each.name: each for each in ordered if each.derived is not None}.values())
+
+
+def check_derived_sources(resources: Sequence[Resource], library: Library) -> None:
+    """Raises DefinitionError for a shared derived table, or a schedule that could never run."""
+    sources = {source.name: source for source in library.sources()}
+    source_counts = Counter(source.table for source in sources.values())
+    # A second source could load rows, close a cycle, or hide a change of the code from its views.
+    for source in sources.values():
+        if source.derived is not None and source_counts[source.table] > 1:
+            raise DefinitionError(
+                f"{source.table} is the table of derived source {source.name!r}, so no other "
+                "source can use it",
+                "Give each source its own table=. To read a derived table, use its source, or a "
+                "view that its project shares.",
+            )
+    view_sources = {view.name: view.source for view in library.views()}
+    for schedule in (each for each in resources if each.kind == "Schedule"):
+        spec = schedule.spec
+        if target := sources.get(spec.get("source", "")) or view_sources.get(spec.get("view", "")):
+            _check_schedule(schedule, target)
+
+
+def _check_schedule(schedule: Resource, source: Source) -> None:
+    spec = schedule.spec
+    if spec.get("source") and source.derived is None:
+        raise DefinitionError(
+            f"{schedule.address}: source {source.name!r} is not derived",
+            "Name a source that has derived=, or use view: to materialize a view.",
+        )
+    joined_sources = [join.view.source for join in source.joined_views]
+    for watched in upstream_sources(source) if spec.get("source") else [source, *joined_sources]:
+        if watched.at is not None and not spec["cron"]:
+            raise DefinitionError(
+                f"{schedule.address}: new_data cannot watch external source {watched.name!r}",
+                'Add cron, such as cron: "0 * * * *".',
+            )

@@ -1,0 +1,161 @@
+"""Reports whether derived tables are current and checked, and what they were computed from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+
+from tondo.app.catalog.derivations import derived_sources
+from tondo.app.data.results.lake import DerivedTableState
+from tondo.app.errors import NotFound, TondoError
+from tondo.app.installation.compose import Platform
+from tondo.app.times import format_time
+from tondo.features.definitions.fingerprint import derivation_digest
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.planning import InputVersion, settings_digest, with_input_schema
+from tondo.features.derived.state import DerivedState, InputState, read_state
+from tondo.features.offline.lake import Lake, Snapshot
+from tondo.features.outside.table import open_external
+from tondo.features.values.naming import is_lake_table
+
+
+def stored_source(platform: Platform, name: str) -> Source:
+    """Returns a source as it was applied, without the schemas that were inferred since."""
+    with platform.catalog() as catalog:
+        source = catalog.get("Source", name).resource.definition
+    assert isinstance(source, Source)
+    return source
+
+
+def with_joined_sources(sources: Iterable[Source]) -> list[Source]:
+    """Returns the sources, and those of the views that they join."""
+    return [each for s in sources for each in (s, *(join.view.source for join in s.joined_views))]
+
+
+def last_row_change(lake: Lake, table: str) -> Snapshot | None:
+    """Returns the latest commit that may have changed a table's rows, unlike a compaction."""
+    snapshots = _snapshots(lake, table)
+    return next(reversed([*snapshots[:1], *_row_changes(snapshots)]), None)
+
+
+def behind_reason(lake: Lake, source: Source, now: int, *, check_external: bool = True) -> str:
+    """Returns why a derived table, or one that it reads, must be derived again, or ""."""
+    for each in reversed(derived_sources([source])):
+        if reason := _direct_reason(lake, each, now, check_external):
+            return reason if each is source else f"input {each.name} is out of date"
+    return ""
+
+
+def describe_state(platform: Platform, source: Source) -> DerivedTableState:
+    """Returns the state of a derived source's table."""
+    lake = platform.lake()
+    state = read_state(lake, source.table)
+    return {
+        "derivedAt": format_time(state.at) if state else None,
+        "behind": behind_reason(lake, source, platform.clock.now()) or None,
+        "checked": state is not None and state.is_checked,
+        "inputSnapshots": upstream_snapshots(lake, {source.table: None}),
+    }
+
+
+def derived_table_warnings(
+    platform: Platform, sources: Iterable[Source], snapshots: Mapping[str, int]
+) -> Iterator[str]:
+    """Warns about reading derived tables that are behind their inputs, or were not checked."""
+    derived = {each.name: each for each in with_joined_sources(sources) if each.derived}
+    if not derived:
+        return
+    lake = platform.lake()
+    for name, source in derived.items():
+        state = read_state(lake, source.table, snapshots.get(source.table))
+        is_latest = state == read_state(lake, source.table)  # else the past was requested
+        if is_latest and (reason := behind_reason(lake, source, platform.clock.now())):
+            yield (
+                f"derived table {source.table} is behind its inputs: {reason}. "
+                f"Run: tondo features derive {name}"
+            )
+    read_snapshots = {each.table: snapshots.get(each.table) for each in derived.values()}
+    read_snapshots = {**upstream_snapshots(lake, read_snapshots), **read_snapshots}
+    for source in derived_sources(derived.values()):
+        state = read_state(lake, source.table, read_snapshots.get(source.table))
+        if state is not None and not state.is_checked:
+            yield (
+                f"{source.table} was derived without the leak check, so its rows may include "
+                f"data from their future. To check it, run: tondo features derive {source.name}"
+            )
+
+
+def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[str, int]:
+    """Returns the snapshots that these were derived from, as far as the lake still records them."""
+    result: dict[str, int] = {}
+    for table, snapshot in snapshots.items():
+        if (
+            is_lake_table(table)
+            and (state := read_state(lake, table, snapshot))
+            and (snapshot is None or any(each.id == snapshot for each in _snapshots(lake, table)))
+        ):
+            inputs = {each.table: each.snapshot for each in state.inputs.values()}
+            result |= upstream_snapshots(lake, inputs) | inputs
+    return result
+
+
+def input_snapshots_in_use(platform: Platform) -> set[int]:
+    """Returns the input snapshots from which the next runs find out which days changed."""
+    with platform.catalog() as catalog:
+        definitions = [each.spec["definition"] for each in catalog.resources("Source")]
+    states = (read_state(platform.lake(), d["table"]) for d in definitions if d.get("derived"))
+    return {each.snapshot for state in states if state for each in state.inputs.values()}
+
+
+def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -> str:
+    state = read_state(lake, source.table)
+    if state is None:
+        return "it has not been derived yet"
+    if state.digest != derivation_digest(source):
+        return "its definition changed"
+    inputs = {n: each for n, each in source.inputs.items() if check_external or each.at is None}
+    try:
+        names = [
+            each.name for n, each in inputs.items() if _has_changed(lake, each, state.inputs[n])
+        ]
+        if names:
+            return f"{', '.join(names)} changed after {format_time(state.at)}"
+        if len(inputs) == len(source.inputs) and _has_new_options(lake, source, state):
+            return "its options or columns changed"
+    except TondoError:  # the stored rows can still be read; deriving shows the error
+        return "an input cannot be read"
+    return "withheld rows are now available" if state.due is not None and state.due <= now else ""
+
+
+def _has_new_options(lake: Lake, source: Source, state: DerivedState) -> bool:
+    versions = {
+        name: InputVersion(with_input_schema(lake, each), state.inputs[name])
+        for name, each in source.inputs.items()
+    }
+    has_new_schema = source.schema is not None and source.columns != state.columns
+    return has_new_schema or settings_digest(source, versions) != state.settings
+
+
+def _has_changed(lake: Lake, source: Source, version: InputState) -> bool:
+    if source.at is not None:
+        return open_external(source).latest() != version.snapshot
+    snapshots = _snapshots(lake, source.table)
+    ids = [each.id for each in snapshots]
+    if version.snapshot not in ids:
+        return bool(snapshots)
+    since = snapshots[ids.index(version.snapshot) :]
+    return since[0].rows != version.rows or any(_row_changes(since))
+
+
+def _row_changes(snapshots: Sequence[Snapshot]) -> Iterator[Snapshot]:
+    for previous, snapshot in pairwise(snapshots):
+        has_expired_commits = previous.until != snapshot.at
+        if has_expired_commits or snapshot.kind == "replace" or snapshot.rows != previous.rows:
+            yield snapshot
+
+
+def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
+    try:
+        return lake.history(table).snapshots
+    except NotFound:
+        return ()

@@ -1,0 +1,1 @@
+"""Runs the derivation of tables: order, locks, quotas and Ray jobs."""

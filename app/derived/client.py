@@ -1,0 +1,36 @@
+"""The Python API for derived tables."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tondo.app.client.calls import OperationClient
+from tondo.app.client.display import as_result
+from tondo.features.system.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.derived import operations
+    from tondo.app.derived.results import DeriveResult
+else:
+    operations = lazy_module("tondo.app.derived.operations")
+
+
+class DerivedTableMethods(OperationClient):
+    """Derived table methods shared by ``Store`` and ``Remote``."""
+
+    def derive(self, source: str, *, full: bool = False, skip_check: bool = False) -> DeriveResult:
+        """Brings a derived table up to date, after any derived tables that it reads.
+
+        Raises BadInput, and publishes nothing, if the rows depend on data from their future.
+
+        Args:
+            source: The name of an applied source with ``derived=``.
+            full: Recompute every row of this table, even if its inputs have not changed.
+            skip_check: Publish this table's rows without the leak check. This is audited, and
+                joins warn about it until the table is derived with the check.
+        """
+        request = {"full": full, "skip_check": skip_check}
+        result = self._run_long_operation(
+            operations.derive, f"derive {source}", source=source, request=request
+        )
+        return as_result(result)

@@ -1,0 +1,34 @@
+"""The operation that computes a derived table."""
+
+from __future__ import annotations
+
+from pydantic import BaseModel, ConfigDict
+
+from tondo.app.access.roles import Role
+from tondo.app.derived.results import DeriveResult
+from tondo.app.derived.service.deriving import derive_with_upstream
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import operation
+from tondo.features.system.progress import ProgressCallback
+
+
+class DeriveRequest(BaseModel):
+    """A request to derive a table. Neither option applies to its inputs.
+
+    ``full`` recomputes every row. ``skip_check`` publishes the rows without the leak check.
+    """
+
+    model_config = ConfigDict(extra="forbid")
+
+    full: bool = False
+    skip_check: bool = False
+
+
+@operation("POST", "/sources/{source}/derivation", Role.DEVELOPER, noted="Source")
+def derive(
+    platform: Platform, source: str, request: DeriveRequest, advance: ProgressCallback
+) -> DeriveResult:
+    """Brings a derived table up to date, after any derived tables that it reads."""
+    return derive_with_upstream(
+        platform, source, advance, full=request.full, skip_check=request.skip_check
+    )

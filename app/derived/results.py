@@ -1,0 +1,37 @@
+"""The result of deriving a table."""
+
+from typing import Literal
+
+from typing_extensions import TypedDict
+
+
+class DerivedTable(TypedDict):
+    """What one run did to a derived table.
+
+    ``rows`` is the table's size afterward, and ``pendingRows`` counts the rows that were withheld
+    because they become available in the future. ``days`` is set if only some days were recomputed.
+    ``inputs`` has the snapshot of each input table. ``check`` is None if nothing was computed.
+    ``toMaterialize`` lists the online views that lack the new rows.
+    """
+
+    source: str
+    table: str
+    mode: Literal["unchanged", "incremental", "full"]
+    reason: str
+    snapshot: int
+    rows: int
+    addedRows: int
+    removedRows: int
+    pendingRows: int
+    days: int | None
+    inputs: dict[str, int]
+    check: Literal["passed", "inconclusive", "skipped"] | None
+    checkSummary: str
+    remarks: list[str]
+    toMaterialize: list[str]
+
+
+class DeriveResult(DerivedTable):
+    """The run of the requested table, and those of its derived inputs in ``upstream``."""
+
+    upstream: list[DerivedTable]

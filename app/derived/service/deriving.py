@@ -1,0 +1,80 @@
+"""Derives a table after its inputs, and decides where each one is computed."""
+
+from __future__ import annotations
+
+from contextlib import nullcontext
+
+from tondo.app.catalog.derivations import derived_sources
+from tondo.app.data.service.derived_state import stored_source
+from tondo.app.data.service.online import land_stream, outdated_views
+from tondo.app.derived.results import DerivedTable, DeriveResult
+from tondo.app.derived.service.ray_job import derive_in_job
+from tondo.app.derived.service.table_run import (
+    TableRun,
+    derive_table,
+    source_project,
+    unchanged_result,
+)
+from tondo.app.errors import BadInput
+from tondo.app.installation.audit_log.record import audit_attempt
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import wait_for_erasures
+from tondo.app.runs.service.training_quota import check_project_quota
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.planning import refresh_reason
+from tondo.features.derived.state import read_state
+from tondo.features.system.progress import ProgressCallback
+
+
+def derive_with_upstream(
+    platform: Platform, name: str, on_progress: ProgressCallback, *, full: bool, skip_check: bool
+) -> DeriveResult:
+    """Brings a source's derived inputs up to date, then the source. Each commits on its own."""
+    source = stored_source(platform, name)
+    if source.derived is None:
+        raise BadInput(
+            f"source {name!r} is not derived",
+            f"Add derived= to its definition and apply it, or run: tondo features ingest {name} FILE",
+        )
+    upstream = [
+        _update(platform, each, TableRun(each.name), on_progress, needed_by=name)
+        for each in derived_sources(source.inputs.values())
+    ]
+    state = read_state(platform.lake(), source.table)
+    has_rows_to_check = state is not None and not state.is_checked and not skip_check
+    run = TableRun(name, full=full or has_rows_to_check, skip_check=skip_check)
+    result = _update(platform, source, run, on_progress)
+    if has_rows_to_check and not full:
+        result["reason"] = "its rows had not been checked"
+    return {**result, "upstream": upstream}
+
+
+def run_table(platform: Platform, run: TableRun, on_progress: ProgressCallback) -> DerivedTable:
+    """Derives one table: as a Ray job if the platform is up, and otherwise on this machine."""
+    if (cluster := platform.cluster()) is not None:
+        return derive_in_job(platform, cluster, run, on_progress)
+    if not run.is_erasure:
+        check_project_quota(platform, source_project(platform, run.source))
+    return derive_table(platform, run, on_progress)
+
+
+def _update(
+    platform: Platform,
+    source: Source,
+    run: TableRun,
+    on_progress: ProgressCallback,
+    needed_by: str = "",
+) -> DerivedTable:
+    wait_for_erasures(platform.home)
+    for input_source in source.inputs.values():
+        land_stream(platform, input_source)
+    if run.full or refresh_reason(platform.lake(), source, platform.clock.now()):
+        # The operation's audit entry covers only the table that was requested.
+        entry = "Source", source.name, "derive", f"as an input of {needed_by}"
+        with audit_attempt(platform, *entry) if needed_by else nullcontext():
+            result = run_table(platform, run, on_progress)
+    else:
+        result = unchanged_result(platform.lake(), source)
+    if platform.has_online_store:
+        result["toMaterialize"] = outdated_views(platform, platform.library(), source)
+    return result

@@ -1,0 +1,167 @@
+"""Derives one table within its project's quotas. The user's code runs in a child process."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from tondo.app.catalog.definitions import build_library
+from tondo.app.catalog.resources import DEFINITIONS, resource_from_definition
+from tondo.app.data.service.derived_state import stored_source
+from tondo.app.data.service.load_lock import project_ingest_lock
+from tondo.app.derived.results import DerivedTable
+from tondo.app.errors import Conflict, DefinitionError
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.pending_erasures import read_pending
+from tondo.app.quotas.policy.data import IncomingData
+from tondo.app.quotas.service.storage import StorageQuota
+from tondo.app.runs.service.compute_usage import new_standalone_usage_file, track_usage
+from tondo.features.definitions.sources import Source
+from tondo.features.derived.state import require_derived
+from tondo.features.offline.ingest import dead_letter_name
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.load_review import format_row_count
+from tondo.features.system.progress import ProgressCallback
+
+if TYPE_CHECKING:
+    from tondo.features.derived.engines import Cluster
+    from tondo.features.derived.refresh import DeriveReport
+
+
+@dataclass(frozen=True, slots=True)
+class TableRun:
+    """A request to derive one source. No quota holds back the run of an erasure."""
+
+    source: str
+    full: bool = False
+    skip_check: bool = False
+    is_erasure: bool = False
+
+
+def source_project(platform: Platform, name: str) -> str:
+    """Returns the project that owns a source."""
+    with platform.catalog() as catalog:
+        return catalog.get("Source", name).resource.project
+
+
+def derive_table(platform: Platform, run: TableRun, on_progress: ProgressCallback) -> DerivedTable:
+    """Computes, checks and commits a table, after any other run on it has finished."""
+    from tondo.features.derived.refresh import derive
+
+    source = stored_source(platform, run.source)
+    quota = StorageQuota.for_resource(platform, "Source", source.name)
+    _check_not_held(platform, source)
+    with ExitStack() as stack:
+
+        def before_commit(typed_source: Source, rows: int, size: int) -> None:
+            _check_not_held(platform, source)
+            _check_definitions(platform, source, typed_source)
+            if rows and not run.is_erasure:
+                stack.enter_context(project_ingest_lock(quota))
+                quota.check(IncomingData(rows, size))
+
+        if not run.is_erasure:
+            usage_file = new_standalone_usage_file(
+                platform.home, platform.clock, f"@{quota.project}"
+            )
+            stack.enter_context(track_usage(usage_file))
+        report = derive(
+            platform.iceberg_lake(),
+            source,
+            full=run.full,
+            check=not run.skip_check,
+            clock=platform.clock,
+            cluster=_connect(platform),
+            progress=on_progress,
+            before_commit=before_commit,
+        )
+    return _to_result(source, report)
+
+
+def unchanged_result(lake: Lake, source: Source) -> DerivedTable:
+    """Returns the result for a table that needs no run."""
+    from tondo.features.derived.refresh import DeriveReport
+
+    table, state = lake.describe(source.table), require_derived(lake, source)
+    report = DeriveReport(
+        source=source.name,
+        table=source.table,
+        mode="unchanged",
+        reason="no input rows changed",
+        snapshot=table.snapshot or 0,
+        rows=table.rows,
+        inputs={each.table: each.snapshot for each in state.inputs.values()},
+    )
+    return _to_result(source, report)
+
+
+def _connect(platform: Platform) -> Cluster | None:
+    if (cluster := platform.cluster()) is None:
+        return None
+    connect(cluster)
+    from tondo.features.on_ray.derived import RayCluster
+
+    return RayCluster()
+
+
+def _check_not_held(platform: Platform, source: Source) -> None:
+    """Raises Conflict if an external input would bring erased rows back into the lake."""
+    for erasure, tables in read_pending(platform.home).held_tables.items():
+        for external in (each for each in source.inputs.values() if each.table in tables):
+            raise Conflict(
+                f"cannot derive {source.name}: external source {external.name} still has rows "
+                f"that erasure {erasure} must remove",
+                "Delete them there, then repeat that erasure with the same keys.",
+            )
+
+
+def _check_definitions(platform: Platform, source: Source, typed_source: Source) -> None:
+    """Raises an error if the rows are those of a replaced definition, or would break a view."""
+    latest = stored_source(platform, source.name)
+    if not resource_from_definition(latest).is_equivalent_to(resource_from_definition(source)):
+        raise Conflict(
+            f"the definition of {source.name} changed while it was derived",
+            f"Run: tondo features derive {source.name}",
+        )
+    if source.schema is None:
+        with platform.catalog() as catalog:
+            library = build_library(
+                catalog.resources(*DEFINITIONS), catalog.replaced("FeatureView")
+            )
+        try:
+            library.with_schemas({source.name: typed_source.columns})
+        except DefinitionError as error:
+            message = f"the result of {source.name} was not published: {error.what}"
+            raise DefinitionError(message, error.hint) from None
+
+
+def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
+    check, has_run = report.check, report.mode != "unchanged"
+    remarks = [*report.remarks, *(check.notes if check else ())]
+    if report.pending_rows:
+        remarks.append(
+            f"withheld {format_row_count(report.pending_rows)} with a future availability time"
+        )
+    if report.unexpected_rows:
+        remarks.append(
+            f"{format_row_count(report.unexpected_rows)} violated expect=; see {dead_letter_name(source)}"
+        )
+    return {
+        "source": report.source,
+        "table": report.table,
+        "mode": report.mode,
+        "reason": report.reason,
+        "snapshot": report.snapshot,
+        "rows": report.rows,
+        "addedRows": report.added_rows,
+        "removedRows": report.removed_rows,
+        "pendingRows": report.pending_rows,
+        "days": report.days,
+        "inputs": dict(report.inputs),
+        "check": check.status if check else "skipped" if has_run else None,
+        "checkSummary": check.summary if check else "leak check SKIPPED" if has_run else "",
+        "remarks": [f"{source.name}: {remark}" for remark in remarks],
+        "toMaterialize": [],
+    }
