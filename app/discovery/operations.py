@@ -9,6 +9,7 @@ from pydantic import Field
 
 from tondo.app.access.roles import ALL_PROJECTS, Identity, Role
 from tondo.app.catalog.store import Catalog
+from tondo.app.data.service.derived_state import describe_state, stored_source
 from tondo.app.data.service.statistics import latest_statistics
 from tondo.app.discovery.results import (
     Description,
@@ -83,6 +84,10 @@ def describe(
         add_statistics(platform.home, description)
     if code:
         description["code"] = describe_code(platform, who, description)
+    if "derived" in description:
+        description["state"] = describe_state(
+            platform, stored_source(platform, description["source"])
+        )
     redact_consumers(platform, who, description)
     return description
 

@@ -35,6 +35,7 @@ from tondo.app.installation.settings import (
     parse_saved_settings,
 )
 from tondo.app.installation.table_size import TableSize
+from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
@@ -47,6 +48,7 @@ from tondo.training.gallery.database_file import SqliteFile
 
 if TYPE_CHECKING:
     from tondo.features.definitions.views import FeatureView
+    from tondo.features.offline.iceberg import IcebergLake
     from tondo.features.offline.iceberg.publishing import CatalogPublisher
     from tondo.features.offline.maintenance import MaintainedLake
     from tondo.features.online.cassandra import Database
@@ -127,7 +129,11 @@ class Platform:
         return bool(self.settings.state.url) or self.home.lake.exists()
 
     def lake(self) -> MaintainedLake:
-        """Opens the Iceberg lake."""
+        """Opens the lake."""
+        return self.iceberg_lake()
+
+    def iceberg_lake(self) -> IcebergLake:
+        """Opens the lake for work that writes its files directly."""
         from tondo.features.offline.iceberg import IcebergLake
 
         return IcebergLake(self.lake_location, self.clock)
@@ -489,8 +495,21 @@ class Platform:
         tables = set(lake.tables())
         untyped_sources = [s for s in library.sources() if s.schema is None and s.table in tables]
         return library.with_schemas(
-            {s.name: with_table_schema(s, lake).columns for s in untyped_sources}
+            {
+                s.name: with_table_schema(s, lake).columns
+                for s in untyped_sources
+                if self.has_current_rows(s)
+            }
         )
+
+    def has_current_rows(self, source: Source) -> bool:
+        """False if a derived source's table is from other code, whose columns may differ."""
+        if source.derived is None:
+            return True
+        from tondo.features.derived.state import read_state
+
+        state = read_state(self.lake(), source.table)
+        return state is not None and state.digest == derivation_digest(source)
 
     def check_source(self, source: Source) -> None:
         """Raises Conflict if an existing table or embedded log does not match the source.

@@ -77,6 +77,8 @@ def predictions_table(platform: Platform, project: str, name: str) -> str:
         for candidate in candidate_names(project, name)
         if not _is_owned_by_others(owners.all_owners(candidate), project)
     )
+    if table in owners.computed_tables:
+        raise Conflict(f"table {table} is derived from other sources", "Choose a new table name.")
     if owners.derived_owners(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS_SUFFIX) else "a prediction log"
         hint = "Choose a new table name, or one of this project's source tables."
@@ -126,6 +128,11 @@ class _TableOwners:
             if table := _source_table_name(resource):
                 self._current_owners[table].add(resource.project)
                 self.table_of_source[resource.name] = table
+        self.computed_tables = {
+            _source_table_name(resource)
+            for resource in (*resources, *former_sources)
+            if resource.kind == "Source" and resource.spec["definition"].get("derived")
+        }
         self.logs = {
             table_name(name): project
             for name, project in prediction_log_projects(resources).items()

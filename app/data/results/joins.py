@@ -54,6 +54,7 @@ class TrainingSetRecord(TypedDict):
     data: str
     spine: str
     tzdata: NotRequired[str]
+    derivedFrom: NotRequired[dict[str, list[str]]]
 
 
 class CreatedTrainingSet(TrainingSetRecord):

@@ -27,6 +27,11 @@ def stored_source(platform: Platform, name: str) -> Source:
     return source
 
 
+def derived_sources_of_table(platform: Platform, table: str) -> list[Source]:
+    """Returns the applied source that derives a table, if there is one."""
+    return [source for source in _applied_derived_sources(platform) if source.table == table]
+
+
 def with_joined_sources(sources: Iterable[Source]) -> list[Source]:
     """Returns the sources, and those of the views that they join."""
     return [each for s in sources for each in (s, *(join.view.source for join in s.joined_views))]
@@ -101,10 +106,15 @@ def upstream_snapshots(lake: Lake, snapshots: Mapping[str, int | None]) -> dict[
 
 def input_snapshots_in_use(platform: Platform) -> set[int]:
     """Returns the input snapshots from which the next runs find out which days changed."""
-    with platform.catalog() as catalog:
-        definitions = [each.spec["definition"] for each in catalog.resources("Source")]
-    states = (read_state(platform.lake(), d["table"]) for d in definitions if d.get("derived"))
+    states = (read_state(platform.lake(), s.table) for s in _applied_derived_sources(platform))
     return {each.snapshot for state in states if state for each in state.inputs.values()}
+
+
+def _applied_derived_sources(platform: Platform) -> list[Source]:
+    with platform.catalog() as catalog:
+        resources = catalog.resources("Source")
+    definitions = (each.definition for each in resources if each.spec["definition"].get("derived"))
+    return [source for source in definitions if isinstance(source, Source)]
 
 
 def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -> str:

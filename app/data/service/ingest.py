@@ -23,6 +23,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.times import parse_time
+from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -92,6 +93,12 @@ def ingest_source(
     ambiguous or the project's quota would be exceeded.
     """
     source = library.source(platform.resolve_name("Source", name))
+    if source.derived is not None:
+        inputs = ", ".join(each.name for each in source.inputs.values())
+        raise BadInput(
+            f"source {source.name!r} is derived, so rows cannot be loaded into it",
+            f"Load its inputs ({inputs}), then run: tondo features derive {source.name}",
+        )
     required_columns = _required_columns(library, source)
     quota = StorageQuota.for_resource(platform, "Source", source.name)
     options: _LoadOptions = {
@@ -143,6 +150,12 @@ def ingest_source(
             f"stream {source.stream} remembers the ids of replaced events, and rejects them as "
             "duplicates. To restore such an event, load it from a file or send it with a new id"
         )
+    if report.rows or report.replaced:
+        readers = (s for s in library.sources() if source in upstream_sources(s))
+        if names := " ".join(each.name for each in readers):
+            result["remarks"].append(
+                f"to update derived tables, run: tondo features derive {names}"
+            )
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)

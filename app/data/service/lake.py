@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.data.results.lake import ListedTable, MaintainedTable, TableSnapshot
+from tondo.app.data.service.derived_state import input_snapshots_in_use
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
 from tondo.app.installation.compose import Platform
@@ -110,7 +111,7 @@ def maintain(
 
 
 def referenced_snapshots(platform: Platform) -> frozenset[int]:
-    """Returns the ids of the snapshots that training sets and online versions depend on."""
+    """Returns the ids of the snapshots that training sets, online views and derived tables need."""
     folders = [path.parent for path in platform.home.training_sets.glob(f"*/{RECORD_FILE}")]
     snapshots = {
         snapshot for path in folders for snapshot in load_training_set(path).snapshots.values()
@@ -119,7 +120,7 @@ def referenced_snapshots(platform: Platform) -> frozenset[int]:
         store = platform.online()
         versions = (version for view in store.views() for version in store.versions(view))
         snapshots |= {version.snapshot for version in versions}
-    return frozenset(snapshots)
+    return frozenset(snapshots | input_snapshots_in_use(platform))
 
 
 def _summarize_table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:

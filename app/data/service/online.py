@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import ActiveDefinitions
 from tondo.app.data.results.online import MaterializeResult, OnlineValues
+from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_view_warnings
 from tondo.app.data.service.foreign_versions import check_can_replace
 from tondo.app.data.service.materialization_review import review_stored_rows
@@ -100,6 +101,7 @@ def materialize_with_older_versions(
         *review_stored_rows(main_view, lake, base_cut),
     ]
     warnings += expired_view_warnings(platform, main_view, cutoff)
+    warnings += derived_table_warnings(platform, [main_view.source], {})
     warnings += view_constant_remarks(main_view, lake)
     if any(unknown_placed_views(platform)):  # without names: they may belong to another project
         warnings.append("online.placement lists a view that does not exist. Run: tondo doctor")

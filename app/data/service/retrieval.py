@@ -6,6 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+import orjson
+
+from tondo.app.catalog.derivations import derived_sources
 from tondo.app.data.results.joins import (
     CreatedTrainingSet,
     JoinSummary,
@@ -15,6 +18,7 @@ from tondo.app.data.results.joins import (
     SplitByTime,
     TrainingSetRecord,
 )
+from tondo.app.data.service.derived_state import derived_table_warnings, with_joined_sources
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import RowLineage, record_origin
@@ -26,6 +30,7 @@ from tondo.app.times import format_time
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import from_data
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.offline.dated_spine import DateRange, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, read_result_batches
@@ -279,6 +284,9 @@ def _join_warnings(
         platform, plan, spine, options.time_column, snapshots, label_source
     )
     labeled_plan = plan if options.label is None else with_label(plan, options.label)
+    yield from derived_table_warnings(
+        platform, (each.view.source for each in labeled_plan.views), snapshots
+    )
     yield from stored_data_remarks(
         (each.view for each in labeled_plan.views), platform.lake(), snapshots
     )
@@ -358,9 +366,20 @@ def training_set_record(training_set: TrainingSet) -> TrainingSetRecord:
         "data": str(training_set.path),
         "spine": str(training_set.spine),
     }
+    if inputs := _derived_inputs(training_set):
+        record["derivedFrom"] = inputs
     if training_set.tzdata:
         record["tzdata"] = training_set.tzdata
     return record
+
+
+def _derived_inputs(training_set: TrainingSet) -> dict[str, list[str]]:
+    """Maps each derived table behind a training set's features to the tables that it reads."""
+    if b'"derived_source"' not in orjson.dumps(training_set.plan):  # parsing a plan is slow
+        return {}
+    plan: ServicePlan = from_data(training_set.plan)
+    sources = derived_sources(with_joined_sources(each.view.source for each in plan.views))
+    return {source.table: [each.table for each in source.inputs.values()] for source in sources}
 
 
 def _serialize_split(split: Split) -> SplitByEntity | SplitByTime:

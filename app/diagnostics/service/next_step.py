@@ -57,7 +57,8 @@ def _remaining_steps(
     for source in library.sources():
         is_empty = source.table not in tables and source.stream is None and source.at is None
         if is_empty and source.name in source_projects:
-            yield f"tondo features ingest {source.name} FILE", source_projects[source.name]
+            command = f"derive {source.name}" if source.derived else f"ingest {source.name} FILE"
+            yield f"tondo features {command}", source_projects[source.name]
     if platform.cluster() is None:
         yield "tondo up", ""
     for family, project in family_projects.items():

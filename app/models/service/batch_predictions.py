@@ -11,6 +11,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.store import Catalog
+from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join, select_runner
 from tondo.app.data.service.load_lock import project_ingest_lock
@@ -152,6 +153,9 @@ def _write_predictions(
             *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
             *empty_feature_remarks(plan, joined_path),
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
+            *derived_table_warnings(
+                platform, (each.view.source for each in plan.views), join_report.snapshots
+            ),
             *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
         ]
         conflicts = list(

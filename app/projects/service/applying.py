@@ -28,6 +28,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.table_owners import check_new_tables
 from tondo.app.projects.results import ProjectDiff
+from tondo.app.projects.service.derived_tables import check_derived_tables
 from tondo.app.projects.service.feature_order import check_applied_order
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings
@@ -89,7 +90,7 @@ class PlannedChange:
             return revised_change.apply(position, reason)
         for resource in self.resources:
             source = resource.definition
-            if isinstance(source, Source) and source.schema is not None:
+            if isinstance(source, Source) and source.schema is not None and source.derived is None:
                 self.platform.widen_table(source)
         # The control plane's response names resources that may be hidden from this caller, and
         # omits the consequences that planning derived from the lake.
@@ -273,4 +274,5 @@ def preview_library(platform: Platform, path: Path) -> Library:
 def validate_against_tables(platform: Platform, resources: Sequence[Resource]) -> None:
     """Validates resources against the lake's tables. Raises DefinitionError or Conflict."""
     check_new_tables(platform, resources)
+    check_derived_tables(platform, resources)
     check_against_tables(resources, platform.with_table_schemas, platform.check_source)

@@ -23,6 +23,7 @@ from tondo.app.catalog.run_status import (
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.control.warnings.replacement import replacement_warning
+from tondo.app.data.service.derived_state import derived_sources_of_table, derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.online import unmaterialized_views
 from tondo.app.errors import NotFound, TondoError
@@ -276,7 +277,10 @@ class Run:
         training_set, snapshots = load_training_set(folder), frame.record["snapshots"]
         seen_rows = None if self.request.is_trial else inputs.champion_learned
         champion_set = seen_rows.training_set if seen_rows else None
+        sources = [each.view.source for each in plan.views]
+        sources += derived_sources_of_table(self.platform, self.model.spine.place)
         return [
+            *derived_table_warnings(self.platform, sources, snapshots),
             *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),
             *expired_join_warnings(
                 self.platform, plan, training_set.spine, training_set.time_column, snapshots
