@@ -13,6 +13,7 @@ _ROW_DATA_PATTERN = re.compile(
         \bcolumn\ (?:'[^']*'|"[^"]*")(?:,\ row\ \d+|\ is\ not\ \S+|\ mixes\ types)?:\  # a bad value
         | \ cannot\ be\ read\ as\ [\w ]+:\  # parsers quote the line
         | ,\ which\ has\ the\ values\  # of a label
+        | \n\ \ row:\  # the example of a leak in a derived table
         | \brows\ have\ the\ label\ (?=['"])
     ).*""",
     re.VERBOSE | re.DOTALL,

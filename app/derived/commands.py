@@ -41,7 +41,7 @@ def derive(
             results.append(current_client().derive(name, full=full, skip_check=skip_check))
         except TondoError as error:
             if entry_point.is_background:  # erasure does not reach job logs, statuses and alerts
-                raise type(error)(redact_all_values(error.what)) from None
+                raise type(error)(_without_rows(error.what)) from None
             if len(source) == 1:
                 raise
             print_note(f"{name} failed: {error}")
@@ -61,6 +61,12 @@ def derive(
             f"could not derive {', '.join(failed_names)}",
             "Fix the errors above, then derive those sources again.",
         )
+
+
+def _without_rows(message: str) -> str:
+    first_line = message.partition("\n")[0]
+    is_leak = "\n  row: " in message  # then the first line quotes only the names of columns
+    return first_line if is_leak else redact_all_values(first_line)
 
 
 def _distinct_tables(results: Collection[DeriveResult]) -> list[DerivedTable]:

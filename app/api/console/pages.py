@@ -21,11 +21,13 @@ from tondo.app.api.routing import Caller, PlatformDep, RouteGroup
 from tondo.app.audit.results import ProjectAuditEntry
 from tondo.app.audit.service.log import latest_changes
 from tondo.app.catalog.deployment_status import progress_from_status
+from tondo.app.catalog.derivations import describe_derivation
 from tondo.app.catalog.documents import to_resource_document
 from tondo.app.catalog.history import resource_history
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
+from tondo.app.data.service.derived_state import describe_state
 from tondo.app.deployments import operations as deployment_operations
 from tondo.app.deployments.policy.serving_health import add_unhealthy_deployments
 from tondo.app.diagnostics.operations.overview import attention_items
@@ -235,7 +237,18 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
         if isinstance(source, dict)
         else [],
         picture=layout_lineage(graph),
+        derived=_derivation(platform, source["name"]) if isinstance(source, dict) else None,
     )
+
+
+def _derivation(platform: Platform, name: str) -> dict[str, object] | None:
+    """Returns the code and the state of a view's source, if it is derived."""
+    with platform.catalog() as catalog:
+        stored = catalog.find("Source", name)
+    source = stored and stored.resource.definition
+    if not isinstance(source, Source) or source.derived is None:
+        return None
+    return {**describe_derivation(source.derived), **describe_state(platform, source)}
 
 
 def _dead_letter_reasons(

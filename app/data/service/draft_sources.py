@@ -11,10 +11,12 @@ from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
+from tondo.features.definitions.derivations import map_inputs
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView, ViewRole
+from tondo.features.derived.state import require_derived
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.outside.table import open_external
 from tondo.features.values.dtypes import from_arrow
@@ -63,6 +65,7 @@ class DraftSources:
         return replace(view, source=self._bound_sources[source])
 
     def _bind_source(self, source: Source) -> Source:
+        source = map_inputs(source, self._with_stored_tables)
         table = source.table if source.at else self._stored_table(source.table)
         source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])
         check_source_readable(self._platform, self._caller, source)
@@ -72,6 +75,8 @@ class DraftSources:
                 source = source.with_schema(open_external(source).infer_columns())
             open_external(source).check()
             return source
+        if source.derived is not None:
+            require_derived(self._platform.lake(), source)
         if table not in self._platform.tables():
             raise NotFound(
                 f"source {source.name!r} has no data: table {table} not found",
@@ -81,6 +86,11 @@ class DraftSources:
             )
         self._check_columns(source)
         return with_table_schema(source, self._platform.lake())
+
+    def _with_stored_tables(self, source: Source) -> Source:
+        """Resolves the tables of an input, which identify a derivation. They are not read."""
+        source = map_inputs(source, self._with_stored_tables)
+        return source if source.at else replace(source, table=self._stored_table(source.table))
 
     def _stored_table(self, table: str) -> str:
         try:

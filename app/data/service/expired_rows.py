@@ -124,5 +124,5 @@ def _remedy_hint(source: Source, earliest_times: Iterable[int]) -> str:
     if (start := max(earliest_times)) < _NEVER:
         return f"Values are complete from {format_time(start)} onward."
     if source.derived is not None:
-        return f"Restore the history of its inputs, then run: tondo features derive {source.name} --full"
+        return f"Restore its inputs, then run: tondo features derive {source.name} --full"
     return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

@@ -34,7 +34,7 @@ def derive_with_upstream(
     if source.derived is None:
         raise BadInput(
             f"source {name!r} is not derived",
-            f"Add derived= to its definition and apply it, or run: tondo features ingest {name} FILE",
+            f"Add derived= to its definition, or run: tondo features ingest {name} FILE",
         )
     upstream = [
         _update(platform, each, TableRun(each.name), on_progress, needed_by=name)

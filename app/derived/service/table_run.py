@@ -146,7 +146,8 @@ def _to_result(source: Source, report: DeriveReport) -> DerivedTable:
         )
     if report.unexpected_rows:
         remarks.append(
-            f"{format_row_count(report.unexpected_rows)} violated expect=; see {dead_letter_name(source)}"
+            f"{format_row_count(report.unexpected_rows)} violated expect=; "
+            f"see {dead_letter_name(source)}"
         )
     return {
         "source": report.source,

@@ -149,7 +149,8 @@ class DerivedTableEraser:
                 if source is None:
                     raise
                 self._problems[table] = (
-                    f"it could not be recomputed. Fix what `tondo features derive {source.name} --full` reports"
+                    "it could not be recomputed. Fix what "
+                    f"`tondo features derive {source.name} --full` reports"
                 )
                 return
             mark_erased(self._platform, table)

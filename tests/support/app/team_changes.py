@@ -18,6 +18,7 @@ from tondo.app.data.operations import joins as join_operations
 from tondo.app.data.operations import lake as lake_operations
 from tondo.app.data.operations import loading as loading_operations
 from tondo.app.deployments import operations as deployment_operations
+from tondo.app.derived import operations as derived_operations
 from tondo.app.experiments import operations as experiment_operations
 from tondo.app.keys import operations as key_operations
 from tondo.app.llm import operations as llm_operations
@@ -110,6 +111,13 @@ def _data(target: Target) -> list[Change]:
             {"source": source},
             lambda remote: remote.resume(source),
             f"features resume {source}",
+            FAILED,
+        ),
+        Change(
+            derived_operations.derive,
+            {"source": source, "request": {}},
+            lambda remote: remote.derive(source),
+            f"features derive {source}",
             FAILED,
         ),
         Change(

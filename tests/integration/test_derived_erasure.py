@@ -1,0 +1,198 @@
+"""Erasure reaches derived tables that rename or drop the key."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+from threading import Event
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tests.conftest import Tondo
+from tests.support.app.control_bench import Hand
+from tests.support.app.derived_shop import (
+    DEFINITIONS,
+    KEY,
+    LATER,
+    LEAK,
+    START,
+    DerivedShop,
+    revenue,
+)
+from tondo.app.data.service import lake as lake_service
+from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
+from tondo.app.derived.service.table_run import TableRun, derive_table
+from tondo.app.erasure.service import job
+from tondo.app.errors import Conflict
+from tondo.features.durations import DAY, SECOND
+from tondo.features.offline.lake import TableSpec
+
+pytestmark = pytest.mark.thorough
+
+
+def erase(tondo: Tondo, key: str = KEY, *options: str) -> Any:
+    """Returns the proof."""
+    run = tondo(
+        "features",
+        "erase",
+        "customer",
+        "--key",
+        f"customer_id={key}",
+        "--yes",
+        "-o",
+        "json",
+        *options,
+    )
+    assert run.out, run.err
+    return run.data
+
+
+def files_with_key(folder: Path) -> list[Path]:
+    """Reads every Parquet file, whether or not a snapshot refers to it."""
+    return [
+        p for p in folder.rglob("*.parquet") if KEY in str(pq.ParquetFile(p).read().to_pylist())
+    ]
+
+
+def erase_with_progress(shop: DerivedShop, on_step: Any) -> Any:
+    """Erases the key, calling ``on_step`` with the name of each step."""
+    library = shop.platform.library()
+    subject = job.parse_subject(library, "customer", {"customer_id": KEY})
+    return job.erase(shop.platform, library, subject, lambda step, *_: on_step(step))
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> DerivedShop:
+    """The shop with its tables derived and online."""
+    shop = DerivedShop(tmp_path)
+    shop.store.derive("sales")
+    shop.store.materialize("selling")
+    return shop
+
+
+def test_tables_views_copies_and_backups_lose_the_entity(
+    shop: DerivedShop, tondo: Tondo, tmp_path: Path
+) -> None:
+    """A key without rows costs no snapshot, and a restored backup goes on incrementally."""
+    lake = shop.platform.lake()
+    shop.load(range(6, 7))
+    shop.store.derive("sales")
+    spine = [
+        row | {"event_time": LATER}
+        for row in lake.scan("lake.sales", columns=["order_id", "store_id"]).to_pylist()
+    ]
+    data = Path(shop.store.create_training_set(spine, "checkout")["data"])
+    record_origin(data.parent, RowLineage("lake.sales", {"order_id": "order_id"}))
+    scored = lake.scan("lake.baskets", columns=["buyer", "total"])
+    lake.create(TableSpec("lake.scores", scored.schema))
+    lake.append("lake.scores", scored, summary=origin_summary_entry(RowLineage("lake.baskets")))
+    assert erase(tondo, "nobody")["nothingToDo"]
+    assert len(lake.history("lake.sales").snapshots) == 2
+    assert tondo("backup", tmp_path / "backups").code == 0
+    staged = next(shop.platform.home.lake.glob("*/sales")) / "derive-runs" / "killed"
+    staged.mkdir(parents=True)
+    pq.write_table(scored, staged / "part.parquet")
+    assert erase(tondo, KEY, "--dry-run")["derivedTables"] == ["lake.baskets", "lake.sales"]
+
+    proof = erase(tondo)
+    assert (proof["left"], proof["rebuiltViews"]) == ([], ["selling"])
+    assert files_with_key(tmp_path) == []
+    assert shop.online() == revenue(shop.lines, without=KEY)
+    assert pq.read_metadata(data).num_rows == lake.describe("lake.scores").rows == 21
+    assert shop.store.derive("sales")["mode"] == "unchanged"
+    assert erase(tondo)["nothingToDo"]
+
+    restored = tondo("restore", tmp_path / "backups")
+    assert restored.code == 0, restored.err
+    assert shop.online() == revenue(shop.lines, without=KEY)
+    shop.load(range(7, 8))
+    assert shop.store.derive("sales")["mode"] == "incremental"
+
+
+def test_a_failed_recomputation_keeps_the_erasure_incomplete(
+    shop: DerivedShop, tondo: Tondo
+) -> None:
+    """Also when it is repeated, and the inputs no longer show that the table is affected."""
+    shop.apply(LEAK)
+    for _ in range(2):
+        assert "derived table lake.sales may still have" in str(erase(tondo)["left"])
+    shop.apply()
+    assert erase(tondo)["left"] == []
+    assert shop.online() == revenue(shop.lines, without=KEY)
+
+
+def test_an_interrupted_erasure_is_finished_by_the_next(shop: DerivedShop, tondo: Tondo) -> None:
+    """It stops when the inputs are already clean."""
+
+    def interrupt(step: str) -> None:
+        if step.startswith("recomputing"):
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        erase_with_progress(shop, interrupt)
+    assert erase(tondo)["left"] == []
+    assert shop.online() == revenue(shop.lines, without=KEY)
+
+
+def test_a_first_run_in_flight_leaves_no_rows(tmp_path: Path) -> None:
+    """It has read the entity's rows, and its table does not exist when the erasure starts."""
+    shop, has_computed, may_commit = DerivedShop(tmp_path), Event(), Event()
+
+    def pause(step: str, done: int, total: int) -> None:
+        if done == total - 1:
+            has_computed.set()
+            assert may_commit.wait(300)
+
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(derive_table, shop.platform, TableRun("baskets"), pause)
+        assert has_computed.wait(300)
+        proof = erase_with_progress(shop, lambda step: step == "statistics" and may_commit.set())
+    assert (run.result()["rows"], proof["left"]) == (24, [])
+    assert shop.platform.lake().describe("lake.baskets").rows == 18
+
+
+def test_an_external_input_cannot_bring_rows_back(tondo: Tondo, tmp_path: Path) -> None:
+    """Erasing another key does not lift the hold."""
+    shop, file = DerivedShop(tmp_path), tmp_path / "lines.parquet"
+    pq.write_table(pa.Table.from_pylist(shop.lines), file)
+    shop.apply(('table="lake.lines"', f'at=f.Parquet("{file}")'))
+    shop.store.derive("sales")
+    assert "derived table lake.sales" in str(erase(tondo)["left"])
+    erase(tondo, "nobody")
+    with pytest.raises(Conflict, match="still has rows that erasure"):
+        shop.store.derive("baskets", full=True)
+    pq.write_table(pa.Table.from_pylist([r for r in shop.lines if r["customer_id"] != KEY]), file)
+    assert erase(tondo)["left"] == []
+    assert files_with_key(tmp_path) == []
+    assert shop.store.derive("sales", full=True)["rows"] == 18
+
+
+def test_the_tables_of_deleted_sources_are_emptied(tondo: Tondo, tmp_path: Path) -> None:
+    """They can be derived again."""
+    shop = DerivedShop(tmp_path)
+    shop.store.derive("sales")
+    shop.apply((DEFINITIONS[DEFINITIONS.index("baskets =") :], ""))
+    assert erase(tondo)["left"] == []
+    assert files_with_key(tmp_path) == []
+    shop.apply()
+    assert shop.store.derive("sales")["rows"] == 18
+
+
+def test_days_with_expired_inputs_are_kept_and_reported(tondo: Tondo, tmp_path: Path) -> None:
+    """The hint to name the key column works."""
+    keep = '"lake.lines",', '"lake.lines", keep=f.days(100),'
+    shop = DerivedShop(tmp_path, keep)
+    shop.store.derive("baskets")
+    then = replace(shop.platform, clock=Hand(int(START.timestamp()) * SECOND + 103 * DAY))
+    lake_service.maintain(then, then.library(), None, False, lambda *_: None)
+    assert "whose inputs have expired" in str(erase(tondo)["left"])
+    view = 'v = f.FeatureView("v", entity=customer, source=baskets, key={"customer_id": "buyer"}, '
+    shop.apply(keep, ("buying =", view + 'features={"n": f.count()})\nbuying ='))
+    proof = erase(tondo)
+    assert proof["left"] == []
+    assert "cannot be recomputed" in str(proof["remains"])
+    assert shop.platform.lake().describe("lake.baskets").rows == 18
