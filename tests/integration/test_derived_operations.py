@@ -51,7 +51,8 @@ SPINE = [{"store_id": name, "event_time": LATER} for name in ("s0", "s1")]
         (
             (
                 '"lake.sales",',
-                '"lake.sales", schema={"store_id": str, "total": float, "ts": datetime, "tax": float},',
+                '"lake.sales", schema={"store_id": str, "total": float, '
+                '"ts": datetime, "tax": float},',
             ),
             "tax",
         ),

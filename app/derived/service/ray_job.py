@@ -27,6 +27,7 @@ from tondo.app.installation.jobs.submitters import (
     submitter_variables,
 )
 from tondo.app.runs.service.training_quota import job_admission
+from tondo.features.derived.leaks import report  # noqa: F401  read_error must know its errors
 from tondo.features.system.progress import ProgressCallback
 
 _NICENESS = 10
