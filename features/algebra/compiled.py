@@ -28,7 +28,7 @@ from tondo.features.language.aggregations import COUNT_AGGREGATIONS, Aggregation
 from tondo.features.language.compile_columns import Column, ColumnFunction, compile_columns
 from tondo.features.language.equivalence import computation_key
 from tondo.features.language.expressions import Expr
-from tondo.features.language.python_calls import python_calls
+from tondo.features.language.python_calls import calls_python
 from tondo.features.language.types import annotate_types, can_fail
 from tondo.features.values.dtypes import DType, as_list, is_list
 from tondo.features.values.windows import Time, resolve_hop, window_start
@@ -206,7 +206,7 @@ def compile_aggregation(
         _group=compile_columns(spec.group, schema) if isinstance(spec.group, Expr) else None,
         _condition=None if spec.condition is None else compile_columns(spec.condition, schema),
         _before_image=before_image,
-        _calls_function=any(True for expr in spec.expressions() for _ in python_calls(expr)),
+        _calls_function=calls_python(*spec.expressions()),
     )
 
 

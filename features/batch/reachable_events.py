@@ -6,14 +6,13 @@ import numpy as np
 
 from tondo.features.batch.queries import Ints, Mask
 from tondo.features.definitions.plan import ViewPlan
-from tondo.features.language.python_calls import python_calls
+from tondo.features.language.python_calls import calls_python
 from tondo.features.values.windows import resolve_hop
 
 
 def aggregates_function_results(plan: ViewPlan) -> bool:
     """Returns whether a planned aggregation calls a Python function."""
-    expressions = (expr for spec in plan.aggregations.values() for expr in spec.expressions())
-    return any(True for expr in expressions for _ in python_calls(expr))
+    return any(calls_python(*spec.expressions()) for spec in plan.aggregations.values())
 
 
 def reachable_events(

@@ -12,20 +12,16 @@ import pyarrow.compute as pc
 from tondo.features.errors import TondoError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.expressions import Expr
-from tondo.features.language.python_calls import python_calls
 from tondo.features.language.segments import Segments
 from tondo.features.language.types import infer_dtype
 from tondo.features.offline.spelling import MATCHERS, find_similar_value
 from tondo.features.offline.value_origins import TableScanner, ValueOrigin
-from tondo.features.user_code.sharing import shared_calls
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.features.values.frozen import structural_key
 
 _SAMPLE_ROWS = 1_000_000
 """The search stops after this many rows without a similar value, to keep joins fast."""
 _BATCH_ROWS = 65_536
-_FUNCTION_ROWS = 2_000
-"""A Python function may be slow, so only this many rows are computed again for the search."""
 _MAX_EXAMPLES = 5
 
 
@@ -79,7 +75,6 @@ def run_searches(searches: Sequence[ConstantSearch]) -> None:
                 search.missing.clear()
 
 
-@shared_calls()
 def _search_table(table: TableScanner, expressions: Mapping[ConstantSearch, list[Expr]]) -> None:
     pending_searches = [search for search in expressions if search.missing]
     columns = {
@@ -93,20 +88,14 @@ def _search_table(table: TableScanner, expressions: Mapping[ConstantSearch, list
             if rows >= _SAMPLE_ROWS and not any(search.missing.values()):
                 search.is_partial = True
                 continue
-            sample = batch
-            if any(True for expr in expressions[search] for _ in python_calls(expr)):
-                sample = batch.slice(0, _FUNCTION_ROWS - rows)
-            search.rows += sample.num_rows
+            search.rows += batch.num_rows
             for expr in expressions[search]:
-                if (key := (structural_key(expr), sample.num_rows)) not in values:
-                    values[key] = _distinct_values(expr, table.dtypes, sample)
+                if (key := structural_key(expr)) not in values:
+                    values[key] = _distinct_values(expr, table.dtypes, batch)
                 # Most batches repeat the categories of the one before.
                 previous_values = seen_values.get(search, values[key][:0])
                 search.add(values[key].filter(pc.invert(pc.is_in(values[key], previous_values))))
                 seen_values[search] = values[key]
-            if sample.num_rows < batch.num_rows:  # too few rows to report more than misspellings
-                search.is_partial = True
-                search.missing = {text: match for text, match in search.missing.items() if match}
         rows += batch.num_rows
         pending_searches = [
             search for search in pending_searches if search.missing and not search.is_partial

@@ -19,6 +19,7 @@ from tondo.features.batch.bad_value_remarks import (
 )
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.definitions.views import FeatureView
+from tondo.features.language.python_calls import calls_python
 from tondo.features.online.cache import CachedEntity
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
@@ -48,7 +49,11 @@ class CellErrors:
 
     def _count(self, view: FeatureView, cut: int, cells: Iterable[Cell]) -> Iterator[Cell]:
         causes = _error_causes(view)
-        fallible_features = tuple(name for name in view.features if causes[f"{view.name}:{name}"])
+        fallible_features = tuple(
+            name
+            for name in view.features
+            if causes[f"{view.name}:{name}"] and not _calls_function_when_read(view, name)
+        )
         if not fallible_features:
             yield from cells
             return
@@ -77,6 +82,14 @@ class CellErrors:
             _error_causes(view), self.counts, total_label, failures=self.failures
         )
         return remarks + key_failure_remarks([view], self.failures)
+
+
+def _calls_function_when_read(view: FeatureView, name: str) -> bool:
+    """Such a feature is not stored, and checking it would cost a call for every entity."""
+    if name in view.aggregations:
+        return False
+    plan = ViewPlan.from_view(view.name, view, view.entity.keys, (name,))
+    return calls_python(*(expr for _, expr in plan.derived))
 
 
 def _error_causes(view: FeatureView) -> ErrorCauses:

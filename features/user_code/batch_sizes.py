@@ -8,7 +8,7 @@ from tondo.features.user_code.specs import FunctionSpec
 _FIRST_SIZE, _MAX_SIZE, _GROWTH = 16, 65_536, 8
 _BATCHES_PER_PROBE = 2_000
 """A lowered limit doubles this often, so that one incident does not slow a worker for good."""
-_MAX_BYTES = 4 << 20
+_MAX_BYTES = 2 << 20
 _ROW_FUNCTION_TARGET_S = 0.25
 """A crash loses the results of the whole request, so requests are kept short."""
 

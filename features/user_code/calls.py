@@ -25,6 +25,7 @@ from tondo.features.user_code.distinct_rows import (
 from tondo.features.user_code.failures import FunctionFailed, RowFailure, record_failure
 from tondo.features.user_code.interception import INTERCEPTOR
 from tondo.features.user_code.messages import ColumnResults, RowResult, concatenate, wire_type
+from tondo.features.user_code.parallel_run import compute_in_parallel
 from tondo.features.user_code.process import CallInterrupted
 from tondo.features.user_code.process_cache import current_cache
 from tondo.features.user_code.sharing import SHARED_RESULTS
@@ -110,14 +111,21 @@ def as_arguments(arrays: Sequence[pa.Array], dtypes: Sequence[DType]) -> list[pa
     return arguments
 
 
+def _compute(
+    spec: FunctionSpec, dtypes: tuple[DType, ...], arrays: list[pa.Array]
+) -> ColumnResults:
+    cache = current_cache()
+    return compute_in_parallel(cache, cache.function(spec, dtypes), arrays)
+
+
 def _compute_distinct(
     spec: FunctionSpec, dtypes: tuple[DType, ...], arrays: list[pa.Array]
 ) -> ColumnResults:
     if is_worth_deduplicating(arrays, _seconds_per_row(spec, dtypes)):
         codes = row_codes(arrays)
         if len(rows := first_positions(codes)) < len(codes):
-            return compute_columns(spec, dtypes, [array.take(rows) for array in arrays]).take(codes)
-    return compute_columns(spec, dtypes, arrays)
+            return _compute(spec, dtypes, [array.take(rows) for array in arrays]).take(codes)
+    return _compute(spec, dtypes, arrays)
 
 
 def _compute_shared(
@@ -147,7 +155,7 @@ def _compute_new_rows(
     known_count, positions = len(codes) - len(arrays[0]), first_positions(codes)
     is_new = positions >= known_count
     new_rows = positions[is_new] - known_count
-    new_results = compute_columns(spec, dtypes, [array.take(new_rows) for array in arrays])
+    new_results = _compute(spec, dtypes, [array.take(new_rows) for array in arrays])
     positions[is_new] = known_count + np.arange(len(new_rows))
     all_results = concatenate([*(results for _, results in calls), new_results])
     return all_results.take(positions[codes[known_count:]])

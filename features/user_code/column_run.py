@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from concurrent.futures import CancelledError
 from functools import cached_property
 from typing import NamedTuple
 
@@ -43,6 +44,7 @@ class ColumnRun:
         self._unexplained: list[RowFailure] = []
         self._succeeded = self._blamed = self._blamed_in_a_row = 0
         self._lost_s = 0.0
+        self.is_cancelled = False
 
     def compute(self, interruption: CallInterrupted | None = None) -> ColumnResults:
         """Returns all results, or raises FunctionUnavailable.
@@ -55,6 +57,8 @@ class ColumnRun:
         else:
             self._narrow_down(rows, interruption)
         while self._tasks:
+            if self.is_cancelled:
+                raise CancelledError
             rows, is_suspect = self._tasks.pop()
             if len(rows):
                 size = len(rows) if is_suspect else self._function.sizer.size

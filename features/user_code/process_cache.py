@@ -22,7 +22,8 @@ _IDLE_LIMIT_S = 300.0
 _MAX_LONG_IDLE, _SHORT_IDLE_LIMIT_S = 8, 20.0
 """Only the most recently used processes stay for the whole idle limit."""
 _MAX_IDLE = 64
-_MAX_PER_FUNCTION = min(4, os.cpu_count() or 1)
+MAX_PROCESSES = min(4, os.cpu_count() or 1)
+"""The maximum number of processes for one function."""
 _SLOW_LOAD_S, _REPORT_INTERVAL_S = 5.0, 60.0
 _log = logging.getLogger("tondo.features")
 
@@ -34,9 +35,9 @@ class CachedFunction:
     spec: FunctionSpec
     dtypes: tuple[DType, ...]
     sizer: BatchSizer
-    slots: threading.Semaphore = field(
-        default_factory=lambda: threading.Semaphore(_MAX_PER_FUNCTION)
-    )
+    slots: threading.Semaphore = field(default_factory=lambda: threading.Semaphore(MAX_PROCESSES))
+    load_s: float = 0.0
+    loaded_bytes: int = 0
     _load_error: tuple[str, ...] = ()
     _retry_at: float = 0.0
     _report_at: float = 0.0
@@ -47,11 +48,13 @@ class CachedFunction:
         if start_time < self._retry_at:
             raise FunctionUnavailable(*self._load_error)
         try:
-            return FunctionProcess(self.spec, self.dtypes)
+            process = FunctionProcess(self.spec, self.dtypes)
         except FunctionUnavailable as error:
             if (seconds := time.monotonic() - start_time) > _SLOW_LOAD_S:
                 self._load_error, self._retry_at = error.args, time.monotonic() + seconds
             raise
+        self.load_s, self.loaded_bytes = time.monotonic() - start_time, process.resident_bytes()
+        return process
 
     def report_restart(self, reason: str) -> None:
         """Logs a restart that no row is blamed for, at most once a minute."""

@@ -170,6 +170,15 @@ def test_processes_outlive_their_threads_until_they_are_evicted() -> None:
     assert all(map(has_ended, pids))
 
 
+def test_long_call_uses_several_processes() -> None:
+    source = "time.sleep(0.001) or (x + 0 // (x % 1_000), os.getpid())"
+    spec = spec_from_source(source, {"x": "int", "pid": "int"})
+    (values, pids), errors = call_columns(spec, INT, [pa.array(range(5_000))])
+    assert values.to_pylist() == [x if x % 1_000 else None for x in range(5_000)]
+    assert errors.tolist() == values.is_null().to_pylist()
+    assert len(pids.drop_null().unique()) >= min(2, pa.cpu_count())
+
+
 def test_function_that_forks_answers_once() -> None:
     spec = spec_from_source("os.fork() * 0 + x")
     assert [call_row(spec, INT, [x])[0] for x in range(5)] == list(range(5))
