@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 from collections.abc import Mapping
 from dataclasses import fields, replace
 from typing import Any, cast
@@ -22,6 +23,11 @@ from tondo.features.offline.data_files import FileLayout
 
 _JOB_CONFIG_VARIABLE = "RAY_JOB_CONFIG_JSON_ENV_VAR"
 """Ray would take a driver that inherits this variable for the job that started it."""
+_PRIVATE_RAY_VARIABLES = {
+    "RAY_AUTH_MODE": "token",
+    "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on any system, Ray then listens only on loopback
+    "RAY_USAGE_STATS_ENABLED": "0",
+}
 
 
 class RayDataEngine:
@@ -37,6 +43,8 @@ class RayDataEngine:
         self._options = options | {"env_vars": variables}
         environment = {**os.environ, **variables}
         environment.pop(_JOB_CONFIG_VARIABLE, None)
+        if cluster is None:
+            environment |= {**_PRIVATE_RAY_VARIABLES, "RAY_AUTH_TOKEN": secrets.token_hex(32)}
         module = "tondo.features.on_ray.derived_driver"
         self._child = Child(module, f"source {source.name!r}", environment)
 

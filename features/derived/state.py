@@ -108,4 +108,7 @@ def require_derived(lake: Lake, source: Source, snapshot: int | None = None) -> 
         )
     if state is None:
         raise NotFound(f"source {source.name!r} has not been derived yet", hint)
-    raise Conflict(f"source {source.name!r} was derived with a different definition", hint)
+    raise Conflict(
+        f"source {source.name!r} was derived with a different definition",
+        f"Retrain any model that uses an earlier definition. {hint}",
+    )

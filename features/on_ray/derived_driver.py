@@ -27,6 +27,7 @@ with fast_imports():
         infer_columns,
     )
 
+_MAX_PARTITIONS, _PARTITION_BYTES = 200, 4 << 20
 _BUNDLE_FRAME = re.compile(r'File "[^"]*/[0-9a-f]{64}/code/(.*\n(?:    .*\n)*)')
 
 
@@ -65,9 +66,11 @@ class Driver:
 
     def _call_function(self, job: str, inputs: Mapping[str, RowFiles], shuffle: int | None) -> Any:
         self._function = self._function or pkgutil.resolve_name(activate_bundle())
+        datasources = {name: InputDatasource(rows) for name, rows in inputs.items()}
+        _size_shuffles(sum(each.estimate_inmemory_data_size() for each in datasources.values()))
         datasets = {}
-        for name, rows in inputs.items():
-            dataset = ray.data.read_datasource(InputDatasource(rows))
+        for name, datasource in datasources.items():
+            dataset = ray.data.read_datasource(datasource)
             dataset.set_name(f"{job}:{name}")
             datasets[name] = dataset if shuffle is None else dataset.random_shuffle(seed=shuffle)
         result = bind_inputs(self._function, datasets)()
@@ -95,6 +98,12 @@ def _connect(options: Mapping[str, Any]) -> None:
     except ConnectionError as error:
         raise Unavailable(f"cannot connect to Ray: {error}", "Run: tondo doctor") from None
     ray.data.DataContext.get_current().enable_progress_bars = False
+
+
+def _size_shuffles(input_bytes: int) -> None:
+    """Ray's 200 partitions would mean 200 tasks and data files, even for one day's rows."""
+    partitions = min(_MAX_PARTITIONS, 2 + input_bytes // _PARTITION_BYTES)
+    ray.data.DataContext.get_current().default_hash_shuffle_parallelism = partitions
 
 
 def _explain(error: Exception) -> TondoError:
