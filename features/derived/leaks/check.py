@@ -15,6 +15,8 @@ from tondo.features.derived.leaks.report import LeakReport
 from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
 from tondo.features.derived.recomputation import Recomputation
 
+_SHUFFLED_ROWS = 10_000
+
 
 def check_derivation(run: Recomputation) -> LeakReport:
     """Recomputes a table from the inputs available at past times, and compares the results.
@@ -52,7 +54,10 @@ def check_derivation(run: Recomputation) -> LeakReport:
         notes.append("The run produced no rows to compare.")
     elif not rows:
         notes.append("No row claims to be available before the last input row arrived.")
-    if replay.profile.output.rows and not rows:
+    if rows:
+        cut = next(cut for cut, count in compared.items() if count >= min(rows, _SHUFFLED_ROWS))
+        notes += replay.check_row_order(Selection(run.ranges, cut))
+    elif replay.profile.output.rows:
         _check_rerun(replay)
     if run.source.derived.lookback is not None:
         notes += check_lookback(replay, run.source.derived.lookback)

@@ -16,6 +16,10 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SHOWN_COLUMNS = 6
 _SHOWN_ITEMS = 5
 _SHOWN_CHARACTERS = 60
+_ORDER_HINT = (
+    "Break ties with a unique column in every ORDER BY or sort, and give first(), string_agg() "
+    "and the like an order. A row's result must not depend on its batch."
+)
 
 
 def leak_error(source: Source, difference: Difference, cut: int, hint: str) -> LeakFound:
@@ -34,13 +38,15 @@ def leak_error(source: Source, difference: Difference, cut: int, hint: str) -> L
 
 def vanished_error(source: Source, row: Row, withdrawn_at: int) -> LeakFound:
     """Returns the error for a row that later input removes."""
+    drops_rows = source.lateness is not None or source.expect is not None
     return LeakFound(
         f"source {source.name!r} sees the future: input that arrives after the time in column "
         f"{source.available_at!r} removes rows\n{_show_withdrawn(source, row)}"
         f"removed at {_format_time(withdrawn_at)}",
         "The remaining rows reveal what did not happen to them later. Keep the row, and record "
         "the later event as a separate row. Or wait a fixed time for such events, and add that "
-        "time to the available_at= column.",
+        "time to the available_at= column."
+        + (" This source's lateness= or expect= may be what drops it." if drops_rows else ""),
     )
 
 
@@ -60,18 +66,23 @@ def nondeterminism_error(
     source: Source, difference: Difference, shuffled: bool
 ) -> NotDeterministic:
     """Returns the error for two runs on the same input rows that disagree."""
-    hint = (
-        "Break ties with a unique column in every ORDER BY or sort, and give first(), "
-        "string_agg() and the like an order. A row's result must not depend on its batch."
-    )
+    hint = _ORDER_HINT
     if not shuffled:
         hint = f"Replace random numbers, UUIDs and the clock with values from the row. {hint}"
     cause = "the order of the input rows changes" if shuffled else "running it again changes"
-    subject = _name_columns(difference.columns) if difference.columns else "which rows it has"
+    subject = _name_change(difference)
     return NotDeterministic(
         f"source {source.name!r} is not deterministic: {cause} {subject}\n"
         + _show_example(source, difference, "first run", "second run"),
         hint,
+    )
+
+
+def row_order_note(difference: Difference) -> str:
+    """Returns the warning for a table that changes only if its inputs are shuffled."""
+    return (
+        "The result is not deterministic: the order of the input rows changes "
+        f"{_name_change(difference)}, so a later run may be refused. {_ORDER_HINT}"
     )
 
 
@@ -83,13 +94,17 @@ def lookback_error(
     labels = ("from all inputs", declared)
     if longer is not None:
         labels = (declared, f"with a lookback of {duration(longer)}")
-    subject = _name_columns(difference.columns) if difference.columns else "which rows it has"
+    subject = _name_change(difference)
     return LookbackTooShort(
         f"the lookback of source {source.name!r} is too short: input rows more than "
         f"{duration(lookback)} away change {subject}\n{_show_example(source, difference, *labels)}",
         "Set lookback= to the longest distance between the event time of a row and that of an "
         "input row that affects it. Or remove lookback=, to recompute the whole table each time.",
     )
+
+
+def _name_change(difference: Difference) -> str:
+    return _name_columns(difference.columns) if difference.columns else "which rows it has"
 
 
 def _name_columns(columns: Sequence[str]) -> str:

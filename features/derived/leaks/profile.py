@@ -103,7 +103,11 @@ def profile_tables(inputs: Mapping[str, RowFiles], output: RowFiles) -> Profile:
 def _profile_table(db: Database, view: str, source: Source) -> TableProfile:
     rows = fetch_value(db, f"SELECT count(*) FROM {view}")
     keys = columns_of(source, "int", "str")
-    count = "count(DISTINCT {})" if rows <= _EXACT_COUNT_ROWS else "approx_count_distinct({})"
+    count = "count(DISTINCT {0})"
+    if (step := rows // _EXACT_COUNT_ROWS) > 1:
+        # DuckDB's estimate is too rough to recognize a unique column, so count a sample of values.
+        sampled = f"{count} FILTER (hash({{0}}) % {step} = 0)"
+        count = f"if({sampled} > 100, {sampled} * {step}, approx_count_distinct({{0}}))"
     magnitudes = [
         f"max(abs({name})) FILTER (isfinite({name}))"
         for name in map(quote, columns_of(source, "float"))

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
-from tondo.features.derived.leaks.messages import nondeterminism_error
+from tondo.features.derived.leaks.messages import nondeterminism_error, row_order_note
 from tondo.features.derived.leaks.profile import profile_tables
 from tondo.features.derived.leaks.tolerances import estimate_tolerances, widen_for_noise
 from tondo.features.derived.recomputation import Recomputation, RowFiles, TimeRange
@@ -19,9 +19,10 @@ from tondo.features.errors import BadInput
 Result = TypeVar("Result")
 
 # A tie between two rows survives each shuffle with a probability of one half.
-_SHUFFLES, _SHUFFLES_OF_LARGE_INPUTS = 6, 2
-_LARGE_INPUT_ROWS = 1_000_000
+_SHUFFLES_FOR_FEW_ROWS, _SHUFFLES_FOR_MANY_ROWS = 6, 2
+_MANY_ROWS = 5
 _WIDENINGS = 4
+_DOMINANT_RATIO = 20
 
 
 class RecomputationFailed(BadInput):
@@ -75,12 +76,11 @@ class Replay:
     def compare(self, selection: Selection) -> Difference:
         """Compares the run's output with a recomputation. Raises NotDeterministic."""
         expected = replace(self.run.output, cut=selection.cut, ranges=selection.ranges)
-        rows = sum(each.rows for each in self.profile.inputs.values())
-        shuffles = _SHUFFLES if rows < _LARGE_INPUT_ROWS else _SHUFFLES_OF_LARGE_INPUTS
         with self.recompute(selection) as result:
             difference = self._compare(expected, result)
-            for shuffle in (None, *range(1, shuffles + 1)):
-                if not difference.missing:
+            for shuffle in (None, *range(_SHUFFLES_FOR_FEW_ROWS)):
+                is_settled = shuffle == _SHUFFLES_FOR_MANY_ROWS and difference.missing >= _MANY_ROWS
+                if is_settled or not difference.missing:
                     break
                 equality = self._equality
                 unstable = self._rerun(selection, shuffle, result)
@@ -92,6 +92,12 @@ class Replay:
                         raise nondeterminism_error(self.run.source, unstable, shuffle is not None)
                     difference = stable
         return difference
+
+    def check_row_order(self, selection: Selection) -> list[str]:
+        """Returns a note if rows that matched did so only because the inputs kept their order."""
+        expected = replace(self.run.output, cut=selection.cut, ranges=selection.ranges)
+        unstable = self._rerun(selection, 0, expected)
+        return [row_order_note(unstable)] if unstable.missing else []
 
     def _compare(self, expected: RowFiles, result: RowFiles) -> Difference:
         return self.read(compare_results, expected, result, self._equality)
@@ -141,7 +147,7 @@ class Replay:
         self, expected: RowFiles, result: RowFiles, difference: Difference, unstable: Difference
     ) -> Difference | None:
         """Returns the part of a difference that nondeterminism does not explain, if any."""
-        if difference.missing > 20 * max(unstable.missing, unstable.extra):
+        if difference.missing > _DOMINANT_RATIO * max(unstable.missing, unstable.extra):
             return difference
         source = self.run.source
         ignored = frozenset(unstable.columns)

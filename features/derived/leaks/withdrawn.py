@@ -102,7 +102,8 @@ class _Judge:
             if not len(version) or (lost and not key) or lost & set(replay.profile.unique_keys):
                 # Rows that are stamped some time after their inputs have no successor yet.
                 is_delayed = causes and not self._keys_arriving(values, values["__available"])
-                if is_delayed and not len(self.drop_superseded(row, [causes[:1]])):
+                is_pending = replay.run.now <= withdrawn_at + self._grace
+                if is_delayed and (is_pending or not len(self.drop_superseded(row, [causes[:1]]))):
                     return causes[:1]
                 raise vanished_error(self._source, values, withdrawn_at)
             if not len(self.drop_superseded(row, [key])):

@@ -133,9 +133,10 @@ class Shop:
         return report
 
     def assert_verdict(self, source: f.Source, error: str, **options: Any) -> None:
-        """Asserts that the table passes, or that the first line of its error matches a pattern."""
+        """Asserts that the table passes, or that its notes or its error match a pattern."""
         try:
-            verdict = self.check(source, **options).summary
+            report = self.check(source, **options)
+            verdict = " ".join([report.summary, *report.notes])
         except BadInput as refusal:
             verdict = str(refusal)
         assert re.search(error or "^leak check passed", verdict.splitlines()[0]), verdict
