@@ -36,7 +36,7 @@ def baskets(
 def sessions(columns: str, table: str = "clicks") -> str:
     return f"""WITH gaps AS (
             SELECT *, coalesce(ts - lag(ts) OVER (PARTITION BY customer ORDER BY ts, line)
-                > INTERVAL 30 MINUTE, true) AS starts FROM {table}),
+                > INTERVAL 1 HOUR, true) AS starts FROM {table}),
         numbered AS (
             SELECT *, sum(starts::INT) OVER (PARTITION BY customer ORDER BY ts, line) AS session
             FROM gaps)
@@ -124,7 +124,7 @@ HONEST = {
     "session_with_last_item": Case(
         sessions("customer, max(ts) AS ts, arg_max(item, line) AS item, max(line) AS line")
     ),
-    "session_after_timeout": Case(sessions("customer, max(ts) + INTERVAL 30 MINUTE AS ts")),
+    "session_after_timeout": Case(sessions("customer, max(ts) + INTERVAL 1 HOUR AS ts")),
     "session_with_late_lines": Case(
         sessions("customer AS buyer, min(ts) AS ts, max(known) AS known", "lines")
     ),
