@@ -6,7 +6,7 @@ Each row's result when it is computed alone is the reference, since that is what
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -217,7 +217,7 @@ class _Trial:
         )
 
     def _max_batch_size(self) -> int:
-        return max(1, int(self._spec.time_limit / SECOND / 2 / self._seconds_per_row))
+        return max(2, int(self._spec.time_limit / SECOND / 2 / self._seconds_per_row))
 
     def _check_batches(self) -> None:
         size, valid_rows = self._max_batch_size(), self._rows[~self._reference.error_mask()]
@@ -228,8 +228,17 @@ class _Trial:
             self._require_equal("batch", valid_rows[::-1], min(size, 7), exact=True)
             self._require_equal("batch", valid_rows[:8].repeat(2), min(size, 3), exact=True)
 
+    def _compute_further_rows(self) -> Iterator[ColumnResults]:
+        """A batch function often gets through far more rows together than one at a time."""
+        deadline, total = time.monotonic() + _PASS_S, len(self._arrays[0])
+        while (start := self.report.row_count) < total and time.monotonic() < deadline:
+            self.report.row_count = min(total, 3 * start)
+            yield self._compute(np.arange(start, self.report.row_count), self._max_batch_size())
+
     def _check_failures(self) -> None:
-        failures, row_count = self._reference.failures, len(self._rows)
+        further = self._compute_further_rows() if self._spec.is_batch and not self._restarts else ()
+        failures = concatenate([self._reference, *further]).failures
+        row_count = self.report.row_count
         for row, failure in failures.items():
             if failure.kind == "type":
                 raise self._refusal(failure, np.array([row]))

@@ -141,6 +141,13 @@ def test_honest_function_raises_no_alarm(source: str, container: str) -> None:
     assert (report.refusals, report.warnings) == ([], [])
 
 
+def test_batch_function_with_a_fixed_cost_is_tried_on_further_rows() -> None:
+    spec = spec_from_source("time.sleep(0.01) or x", "int", "list")
+    report = try_function(spec, ["int"], [pa.array(range(500))])
+    assert kinds(report) == ([], [])
+    assert report.row_count > 32
+
+
 def test_slow_function_gets_fewer_rows() -> None:
     report = trial("time.sleep(0.2) or x")
     assert kinds(report) == ([], [])
