@@ -113,7 +113,7 @@ def check_shape(result: Any, row_count: int) -> Any:
         result = result.to_arrow()
     elif _is_instance(result, "pyarrow", "ChunkedArray"):
         result = result.combine_chunks()
-    is_array = hasattr(result, "tolist") and getattr(result, "ndim", 1)
+    is_array = hasattr(result, "tolist") and getattr(result, "ndim", 1) > 0
     if not (is_array or isinstance(result, list)):
         raise WrongResult(f"returned {describe(result)} instead of one value for each row")
     if len(result) != row_count:
@@ -149,7 +149,7 @@ def result_values(column: Any, dtype: str) -> list[Any]:
         return column
     if hasattr(column, "isna"):
         pairs = zip(column.tolist(), column.isna().tolist(), strict=True)
-        values = [None if is_null else value for value, is_null in pairs]
+        values: list[Any] = [None if is_null else value for value, is_null in pairs]
         if dtype == "int" and column.dtype == "float64":
             # One missing value makes pandas turn the whole batch into floats.
             if len(values) > 1 and any(v and abs(v) >= _MAX_EXACT_FLOAT for v in values):

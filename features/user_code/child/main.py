@@ -52,7 +52,8 @@ def main() -> None:
 
 
 def _serve(reader: Any, writer: Any) -> None:
-    pid, observer = os.getpid(), None
+    pid = os.getpid()
+    observer: Any = None
 
     def send(reply: dict[str, Any], buffers: Any = ()) -> None:
         if os.getpid() != pid:  # the function forked, and both copies returned

@@ -35,7 +35,8 @@ def pack(header: dict[str, Any], buffers: Sequence[Any] = ()) -> list[Any]:
     if not buffers:
         text = _encode_json(header).encode()
         return [SIZES.pack(len(text), 0) + text]
-    views = [view.cast("B") if view.nbytes else b"" for view in map(memoryview, buffers)]
+    typed_views = (memoryview(buffer) for buffer in buffers)
+    views = [view.cast("B") if view.nbytes else b"" for view in typed_views]
     text = _encode_json({**header, "sizes": [len(view) for view in views]}).encode()
     text += b" " * (-len(text) % _ALIGNMENT)
     parts = [part for view in views for part in (view, bytes(-len(view) % _ALIGNMENT)) if part]
