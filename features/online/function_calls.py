@@ -8,8 +8,8 @@ So only the branches that a row takes are called, and equal calls are made once.
 from __future__ import annotations
 
 import logging
-import marshal
-from collections.abc import Callable, Iterable, Sequence
+from array import array
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -48,7 +48,7 @@ Outcome = Sequence[Any] | CallFailure
 """A value for each of a function's results, or the reason that there are none."""
 Failures = dict[tuple[str, str], list[CallFailure]]
 """Failed calls by function name and kind of failure."""
-_CallKey = tuple[TypedFunction, bytes]
+_CallKey = tuple[TypedFunction, Hashable]
 _TOO_LATE = CallFailure("timeout", "no result before the request deadline")
 
 
@@ -121,12 +121,17 @@ def to_outcome(result: Sequence[Any] | RowFailure) -> Outcome:
     return result
 
 
-def arguments_key(arguments: Arguments) -> bytes:
+def arguments_key(arguments: Arguments) -> Hashable:
     """Identifies arguments. Unlike ``==``, it tells -0.0 from 0.0, and matches NaN with itself."""
-    try:
-        return marshal.dumps(arguments, 2)  # later versions depend on reference counts
-    except ValueError:  # a subclass of a built-in type
-        return repr(arguments).encode()
+    return tuple(map(_value_key, arguments))
+
+
+def _value_key(value: Any) -> Hashable:
+    if value is None or isinstance(value, str):
+        return value
+    if isinstance(value, list) and {*map(type, value)} == {float}:
+        return array("d", value).tobytes()  # far faster than formatting an embedding
+    return repr(value)
 
 
 class ReadCalls:
@@ -135,7 +140,7 @@ class ReadCalls:
     def __init__(self, runner: FunctionRunner) -> None:
         self._runner = runner
         self._outcomes: dict[_CallKey, Outcome] = {}
-        self._unsent: dict[TypedFunction, dict[bytes, Arguments]] = {}
+        self._unsent: dict[TypedFunction, dict[Hashable, Arguments]] = {}
         self._in_flight: dict[_CallKey, tuple[CallBatch, int]] = {}
         self._missing: list[_CallKey] = []
 

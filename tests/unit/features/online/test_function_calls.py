@@ -8,7 +8,7 @@ import pytest
 import tondo.features as f
 from tests.support.features.online_world import CUT, LIFE, OTHER, SOURCE, VIEW, World, cells
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.online.function_calls import CallFailure
+from tondo.features.online.function_calls import CallFailure, arguments_key
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.served import ServedBatch
 from tondo.features.online.store import Version
@@ -88,6 +88,11 @@ def test_rows_and_fields_share_one_round_trip_for_each_level_of_nesting():
 def test_arguments_are_compared_by_their_bits():
     service = Service(request_view(text=split(X * 1.0)["text"]))
     assert service.values(0.0, -0.0, float("nan")) == [["0.0"], ["-0.0"], ["nan"]]
+
+
+def test_different_lists_have_different_keys():
+    lists = [None, [], [None], [0.0], [-0.0], [0.0, None], [2**60], [2**60 + 1]]
+    assert len({arguments_key([each]) for each in lists}) == len(lists)
 
 
 def test_a_branch_that_a_row_does_not_take_is_not_called():
