@@ -18,6 +18,7 @@ from tondo.features.offline.table_scans import ScanPart, TableScan
 
 SHARD_ROWS = 1_000_000
 """The number of rows that one task deduplicates. Larger scans are shuffled by event id first."""
+_ESTIMATED_VALUE_BYTES = 16
 _SHARD_COLUMN = "__shard"
 _Reader = Callable[[], Iterator[pa.Table]]
 
@@ -30,7 +31,8 @@ def to_dataset(scan: TableScan, **read_options: Any) -> ray.data.Dataset:
         is_single_task = scan.id_columns or not scan.parts
         scans = [scan] if is_single_task else [replace(scan, parts=[part]) for part in scan.parts]
         readers = [each.tables for each in scans]
-        dataset = ray.data.read_datasource(TondoDatasource(readers, scan.schema), **read_options)
+        datasource = TondoDatasource(scan, readers, scan.schema)
+        dataset = ray.data.read_datasource(datasource, **read_options)
     dataset.set_name(scan.name)
     return dataset
 
@@ -38,15 +40,14 @@ def to_dataset(scan: TableScan, **read_options: Any) -> ray.data.Dataset:
 def _shuffle_by_id(scan: TableScan, read_options: dict[str, Any]) -> ray.data.Dataset:
     shards = math.ceil(scan.rows / SHARD_ROWS)
     readers = [partial(_read_with_shards, part, scan.id_columns, shards) for part in scan.parts]
-    rows = ray.data.read_datasource(TondoDatasource(readers, None), **read_options)
-    # With boundaries, each shard becomes one block. Unlike groupby, this reserves no actors.
-    blocks = rows.sort(_SHARD_COLUMN, boundaries=list(range(1, shards)))
+    rows = ray.data.read_datasource(TondoDatasource(scan, readers, None), **read_options)
     finish = replace(scan, parts=()).finish
 
-    def deduplicate(block: pa.Table) -> pa.Table:
-        return finish(block)
+    def deduplicate(shard: pa.Table) -> pa.Table:
+        return finish(shard)
 
-    return blocks.map_batches(deduplicate, batch_size=None, batch_format="pyarrow")
+    groups = rows.groupby(_SHARD_COLUMN, num_partitions=shards)
+    return groups.map_groups(deduplicate, batch_format="pyarrow")
 
 
 def _read_with_shards(part: ScanPart, id_columns: Sequence[str], shards: int) -> Iterator[pa.Table]:
@@ -61,13 +62,17 @@ def _read_with_shards(part: ScanPart, id_columns: Sequence[str], shards: int) ->
 class TondoDatasource(ray.data.Datasource):  # type: ignore[misc]
     """A datasource with one task per reader. Ray's dashboard shows it as ``ReadTondo``."""
 
-    def __init__(self, readers: Sequence[_Reader], schema: pa.Schema | None) -> None:
+    def __init__(
+        self, scan: TableScan, readers: Sequence[_Reader], schema: pa.Schema | None
+    ) -> None:
         super().__init__()
         self._readers = readers
         self._schema = schema
+        self._size = max(1, scan.rows) * len(scan.schema) * _ESTIMATED_VALUE_BYTES
 
-    def estimate_inmemory_data_size(self) -> None:
-        """Returns None, because the size depends on filters and compression."""
+    def estimate_inmemory_data_size(self) -> int:
+        """Returns a rough size. Without one, Ray splits even a tiny table into 200 blocks."""
+        return self._size
 
     def get_read_tasks(self, *args: Any, **kwargs: Any) -> list[ray.data.ReadTask]:
         """Returns the tasks without row counts, which Ray would report as exact."""

@@ -8,6 +8,7 @@ from datetime import timedelta
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from ray.data import DataContext
 
 import tondo
 from tests.support.features import outside_tables
@@ -58,8 +59,10 @@ def test_tasks_read_the_pinned_snapshot(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize(("window", "id_count"), [(None, 90), (20, 90), (None, 1)])
-def test_duplicates_in_different_tasks_count_once(tmp_path, window, id_count):
+def test_duplicates_in_different_tasks_count_once(tmp_path, monkeypatch, window, id_count):
     """The reference is a loop over the rows in order of arrival."""
+    # Smaller than a shard, which must stay in one piece all the same.
+    monkeypatch.setattr(DataContext.get_current(), "target_max_block_size", 3_000)
     rng, hour = random.Random(1), timedelta(hours=1)
     ids = [f"e{n}" for n in range(id_count)] + [None] * (id_count // 9)
     rows = [
