@@ -164,8 +164,8 @@ def _select_buckets(db: Database, sql: _RowSql) -> int:
         FROM ({sums} FROM expected GROUP BY 1) a
         FULL JOIN ({sums} FROM recomputed GROUP BY 1) b USING (bucket);
         CREATE TEMP TABLE selected AS SELECT bucket FROM buckets WHERE differs
-        QUALIFY sum(size) OVER (ORDER BY surely DESC, newest DESC, bucket) - size < {_MATCHED_VALUES}
-        """
+        QUALIFY sum(size) OVER (ORDER BY surely DESC, newest DESC, bucket)
+            < {_MATCHED_VALUES} + size"""
     )
     query = "SELECT sum(n) FROM buckets WHERE NOT differs OR bucket IN (FROM selected)"
     return fetch_value(db, query) or 0

@@ -116,7 +116,7 @@ def _key_cuts(db: Database, key: SharedKey, profile: Profile) -> Iterator[int | 
 
 
 def _arrival_cuts(db: Database, profile: Profile) -> Iterator[int | None]:
-    """Yields times just before an input row arrives, which shows all that it changes in the past."""
+    """Yields times just before an input row arrives, to show its effect on earlier rows."""
     if profile.max_delay:
         yield fetch_value(
             db,
@@ -151,5 +151,5 @@ def _outlier_cuts(db: Database, source: Source, profile: Profile) -> Iterator[in
                 yield fetch_value(
                     db,
                     f"""SELECT __available FROM claims
-                    ORDER BY try_cast({quote(name)} AS FLOAT) DESC NULLS LAST, __available LIMIT 1""",
+                    ORDER BY try_cast({quote(name)} AS FLOAT) DESC NULLS LAST, 1 LIMIT 1""",
                 )

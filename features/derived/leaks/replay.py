@@ -134,7 +134,8 @@ class Replay:
             )
         elif column in equality.tolerances:
             max_input = max(each.max_float for each in self.profile.inputs.values())
-            if wider := widen_for_noise(equality.tolerances[column], pairs, max_input):
+            in_all_rows = unstable.missing == unstable.compared
+            if wider := widen_for_noise(equality.tolerances[column], pairs, max_input, in_all_rows):
                 self._equality = replace(
                     equality, tolerances={**equality.tolerances, column: wider}
                 )

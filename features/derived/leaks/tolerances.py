@@ -9,12 +9,14 @@ from typing import Any
 
 import numpy as np
 
+from tondo.features.definitions.derivations import RayData
 from tondo.features.derived.database import quote
 from tondo.features.derived.leaks.tables import fetch_table, open_tables
 from tondo.features.derived.recomputation import RowFiles
 
 _SAMPLED_ROWS = 200
 _NOISE_MARGIN = 16
+_MAX_SCORE = 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,7 @@ class Tolerance:
 def estimate_tolerances(output: RowFiles) -> dict[str, Tolerance]:
     """Returns a tolerance for each column with floats, from the precision of its values."""
     tolerances = {}
+    has_batches = isinstance(output.source.derived, RayData)
     with open_tables({}, output=output) as db:
         for name, dtype in output.source.columns.items():
             if "float" not in dtype:
@@ -50,12 +53,14 @@ def estimate_tolerances(output: RowFiles) -> dict[str, Tolerance]:
                 ORDER BY hash(__available, __event), 1 LIMIT {_SAMPLED_ROWS}""",
             )
             values = _flatten(sample[0].to_pylist())
-            tolerances[name] = _estimate(values, is_vector=dtype != "float")
+            tolerances[name] = _estimate(
+                values, is_vector=dtype != "float", has_batches=has_batches
+            )
     return tolerances
 
 
 def widen_for_noise(
-    tolerance: Tolerance, pairs: Sequence[tuple[Any, Any]], max_input: float
+    tolerance: Tolerance, pairs: Sequence[tuple[Any, Any]], max_input: float, in_all_rows: bool
 ) -> Tolerance | None:
     """Returns a tolerance that covers pairs of values that were computed from the same rows.
 
@@ -69,7 +74,11 @@ def widen_for_noise(
     noise = float(np.abs(first - second).max())
     is_vector = isinstance(pairs[0][0], list)
     # When terms cancel, the error follows the size of the terms and not that of the result.
-    if 0 < noise <= max(tolerance.scale * (1e-2 if is_vector else 1e-4), max_input * 1e-12):
+    limit = max(max_input * 1e-12, 1e-6)
+    # A clock also changes a large number only slightly, but moves every value the same way.
+    if ((first < second).any() and (first > second).any()) or not in_all_rows:
+        limit = max(limit, tolerance.scale * (1e-2 if is_vector else 1e-4))
+    if 0 < noise <= limit:
         return replace(tolerance, absolute=max(tolerance.absolute, noise * _NOISE_MARGIN))
     # After round(x, 2), the slightest noise can change the last digit.
     digits = round(-math.log10(noise)) if 0 < noise < math.inf else 0
@@ -79,7 +88,7 @@ def widen_for_noise(
     return None
 
 
-def _estimate(values: np.ndarray, is_vector: bool) -> Tolerance:
+def _estimate(values: np.ndarray, is_vector: bool, has_batches: bool) -> Tolerance:
     values = values[np.isfinite(values) & (values != 0)]
     scale = float(np.median(np.abs(values))) if len(values) else 0.0
     # The lake stores doubles, so the bits have to tell in which precision they were computed.
@@ -90,7 +99,13 @@ def _estimate(values: np.ndarray, is_vector: bool) -> Tolerance:
             return Tolerance(4e-3, 4e-3 * scale, scale)
         if has_fractions and np.array_equal(values, values.astype(np.float32)):
             return Tolerance(1e-5, (1e-4 if is_vector else 1e-5) * scale, scale)
-    return Tolerance(1e-10, (1e-5 if is_vector else 1e-10) * scale, scale)
+    absolute = 1e-10 * scale
+    if has_batches and has_fractions and scale <= _MAX_SCORE:
+        # A model's float32 results may have been normalized or combined as doubles. A leaked mean
+        # moves values by a much larger part of their spread, even with millions of rows.
+        spread = float(np.median(np.abs(values - np.median(values))))
+        absolute += (1e-4 if is_vector else 2e-5) * spread
+    return Tolerance(1e-10, absolute, scale)
 
 
 def _flatten(values: Sequence[Any]) -> np.ndarray:

@@ -107,7 +107,7 @@ HONEST = {
     "duplicate_rows": Case("SELECT item, weight, ts, known FROM lines, range(2)"),
     "nan_and_lists": Case(
         per_line("""if(amount > 50, 'nan'::DOUBLE, weight) AS x, 'inf'::DOUBLE AS y,
-            if(amount > 30, [weight, 'nan'::DOUBLE], NULL) AS z, string_split(item, '1') AS parts""")
+            if(amount > 30, [weight, 'nan'::DOUBLE], NULL) AS z, string_split(item, '1') AS w""")
     ),
     "basket_at_last_line": Case(baskets(), event_id="basket", lookback=f.days(1)),
     "basket_without_id": Case(baskets(columns="list(item ORDER BY line) AS items")),

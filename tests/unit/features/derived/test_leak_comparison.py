@@ -16,7 +16,7 @@ import pytest
 
 import tondo.features as f
 from tondo.features.derived.leaks.comparison import Difference, Equality, compare_results
-from tondo.features.derived.leaks.tolerances import estimate_tolerances
+from tondo.features.derived.leaks.tolerances import Tolerance, estimate_tolerances, widen_for_noise
 from tondo.features.derived.recomputation import RowFiles
 from tondo.features.values.dtypes import to_arrow
 
@@ -57,6 +57,21 @@ def test_noise_may_reorder_float32_vectors_but_a_changed_one_is_found(tmp_path: 
     b[7, 3] += 0.001
     difference = compare(tmp_path, "list<float>", a.tolist(), b.tolist())
     assert (difference.missing, difference.extra) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("pairs", "is_noise"),
+    [
+        pytest.param([(0.0, 3e-9)], True, id="cancellation"),
+        pytest.param([(12.34, 12.35)], True, id="rounded"),
+        pytest.param([(0.3127, 0.9214)], False, id="random"),
+        pytest.param([(1.7e9, 1.7e9 + 2.3)], False, id="clock"),
+        pytest.param([(1.5, None)], False, id="null"),
+    ],
+)
+def test_only_rounding_widens_a_tolerance(pairs: list[Any], is_noise: bool) -> None:
+    tolerance = Tolerance(relative=0, absolute=0, scale=pairs[0][0])
+    assert (widen_for_noise(tolerance, pairs, 100.0, in_all_rows=True) is not None) == is_noise
 
 
 def test_whole_numbers_do_not_get_the_tolerance_of_float32(tmp_path: Path) -> None:
