@@ -36,6 +36,8 @@ from tondo.features.durations import DAY, HOUR
 _TRACED_ROWS = 3
 _TRACED_VERSIONS = 6
 _RARE_SHARE = 0.01
+_RARE_ROWS = 400
+"""Below the number of rows that one cut reports, so that a truncated count is never rare."""
 
 
 def check_withdrawn_rows(replay: Replay, rows_by_cut: Mapping[int, pa.Table]) -> None:
@@ -112,7 +114,8 @@ class _Judge:
                 break
         else:
             # A few rows may keep growing for days, such as the session of a bot.
-            if withdrawn_at <= deadline and unexplained <= _RARE_SHARE * replay.profile.output.rows:
+            is_rare = unexplained <= min(_RARE_SHARE * replay.profile.output.rows, _RARE_ROWS)
+            if withdrawn_at <= deadline and is_rare:
                 return key
         raise superseded_error(self._source, values, self._limit)
 
