@@ -1,8 +1,7 @@
-"""Describes derived sources, and checks them against the other resources."""
+"""Describes derived sources, and checks their schedules."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Sequence
 from textwrap import dedent
 from typing import cast
@@ -37,19 +36,9 @@ def derived_sources(sources: Iterable[Source]) -> list[Source]:
     return list({each.name: each for each in ordered if each.derived is not None}.values())
 
 
-def check_derived_sources(resources: Sequence[Resource], library: Library) -> None:
-    """Raises DefinitionError for a shared derived table, or a schedule that could never run."""
+def check_refresh_schedules(resources: Sequence[Resource], library: Library) -> None:
+    """Raises DefinitionError for a schedule of a source or view that could never run."""
     sources = {source.name: source for source in library.sources()}
-    source_counts = Counter(source.table for source in sources.values())
-    # A second source could load rows, close a cycle, or hide a change of the code from its views.
-    for source in sources.values():
-        if source.derived is not None and source_counts[source.table] > 1:
-            raise DefinitionError(
-                f"{source.table} is the table of derived source {source.name!r}, so no other "
-                "source can use it",
-                "Give each source its own table=. To read a derived table, use its source, or a "
-                "view that its project shares.",
-            )
     view_sources = {view.name: view.source for view in library.views()}
     for schedule in (each for each in resources if each.kind == "Schedule"):
         spec = schedule.spec

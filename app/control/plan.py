@@ -11,7 +11,7 @@ from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, 
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.definitions import build_library
 from tondo.app.catalog.dependents import direct_dependencies, find_dependents
-from tondo.app.catalog.derivations import check_derived_sources
+from tondo.app.catalog.derivations import check_refresh_schedules
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.namespaces import STREAM, TABLE, defined_names
 from tondo.app.catalog.resources import Resource, StoredResource, is_default_monitor
@@ -200,7 +200,7 @@ def _validate_resources(
     library = build_library(resources, old_versions)
     check_fallbacks(resources, library)
     check_chains(resources)
-    check_derived_sources(resources, library)
+    check_refresh_schedules(resources, library)
     check_rollouts(resources, library)
     check_node_pools(resources)
     check_experiments(

@@ -80,8 +80,8 @@ class PendingErasures:
 
     Attributes:
         stale_tables: The derived tables that may still have values from erased rows.
-        held_tables: For each incomplete erasure, the external tables that still have its keys.
-            Nothing may be derived from them.
+        held_tables: For each incomplete erasure, the external inputs and derived tables that
+            would bring its keys back. Those inputs are not read, and those tables not derived.
     """
 
     requests: dict[str, ErasureRequest] = field(default_factory=dict)

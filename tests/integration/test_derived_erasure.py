@@ -18,16 +18,19 @@ from tests.support.app.derived_shop import (
     DEFINITIONS,
     KEY,
     LATER,
-    LEAK,
     START,
     DerivedShop,
+    order_lines,
     revenue,
+    write_project,
 )
+from tondo.app.client.local import Store
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
 from tondo.app.derived.service.table_run import TableRun, derive_table
 from tondo.app.erasure.service import job
 from tondo.app.errors import Conflict
+from tondo.app.installation.compose import open_platform
 from tondo.features.durations import DAY, SECOND
 from tondo.features.offline.lake import TableSpec
 
@@ -69,7 +72,7 @@ def erase_with_progress(shop: DerivedShop, on_step: Any) -> Any:
 def shop(tmp_path: Path) -> DerivedShop:
     """The shop with its tables derived and online."""
     shop = DerivedShop(tmp_path)
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     shop.store.materialize("selling")
     return shop
 
@@ -80,7 +83,7 @@ def test_tables_views_copies_and_backups_lose_the_entity(
     """A key without rows costs no snapshot, and a restored backup goes on incrementally."""
     lake = shop.platform.lake()
     shop.load(range(6, 7))
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     spine = [
         row | {"event_time": LATER}
         for row in lake.scan("lake.sales", columns=["order_id", "store_id"]).to_pylist()
@@ -103,21 +106,21 @@ def test_tables_views_copies_and_backups_lose_the_entity(
     assert files_with_key(tmp_path) == []
     assert shop.online() == revenue(shop.lines, without=KEY)
     assert pq.read_metadata(data).num_rows == lake.describe("lake.scores").rows == 21
-    assert shop.store.derive("sales")["mode"] == "unchanged"
+    assert shop.derive_unchecked()["mode"] == "unchanged"
     assert erase(tondo)["nothingToDo"]
 
     restored = tondo("restore", tmp_path / "backups")
     assert restored.code == 0, restored.err
     assert shop.online() == revenue(shop.lines, without=KEY)
     shop.load(range(7, 8))
-    assert shop.store.derive("sales")["mode"] == "incremental"
+    assert shop.derive_unchecked()["mode"] == "incremental"
 
 
 def test_a_failed_recomputation_keeps_the_erasure_incomplete(
     shop: DerivedShop, tondo: Tondo
 ) -> None:
     """Also when it is repeated, and the inputs no longer show that the table is affected."""
-    shop.apply(LEAK)
+    shop.apply(("total, ts", "store_id::DOUBLE AS total, ts"))
     for _ in range(2):
         assert "derived table lake.sales may still have" in str(erase(tondo)["left"])
     shop.apply()
@@ -160,7 +163,7 @@ def test_an_external_input_cannot_bring_rows_back(tondo: Tondo, tmp_path: Path) 
     shop, file = DerivedShop(tmp_path), tmp_path / "lines.parquet"
     pq.write_table(pa.Table.from_pylist(shop.lines), file)
     shop.apply(('table="lake.lines"', f'at=f.Parquet("{file}")'))
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     assert "derived table lake.sales" in str(erase(tondo)["left"])
     erase(tondo, "nobody")
     with pytest.raises(Conflict, match="still has rows that erasure"):
@@ -168,18 +171,18 @@ def test_an_external_input_cannot_bring_rows_back(tondo: Tondo, tmp_path: Path) 
     pq.write_table(pa.Table.from_pylist([r for r in shop.lines if r["customer_id"] != KEY]), file)
     assert erase(tondo)["left"] == []
     assert files_with_key(tmp_path) == []
-    assert shop.store.derive("sales", full=True)["rows"] == 18
+    assert shop.derive_unchecked()["rows"] == 18
 
 
 def test_the_tables_of_deleted_sources_are_emptied(tondo: Tondo, tmp_path: Path) -> None:
     """They can be derived again."""
     shop = DerivedShop(tmp_path)
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     shop.apply((DEFINITIONS[DEFINITIONS.index("baskets =") :], ""))
     assert erase(tondo)["left"] == []
     assert files_with_key(tmp_path) == []
     shop.apply()
-    assert shop.store.derive("sales")["rows"] == 18
+    assert shop.derive_unchecked()["rows"] == 18
 
 
 def test_days_with_expired_inputs_are_kept_and_reported(tondo: Tondo, tmp_path: Path) -> None:
@@ -196,3 +199,23 @@ def test_days_with_expired_inputs_are_kept_and_reported(tondo: Tondo, tmp_path: 
     assert proof["left"] == []
     assert "cannot be recomputed" in str(proof["remains"])
     assert shop.platform.lake().describe("lake.baskets").rows == 18
+
+
+def test_a_key_that_comes_back_from_an_unknown_column_is_reported(
+    tondo: Tondo, tmp_path: Path
+) -> None:
+    """The key is too short for the search of the home to notice."""
+    store = Store(open_platform())
+    edits = [('"customer_id": str', '"who": str'), ("customer_id AS buyer", "who AS customer_id")]
+    store.apply(write_project(tmp_path / "shop", *edits, ("source=lines", "source=baskets")))
+    store.ingest(
+        "lines", pa.Table.from_pylist(order_lines(range(2))).rename_columns({"customer_id": "who"})
+    )
+    store.derive("baskets", skip_check=True)
+    assert "not known as the entity's" in str(erase(tondo, "ada")["left"])
+    with pytest.raises(Conflict, match="bring back"):
+        store.derive("baskets", full=True)
+    named_key = "source=lines", 'source=lines, key={"customer_id": "who"}'
+    store.apply(write_project(tmp_path / "shop", *edits, named_key))
+    assert erase(tondo, "ada")["left"] == []
+    assert store.derive("baskets", full=True, skip_check=True)["rows"] == 6

@@ -61,7 +61,7 @@ SPINE = [{"store_id": name, "event_time": LATER} for name in ("s0", "s1")]
                 "buying =",
                 'again = f.Source("again", table="lake.sales", event_time="ts")\nbuying =',
             ),
-            "no other source",
+            "shares lake.sales",
         ),
         (('"lake.sales"', '"lake.lines"'), "overwrite its input"),
     ],
@@ -114,7 +114,7 @@ def test_changed_code_never_reaches_the_readers_of_the_old_definition(
 ) -> None:
     """Nor do the old rows reach the new definition, which may have other columns."""
     shop = DerivedShop(tmp_path)
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     old_plan = resolve(shop.platform.library(), "checkout")
     edits = (
         ("sum(price)", "2 * sum(price)"),
@@ -130,13 +130,13 @@ def test_changed_code_never_reaches_the_readers_of_the_old_definition(
     ):
         assert note in changes
     assert "tondo features derive sales" in tondo("features", "materialize", "selling").err
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     values = shop.store.join(SPINE, "checkout")["selling__revenue"].to_pylist()
     assert values == [2 * revenue(shop.lines)[name] for name in ("s0", "s1")]
     with pytest.raises(Conflict, match="different definition"):
         create_join(shop.platform)(old_plan, pa.Table.from_pylist(SPINE), tmp_path / "old.parquet")
     assert "Source/baskets" in tondo("delete", "Source/lines", "--yes").err
-    assert "lake.sales must be recomputed" in tondo("undo", "Source/baskets", "--yes").out
+    assert "through Source/baskets" in tondo("undo", "Source/baskets", "--yes").out
 
 
 def test_skipping_the_check_is_audited_and_stays_visible(tondo: Tondo, tmp_path: Path) -> None:
@@ -201,7 +201,7 @@ def test_lineage_goes_through_derived_tables(tondo: Tondo, tmp_path: Path) -> No
     """The index follows columns that are inferred after it was built."""
     shop = DerivedShop(tmp_path)
     assert "selling:revenue" in tondo("features", "search", "baskets").out
-    shop.store.derive("sales")
+    shop.derive_unchecked()
     column = tondo("features", "describe", "lines.price", "-o", "json").data
     assert (column["derivedSources"], column["services"]) == (["baskets", "sales"], ["checkout"])
     assert (
@@ -215,7 +215,8 @@ def test_lineage_goes_through_derived_tables(tondo: Tondo, tmp_path: Path) -> No
     assert [
         depths[n] for n in ("lines.price", "baskets.total", "sales.total", "selling:revenue")
     ] == [0, 1, 2, 3]
-    assert "FROM baskets" in client.get("/console/features/selling").text
+    client.post("/api/console/sign-in", data={"key": key}, headers={"Origin": "http://testserver"})
+    assert "FROM baskets" in client.get("/api/console/features/selling").text
 
 
 def test_new_data_derives_the_table_and_then_refreshes_the_view(

@@ -107,9 +107,16 @@ def _connect(platform: Platform) -> Cluster | None:
 
 
 def _check_not_held(platform: Platform, source: Source) -> None:
-    """Raises Conflict if an external input would bring erased rows back into the lake."""
+    """Raises Conflict if an input would bring erased rows back into the lake."""
     for erasure, tables in read_pending(platform.home).held_tables.items():
-        for external in (each for each in source.inputs.values() if each.table in tables):
+        if source.table in tables:
+            raise Conflict(
+                f"cannot derive {source.name}: it would bring back rows of erasure {erasure}",
+                "Complete that erasure first. For details, run: tondo features erasures",
+            )
+        for external in (
+            each for each in source.inputs.values() if each.at and each.table in tables
+        ):
             raise Conflict(
                 f"cannot derive {source.name}: external source {external.name} still has rows "
                 f"that erasure {erasure} must remove",

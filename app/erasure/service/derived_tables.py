@@ -45,18 +45,26 @@ class DerivedTableEraser:
         shares_lake = scope.is_copy and bool(settings.state.url or settings.storage.url)
         self._inputs_by_table = {} if shares_lake else scope.lineage.derived_tables()
         self._problems: dict[str, str] = {}
+        self._recomputed_tables, self._held_tables = set[str](), set[str]()
 
     def record(self, survey: Survey, is_first_pass: bool = False) -> None:
-        """Durably records the tables to recompute, and the external inputs that prevent it."""
+        """Durably records the tables to recompute, and those that would bring rows back."""
         if not self._inputs_by_table:
             return
-        stale_tables, held_tables = set[str](), set[str]()
+        stale_tables, held_tables = set[str](), self._held_tables
         for table, inputs in self._inputs_by_table.items():
             if not self._scope.runtime.is_live:  # else this would hold up the paused streams
                 self._finish_runs(table)
             matches = [each for each in inputs if survey.rows.get(each.table)]
             held_tables.update(each.table for each in matches if each.at is not None)
-            if matches or (is_first_pass and self._has_lost_inputs(table, inputs)):
+            has_key = table in survey.changed
+            if has_key and table in self._recomputed_tables and not matches:
+                held_tables.add(table)
+                self._problems[table] = (
+                    "its code gets the key from an input column that is not known as the "
+                    "entity's. Add a view of that input whose key= names the column"
+                )
+            if matches or has_key or (is_first_pass and self._has_lost_inputs(table, inputs)):
                 stale_tables.add(table)
         stale_tables.update(
             table
@@ -194,6 +202,7 @@ class DerivedTableEraser:
             TableRun(source.name, full=True, skip_check=skip_check, is_erasure=True),
             on_progress,
         )
+        self._recomputed_tables.add(table)
         return "recomputed"
 
     def _remove_history(self, table: str) -> None:

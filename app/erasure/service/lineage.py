@@ -135,7 +135,7 @@ class KeyLineage:
         return {
             table: inputs
             for table, inputs in inputs_by_table.items()
-            if any(map(self.reads_entity, inputs))
+            if inputs and (self.has_entity(table) or any(map(self.reads_entity, inputs)))
         }
 
     def view_key_columns(self, view: FeatureView) -> tuple[KeyColumns, ...]:

@@ -111,6 +111,11 @@ class DerivedShop:
         self.lines += order_lines(days)
         return self.store.ingest("shop/lines", order_lines(days))
 
+    def derive_unchecked(self) -> Any:
+        """Derives both tables without the leak check, which takes most of a small run's time."""
+        self.store.derive("baskets", skip_check=True)
+        return self.store.derive("sales", skip_check=True)
+
     def online(self) -> dict[str, Any]:
         """Returns the revenue that is served for each store."""
         reads = {name: self.store.get("checkout", {"store_id": name}) for name in ("s0", "s1")}
