@@ -20,11 +20,12 @@ def test_jobs_derive_refresh_and_erase(tmp_path: Path) -> None:
         Schedule_d="source: sales, new_data: true",
         Schedule_m="view: selling, new_data: true",
     )
-    with installed(tmp_path) as platform:
+    with installed(tmp_path, TONDO_HTTP_API="on", TONDO_SERVING_REPLICAS="1") as platform:
         platform.tondo("up")
 
         def last_result(name: str) -> object:
-            return platform.api.resource("Schedule", name)["status"].get("lastResult")
+            with shop.platform.catalog() as catalog:
+                return catalog.get("Schedule", name).status.detail.get("lastResult")
 
         assert_eventually(lambda: last_result("d"), 600, "the scheduled derivation")
         assert last_result("d") == "Succeeded", platform.tondo("why", "Schedule/d")

@@ -151,8 +151,8 @@ def ingest_source(
             "duplicates. To restore such an event, load it from a file or send it with a new id"
         )
     if report.rows or report.replaced:
-        readers = (s for s in library.sources() if source in upstream_sources(s))
-        if names := " ".join(each.name for each in readers):
+        downstream = (s for s in library.sources() if source in upstream_sources(s))
+        if names := " ".join(each.name for each in downstream):
             result["remarks"].append(
                 f"to update derived tables, run: tondo features derive {names}"
             )

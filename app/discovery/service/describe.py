@@ -162,6 +162,7 @@ def _describe_service(
 def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
+    readers = _column_consumers(discovery, [f"column/{name}.{column}" for column in schema])
     description: SourceDescription = {
         "source": name,
         "table": source.table,
@@ -169,8 +170,13 @@ def _describe_source(discovery: DiscoveryContext, library: Library, name: str) -
         "owner": source.owner,
         "description": source.description,
         "columns": dict(schema),
-        **_column_consumers(discovery, [f"column/{name}.{column}" for column in schema]),
+        "features": readers["features"],
+        "services": readers["services"],
+        "models": readers["models"],
+        "deployments": readers["deployments"],
     }
+    if "derivedSources" in readers:
+        description["derivedSources"] = readers["derivedSources"]
     if source.derived is not None:
         description["derived"] = describe_derivation(source.derived)
     return description
@@ -244,7 +250,12 @@ def _column_consumers(discovery: DiscoveryContext, nodes: Sequence[str]) -> Colu
         for downstream_node in discovery.index.downstream_nodes(node)
     }
     consumers: DefinitionUsers = downstream_consumers(discovery, nodes)
-    readers: ColumnReaders = {"features": _feature_names(downstream_nodes), **consumers}
+    readers: ColumnReaders = {
+        "features": _feature_names(downstream_nodes),
+        "services": consumers["services"],
+        "models": consumers["models"],
+        "deployments": consumers["deployments"],
+    }
     if names := _names_of_kind("derivation", downstream_nodes):
         readers["derivedSources"] = [name.removesuffix(":*") for name in names]
     return readers
