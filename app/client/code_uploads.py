@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.connection import Connection
@@ -17,15 +18,21 @@ if TYPE_CHECKING:
 
 _DEFINITION_FIELDS = ("resources", "definitions", "drafts")
 _CHUNK_BYTES = 8 << 20
+_CODE_TIMEOUT_S = 1_800.0
+"""The platform may copy large files, install requirements and try functions before it responds."""
 
 
-def upload_code(connection: Connection, body: Any) -> None:
-    """Uploads the bundles in a request body that were captured here, if the platform lacks them."""
+def upload_code(connection: Connection, body: Any) -> Connection:
+    """Uploads the bundles in a request body that were captured here, if the platform lacks them.
+
+    Returns the connection to send the request with, which waits longer if the request has code.
+    """
     fields = [body.get(name) for name in _DEFINITION_FIELDS] if isinstance(body, Mapping) else []
     digests = sorted(bundle_digests(find_code(fields)))
     bundles = {digest: bundle for digest in digests if (bundle := captured_bundle(digest))}
     if not bundles:
-        return
+        return connection
+    connection = replace(connection, timeout_s=_CODE_TIMEOUT_S)
     try:
         response = connection.ask("POST", "/code/missing", {"digests": list(bundles)})
     except NotFound:
@@ -36,6 +43,7 @@ def upload_code(connection: Connection, body: Any) -> None:
     # Without the permission, the request itself is refused, with the name of the function.
     for digest in response["digests"] if response["mayUpload"] else ():
         _upload_bundle(connection, bundles[digest])
+    return connection
 
 
 def _upload_bundle(connection: Connection, bundle: Bundle) -> None:

@@ -33,12 +33,13 @@ _CONNECTION_HINT = "Check the URL and API key, and make sure that the platform i
 class Connection:
     """A connection to a control API. If ``key`` is empty, ``tondo login`` credentials are used.
 
-    Names are resolved relative to ``project``.
+    Names are resolved relative to ``project``. ``timeout_s`` overrides the wait for a response.
     """
 
     url: str
     key: str = ""
     project: str = ""
+    timeout_s: float | None = None
 
     def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
         """Sends a request and returns the decoded JSON response.
@@ -175,7 +176,9 @@ class Connection:
                 f"{self.url}/api/v1{path}",
                 params=query,
                 headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
-                timeout=_REQUEST_TIMEOUT_S,
+                timeout=httpx.Timeout(
+                    _REQUEST_TIMEOUT_S, read=self.timeout_s or _REQUEST_TIMEOUT_S
+                ),
                 trust_env=not is_loopback_url(self.url),  # never proxy a loopback request's key
                 verify=default_ssl_context(),
                 **body_options,

@@ -59,8 +59,8 @@ class Remote(Installation):
         method, path, body, query = operation.request(**arguments)
         if operation.signature.return_annotation is Page:
             return self._connection.get_html(path, **query)
-        upload_code(self._connection, body)
-        return self.ask(method, path, body, **query)
+        connection = upload_code(self._connection, body)
+        return connection.ask(method, path, body, **query)
 
     _start_operation = _run_operation
 

@@ -148,7 +148,9 @@ def test_code_of_another_project_is_not_approved(connect: Connect, project: Path
     assert developer.apply(garden / "shared.py")["counts"]["create"] == 1
     assert "garden.spending" in [each["name"] for each in owner.apply(garden)["changes"]]
     assert developer.change(garden).is_empty
-    view = yaml.safe_load(yaml.safe_dump(developer.ask("GET", "/resources/FeatureView/spending")))
+    document = developer.ask("GET", "/resources/FeatureView/garden.spending")
+    del document["events"]
+    view = yaml.safe_load(yaml.safe_dump(document))
     assert developer.ask("POST", "/apply", {"resources": [view]})["counts"]["unchanged"] == 1
 
 
