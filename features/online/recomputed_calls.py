@@ -9,16 +9,17 @@ from contextlib import contextmanager
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.user_code.calls import compute_columns
+from tondo.features.system.lazy_module import LazyModule
 from tondo.features.user_code.distinct_rows import Positions
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.features.user_code.interception import intercepted
 from tondo.features.user_code.messages import ColumnResults, concatenate, to_rows
-from tondo.features.user_code.process_cache import fresh_processes
 from tondo.features.user_code.recent_results import RecentResults
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.values.dtypes import DType
 
+_calls = LazyModule("tondo.features.user_code.calls")  # features without user code never need it
+_process_cache = LazyModule("tondo.features.user_code.process_cache")
 _SAMPLE_ROWS, _MAX_SAMPLED_CALLS = 16, 4
 _MAX_SMALL_BATCHES = 1_000
 
@@ -41,7 +42,7 @@ class RecomputedCalls:
     @contextmanager
     def active(self) -> Iterator[None]:
         """Makes this thread's calls in new processes, so that nothing loaded earlier is reused."""
-        with fresh_processes(), intercepted(RecentResults(self._compute)):
+        with _process_cache.fresh_processes(), intercepted(RecentResults(self._compute)):
             yield
 
     def _compute(
@@ -91,7 +92,10 @@ def _compute_batches(
     batches: Sequence[Positions],
 ) -> ColumnResults:
     return concatenate(
-        [compute_columns(spec, dtypes, [array.take(rows) for array in arrays]) for rows in batches]
+        [
+            _calls.compute_columns(spec, dtypes, [array.take(rows) for array in arrays])
+            for rows in batches
+        ]
     )
 
 

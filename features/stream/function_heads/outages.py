@@ -12,12 +12,13 @@ from collections.abc import Sequence
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.user_code.calls import compute_columns
+from tondo.features.system.lazy_module import LazyModule
 from tondo.features.user_code.failures import FunctionUnavailable, TooManyFailures
 from tondo.features.user_code.messages import ColumnResults, concatenate
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.values.dtypes import DType
 
+_calls = LazyModule("tondo.features.user_code.calls")  # features without user code never need it
 _MAX_WAIT_FOR_CANARY_S = 600.0
 """After this time without any success, a few events must no longer hold back their view."""
 _Function = tuple[FunctionSpec, tuple[DType, ...]]
@@ -56,7 +57,7 @@ class OutageDetector:
         return results
 
     def _compute(self, function: _Function, arrays: Sequence[pa.Array]) -> ColumnResults:
-        results = compute_columns(*function, arrays)
+        results: ColumnResults = _calls.compute_columns(*function, arrays)
         if len(rows := np.flatnonzero(~results.error_mask())):
             self._canaries[function] = [array.take(rows[-1:]) for array in arrays]
         return results
