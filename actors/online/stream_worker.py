@@ -33,7 +33,7 @@ from tondo.features.stream.landing import BLOCK, GC_THRESHOLD
 from tondo.features.system.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
-    from tondo.features.stream.function_heads.manager import ViewLag
+    from tondo.features.stream.function_heads.lifecycle import ViewLag
     from tondo.features.stream.processor import StreamProcessor
     from tondo.serving.tracing.tracer import RequestTracer
 

@@ -37,7 +37,7 @@ from tondo.features.stream.duplicate_window import SameTimeCopies
 from tondo.features.stream.fair_lock import FairLock
 from tondo.features.stream.function_heads.backlog import PartitionHistory
 from tondo.features.stream.function_heads.head import ProcessorResources
-from tondo.features.stream.function_heads.manager import FunctionHeads
+from tondo.features.stream.function_heads.lifecycle import FunctionHeads
 from tondo.features.stream.generation import (
     Generation,
     GenerationProgress,

@@ -50,6 +50,8 @@ def test_an_outage_is_reported_and_the_view_catches_up(tmp_path):
         assert result["rows"] == 2
         assert "is behind its stream" in str(result["remarks"])
         api = platform.api
+        with platform.client() as client:
+            wait_until(lambda: client.get("/api/v1/alerts").is_success, 180, "the API is running")
         assert_eventually(lambda: "no model" in str([*api.alerts()]), 180, "the alert")
         assert "is held back" in str([*api.status()])
 
