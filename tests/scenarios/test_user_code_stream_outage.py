@@ -38,7 +38,7 @@ def test_an_outage_is_reported_and_the_view_catches_up(tmp_path):
     (project / "definitions.py").write_text(DEFINITIONS.replace("BROKEN", repr(str(broken))))
     (tmp_path / "old.csv").write_text(f"k,n,at\na,1,{AT}\n")
     (tmp_path / "new.csv").write_text(f"k,n,at\na,10,{AT}\nb,-77,{AT}\n")
-    with installed(tmp_path, TONDO_SERVING_REPLICAS="1") as platform:
+    with installed(tmp_path, TONDO_SERVING_REPLICAS="1", TONDO_HTTP_API="on") as platform:
         platform.tondo("apply", str(project), "--yes")
         platform.tondo("features", "ingest", "taps", "old.csv")
         platform.tondo("up")
@@ -50,8 +50,6 @@ def test_an_outage_is_reported_and_the_view_catches_up(tmp_path):
         assert result["rows"] == 2
         assert "is behind its stream" in str(result["remarks"])
         api = platform.api
-        with platform.client() as client:
-            wait_until(lambda: client.get("/api/v1/alerts").is_success, 180, "the API is running")
         assert_eventually(lambda: "no model" in str([*api.alerts()]), 180, "the alert")
         assert "is held back" in str([*api.status()])
 
