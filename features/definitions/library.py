@@ -282,7 +282,7 @@ def _is_equivalent(a: Definition, b: Definition) -> bool:
 def _with_schema(definition: Any, schemas: Mapping[str, Mapping[str, DType]]) -> Any:
     """Recursively fills in missing source schemas in a definition or service member."""
     if isinstance(definition, Source):
-        definition = map_inputs(definition, lambda input: _with_schema(input, schemas))
+        definition = map_inputs(definition, lambda each: _with_schema(each, schemas))
         if definition.joins:
             definition = replace(
                 definition, joins=[_with_schema(join, schemas) for join in definition.joins]

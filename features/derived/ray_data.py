@@ -38,7 +38,9 @@ class RayDataEngine:
 
         self._name = source.name
         self._derivation = cast(RayData, source.derived)
-        options = cluster.driver_options() if cluster else {"address": "local", "env_vars": {}}
+        options: dict[str, Any] = {"address": "local", "env_vars": {}}
+        if cluster is not None:
+            options = cluster.driver_options()
         variables = options["env_vars"] | bundle_variables(self._derivation.code.digest)
         self._options = options | {"env_vars": variables}
         environment = {**os.environ, **variables}
