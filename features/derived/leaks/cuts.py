@@ -92,7 +92,8 @@ def _key_cuts(db: Database, key: SharedKey, profile: Profile) -> Iterator[int | 
     )
     # No output row accounts for the key's last input row, as in a basket with an early timestamp.
     yield fetch_value(db, "SELECT min(last_claim) FROM spans WHERE last_claim < closed")
-    # The key is not in the output, perhaps because of its last input row.
+    # The key is not in the output, perhaps because of its second or its last input row.
+    yield fetch_value(db, "SELECT min(opened) FROM spans WHERE last_claim IS NULL")
     yield fetch_value(db, "SELECT min(closed) - 1 FROM spans WHERE last_claim IS NULL")
     if fetch_value(db, "SELECT bool_or(first_claim < closed) FROM spans"):
         # A key such as a user has many output rows. Suspect the one that is followed most closely.
