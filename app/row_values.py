@@ -14,6 +14,7 @@ _ROW_DATA_PATTERN = re.compile(
         | \ cannot\ be\ read\ as\ [\w ]+:\  # parsers quote the line
         | ,\ which\ has\ the\ values\  # of a label
         | \n\ \ row:\  # the example of a leak in a derived table
+        | \ failed\ its\ trial\ run\n  # a function's sample arguments
         | \brows\ have\ the\ label\ (?=['"])
     ).*""",
     re.VERBOSE | re.DOTALL,

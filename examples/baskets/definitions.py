@@ -20,12 +20,14 @@ DEVICES = {
 
 @f.function
 def device(user_agent: str) -> str:
+    """Classifies a user agent as a tablet, a phone or a desktop."""
     return next(
         (name for name, pattern in DEVICES.items() if pattern.search(user_agent)), "desktop"
     )
 
 
 def load_encoder(files: Path) -> tuple[Any, Any]:
+    """Loads the tokenizer and the network, once per process."""
     from onnxruntime import InferenceSession, SessionOptions
     from tokenizers import Tokenizer
 

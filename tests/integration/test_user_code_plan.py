@@ -7,6 +7,7 @@ import pytest
 
 import tondo
 import tondo.features as f
+from tondo.app.row_values import redact_all_values
 from tondo.app.user_code.service import trials
 
 pytestmark = pytest.mark.thorough
@@ -72,8 +73,11 @@ def ingest(store):
     ],
 )
 def test_a_function_is_refused_wherever_it_is_used(store, project, usage):
-    with pytest.raises(f.DefinitionError, match=r"(?s)v:y: g failed.*depends on its batch"):
+    with pytest.raises(
+        f.DefinitionError, match=r"(?s)v:y: g failed.*depends on its batch"
+    ) as refusal:
         store.apply(project(CENTERED, usage))
+    assert " gave " not in redact_all_values(refusal.value.what)
     assert {each["action"] for each in store.plan(project())["changes"]} == {"create"}
 
 

@@ -10,9 +10,9 @@ import json
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from importlib.metadata import version
 from typing import Any
 
-import tondo
 from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
@@ -82,7 +82,7 @@ class _Trials:
             self._tried_calls.add(key)
             report = self._try_call(site)
             if report.refusals and spec not in self._applied_functions:
-                # Only the first line is audited, so the sample's values go on the second.
+                # The audit log redacts what follows this wording; see app/row_values.py.
                 refusal = report.refusals[0]
                 raise DefinitionError(
                     f"{site.label}: {spec.name} failed its trial run\n{refusal.message}",
@@ -134,7 +134,7 @@ def _extend(library: Library, definitions: Iterable[Any]) -> Library:
 
 def _trial_id(spec: FunctionSpec, dtypes: Sequence[DType], sample: Sample) -> str:
     values = [column.to_pylist() for column in sample.columns]
-    return hashlib.sha256(ascii((tondo.__version__, spec, dtypes, values)).encode()).hexdigest()
+    return hashlib.sha256(ascii((version("tondo"), spec, dtypes, values)).encode()).hexdigest()
 
 
 def _for_generated_rows(spec: FunctionSpec, report: TrialReport) -> TrialReport:
