@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import shlex
+import subprocess
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -28,13 +31,18 @@ from tondo.app.automation.service.refresh_schedules import DERIVED_TABLES, Refre
 from tondo.app.client.calls import as_documents
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.large_work import create_join
+from tondo.app.derived.service.ray_job import derive_in_job, job_folders
+from tondo.app.derived.service.table_run import TableRun
 from tondo.app.errors import Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.installation import entry_point
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.outcomes import JobOutcome
 from tondo.app.installation.table_owners import predictions_table
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.streams.service.event_sources import require_stream
 from tondo.features.definitions.library import resolve
+from tondo.features.derived.leaks.report import LeakFound
 from tondo.features.durations import DAY, MINUTE
 
 pytestmark = pytest.mark.thorough
@@ -265,3 +273,38 @@ def test_new_data_derives_the_table_and_then_refreshes_the_view(
     assert [tick(), tick(), alerts] == [["sales", "selling"], [], []]
     with pytest.raises(TondoError, match="is not derived"):
         shop.apply(Schedule_d="source: lines, new_data: true")
+
+
+def test_a_job_reports_through_files_and_logs_no_row(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A stand-in for Ray's job client runs the job's command as a plain process."""
+    shop, runs = DerivedShop(tmp_path, LEAK), list[Any]()
+
+    def submit_job(entrypoint: str, metadata: Any, runtime_env: Any, submission_id: str) -> None:
+        assert metadata["project"] == "shop"
+        environment = os.environ | runtime_env["env_vars"]
+        command = shlex.split(entrypoint.removeprefix("nice -n 10"))  # it would starve under load
+        runs.append(
+            subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        )
+
+    client = SimpleNamespace(
+        submit_job=submit_job,
+        get_job_status=lambda _: SimpleNamespace(
+            value="FAILED" if runs[-1].returncode else "SUCCEEDED"
+        ),
+        get_job_logs=lambda _: runs[-1].stderr,
+        delete_job=lambda _: None,
+    )
+    monkeypatch.setattr(ray_jobs, "create_job_client", lambda _: client)
+    monkeypatch.setattr(entry_point, "is_background", True)
+    cluster = Cluster("test", "", "", str(shop.platform.home.root), {})
+    assert (
+        derive_in_job(shop.platform, cluster, TableRun("baskets", skip_check=True), print)["rows"]
+        == 24
+    )
+    with pytest.raises(LeakFound, match="total="):
+        derive_in_job(shop.platform, cluster, TableRun("sales"), print)
+    assert "total=" not in runs[-1].stdout + runs[-1].stderr
+    assert not any(job_folders(shop.platform.home).iterdir())

@@ -65,14 +65,18 @@ def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
 
 def refresh_alerts(catalog: Catalog, kind: AutomationKind, now: int) -> Iterator[Finding]:
     """Yields an alert for each schedule of a view or derived table that failed or cannot start."""
-    field, command = ("source", "derive") if kind == "derivation" else ("view", "materialize")
+    field = "source" if kind == "derivation" else "view"
     for schedule in catalog.list("Schedule"):
         if not (name := schedule.resource.spec.get(field)):
             continue
         last_run = schedule.status.condition("LastRunSucceeded")
         if last_run is not None and not last_run.status:
             text = f"the last scheduled {kind} of {name} failed: {last_run.message}"
-            hint = f"Run: tondo features {command} {name}"
+            hint = (
+                f"Run: tondo features derive {name}"
+                if field == "source"
+                else f"Run: tondo features materialize {name}"
+            )
             yield Alert(schedule.resource.address, kind, text, hint)
         elif finding := _find_start_failure(schedule, kind, now):
             yield finding

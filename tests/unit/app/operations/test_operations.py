@@ -55,6 +55,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
     "lineage": ("f:1",),
     "create_training_set": ("r.csv", "fraud"),
     "materialize": ("spending",),
+    "derive": ("spending",),
     "model": ("f:1",),
     "predict": ("m", {"card": "a"}),
     "offline_views": ("fraud",),
