@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
 import pyarrow as pa
+from pyiceberg.catalog.noop import NoopCatalog
 from pyiceberg.exceptions import NoSuchTableError
 from pyiceberg.expressions import AlwaysTrue, BooleanExpression
+from pyiceberg.io import load_file_io
 from pyiceberg.io.pyarrow import ArrowScan, PyArrowFileIO, schema_to_pyarrow
 from pyiceberg.schema import Schema
 from pyiceberg.table import FileScanTask, StaticTable, Table
+from pyiceberg.table.metadata import TableMetadata
 from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.types import NestedField
 
@@ -37,15 +41,27 @@ from tondo.features.reading.piece import row_ranges
 from tondo.features.reading.table_formats import newest_iceberg_metadata_path
 
 
+@dataclass(frozen=True, slots=True)
+class _Part:
+    """Some files of a snapshot. Workers read them without the catalog, which they may not know."""
+
+    metadata: TableMetadata
+    storage: dict[str, str]
+    tasks: Sequence[FileScanTask]
+
+    def table(self) -> Table:
+        location = self.metadata.location
+        io = load_file_io(self.storage, location)
+        return StaticTable((location,), self.metadata, location, io, NoopCatalog("static"))
+
+
 class IcebergEvents(ExternalTable):
     """An Iceberg table, loaded from a catalog or a metadata file."""
 
-    def __init__(
-        self, source: Source, location: Iceberg, tasks: Sequence[FileScanTask] | None = None
-    ) -> None:
+    def __init__(self, source: Source, location: Iceberg, part: _Part | None = None) -> None:
         super().__init__(source)
         self._place = location
-        self._tasks = tasks  # set by `split`
+        self._part = part  # set by `split`
 
     def schema(self) -> pa.Schema:
         """Returns the table's current schema."""
@@ -88,7 +104,10 @@ class IcebergEvents(ExternalTable):
         with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             scan = ArrowScan(table.metadata, table.io, projection, row_filter)
             # One file at a time: given several, PyIceberg reads them all up front.
-            for task in self._tasks or self._plan_files(table, snapshot, row_filter):
+            tasks = (
+                self._part.tasks if self._part else self._plan_files(table, snapshot, row_filter)
+            )
+            for task in tasks:
                 check_data_file(table, task.file, projection)
                 for batch in scan.to_record_batches([task]):
                     yield external_schema.cast(batch, types, self._remarks)
@@ -103,12 +122,15 @@ class IcebergEvents(ExternalTable):
         fields, external_schema = self._match_fields(table, snapshot)
         row_filter = _build_row_filter(table.schema(), fields, external_schema.bounds(where))
         tasks = self._plan_files(table, snapshot, row_filter)
+        history = {"snapshots": [table.snapshot_by_id(snapshot)], "snapshot_log": []}
+        metadata = table.metadata.model_copy(update=history)
+        storage = {k: v for k, v in table.io.properties.items() if isinstance(v, str)}
         counts = [task.file.record_count for task in tasks]
-        parts = (slice(part.start, part.stop) for part in row_ranges(counts, max_rows))
-        return [
-            (IcebergEvents(self.source, self._place, tasks[part]), sum(counts[part]))
-            for part in parts
-        ]
+        readers: list[tuple[ExternalTable, int]] = []
+        for files in (slice(each.start, each.stop) for each in row_ranges(counts, max_rows)):
+            reader = IcebergEvents(self.source, self._place, _Part(metadata, storage, tasks[files]))
+            readers.append((reader, sum(counts[files])))
+        return readers
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
@@ -148,6 +170,8 @@ class IcebergEvents(ExternalTable):
         location = self._place
         with wrap_driver_errors(self.address, CATALOG_HINT, Exception):
             try:
+                if self._part:
+                    return self._part.table()
                 if location.is_file:
                     return _load_from_path(str(location.table))
                 return open_named_catalog(location.catalog).load_table(location.table)
