@@ -16,7 +16,7 @@ from tondo.features.values.frozen import ByValue, FrozenMap
 if TYPE_CHECKING:
     from tondo.features.definitions.sources import Source
 
-_SIZE_PATTERN = r"(?i)\d+(\.\d+)? ?[MGT]i?B"
+_MIN_MEMORY = 32_000_000
 _QUERY_STARTS = frozenset({"select", "with", "from", "pivot", "unpivot", "("})
 
 
@@ -30,23 +30,26 @@ class Select(ByValue):
         lookback: The maximum distance between the event time of an output row and that of any
             input row that affects it, in either direction. With it, only the days around changed
             rows are recomputed. Without it, any change recomputes the whole table.
-        timeout: The time limit for running the query once. Defaults to six hours.
-        memory: The memory to use before spilling to disk, such as ``"4GB"``. Defaults to 40% of
-            the machine's.
+        time_limit: The time limit for running the query once. Defaults to six hours.
+        memory: The bytes to use before spilling to disk. Defaults to 40% of the machine's memory.
     """
 
     sql: str
     _: KW_ONLY
     inputs: Sequence[Source] | Mapping[str, Source]
     lookback: int | None = None
-    timeout: int | None = None
-    memory: str | None = None
+    time_limit: int | None = None
+    memory: float | None = None
 
     def __post_init__(self) -> None:
-        if self.memory is not None and not re.fullmatch(_SIZE_PATTERN, str(self.memory)):
-            raise DefinitionError(
-                f"Select: memory={self.memory!r} is not a size", 'Use a string such as "4GB".'
-            )
+        if self.memory is not None:
+            check_type("Select", "memory", self.memory, int | float)
+            if not _MIN_MEMORY <= self.memory < 2**63:
+                raise DefinitionError(
+                    f"Select: memory={self.memory!r} must be at least {_MIN_MEMORY:_} bytes",
+                    "For 4 GB, use memory=4_000_000_000.",
+                )
+            set_fields(self, memory=int(self.memory))
         check_type("Select", "sql", self.sql, str)
         tokens = sql_tokens(self.sql)
         if not tokens or tokens[0].lower() not in _QUERY_STARTS or ";" in tokens:
@@ -76,7 +79,7 @@ class RayData(ByValue):
         lookback: The maximum distance between the event time of an output row and that of any
             input row that affects it, in either direction. With it, only the days around changed
             rows are recomputed. Without it, any change recomputes the whole table.
-        timeout: The time limit for computing the dataset once. Defaults to six hours.
+        time_limit: The time limit for computing the dataset once. Defaults to six hours.
         requirements: Pinned packages to install, such as ``["h3==4.3.1"]``.
         files: Files and folders to put in the working directory of the function and its tasks.
     """
@@ -85,7 +88,7 @@ class RayData(ByValue):
     _: KW_ONLY
     inputs: Sequence[Source] | Mapping[str, Source]
     lookback: int | None = None
-    timeout: int | None = None
+    time_limit: int | None = None
     requirements: InitVar[Sequence[str]] = ()
     files: InitVar[Sequence[str | Path]] = ()
 
@@ -205,7 +208,7 @@ def _set_options(derivation: Derivation) -> None:
         derivation,
         inputs=FrozenMap(_name_inputs(context, derivation.inputs)),
         lookback=validate_duration(context, "lookback", derivation.lookback, least=0),
-        timeout=validate_duration(context, "timeout", derivation.timeout),
+        time_limit=validate_duration(context, "time_limit", derivation.time_limit),
     )
 
 

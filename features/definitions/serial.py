@@ -57,7 +57,7 @@ _SCALAR_MAP_FIELDS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
 _DURATION_FIELDS = frozenset(
     {"duplicates_within", "fresh", "keep", "lag", "lateness", "max_staleness", "ttl"}
-    | {"lookback", "timeout"}
+    | {"lookback", "time_limit"}
 )
 """Fields stored as µs. They are restored as durations, since a bare number would be rejected."""
 

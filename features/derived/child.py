@@ -44,9 +44,9 @@ class Child:
                 start_new_session=True,
             )
 
-    def call(self, request: Mapping[str, Any], timeout: int | None) -> Any:
-        """Returns the child's result, or raises its error. ``timeout`` is in µs."""
-        seconds = _DEFAULT_TIMEOUT_S if timeout is None else int(timeout) / 1e6
+    def call(self, request: Mapping[str, Any], time_limit: int | None) -> Any:
+        """Returns the child's result, or raises its error. ``time_limit`` is in µs."""
+        seconds = _DEFAULT_TIMEOUT_S if time_limit is None else int(time_limit) / 1e6
         self._socket.settimeout(seconds)
         self._is_busy, line = True, b""
         try:
@@ -56,7 +56,7 @@ class Child:
         except TimeoutError:
             raise BadInput(
                 f"{self._context} was not computed within {seconds:g} s{self._log_tail()}",
-                "Raise timeout=, or set lookback= so that only changed days are computed.",
+                "Raise time_limit=, or set lookback= so that only changed days are computed.",
             ) from None
         if not line.endswith(b"\n"):
             raise BadInput(

@@ -81,7 +81,7 @@ class RayDataEngine:
             "output": _encode(output),
             "shuffle": shuffle,
         }
-        return self._child.call(request, self._derivation.timeout)
+        return self._child.call(request, self._derivation.time_limit)
 
 
 def _encode(value: Any) -> Any:

@@ -97,14 +97,14 @@ class SqlEngine:
         with TemporaryDirectory(prefix="tondo-sql-") as spill_folder:
             request = {
                 "sql": self._select.sql,
-                "memory": self._select.memory,
+                "memory": None if self._select.memory is None else f"{self._select.memory}B",
                 "views": views,
                 "input_columns": [name for rows in inputs.values() for name in rows.source.columns],
                 "paths": [path for rows in inputs.values() for path in rows.paths],
                 "folders": [spill_folder, *([output["folder"]] if output else [])],
                 "output": output,
             }
-            return self._child.call(request, self._select.timeout)
+            return self._child.call(request, self._select.time_limit)
 
 
 class ClusterSqlEngine:

@@ -199,7 +199,7 @@ shop.derive(derived("FROM lines"), before_commit=lambda *arguments: os._exit(9))
 
 def test_a_slow_query_is_stopped(shop: DerivedLake) -> None:
     sql = "SELECT t, sum(sin(range + x)) AS x FROM lines, range(1000000000000) GROUP BY t"
-    select = f.Select(sql, inputs=[LINES], timeout=f.seconds(2))
+    select = f.Select(sql, inputs=[LINES], time_limit=f.seconds(2))
     with pytest.raises(f.BadInput, match="within 2 s"):
         shop.derive(replace(derived(sql), derived=select))
 
@@ -207,7 +207,7 @@ def test_a_slow_query_is_stopped(shop: DerivedLake) -> None:
 def test_a_query_spills_beyond_its_memory(shop: DerivedLake) -> None:
     sql = """SELECT max(t) AS t, count(*) AS x
         FROM (SELECT DISTINCT t, hash(range) FROM lines, range(3e6::INT))"""
-    shop.derive(replace(derived(sql), derived=f.Select(sql, inputs=[LINES], memory="150MB")))
+    shop.derive(replace(derived(sql), derived=f.Select(sql, inputs=[LINES], memory=150e6)))
     assert shop.rows("x") == [(9_000_000,)]
 
 
