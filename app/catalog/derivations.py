@@ -21,12 +21,14 @@ def describe_derivation(derivation: Derivation) -> DerivationFields:
     fields: DerivationFields = {"inputs": {alias: source.name for alias, source in inputs.items()}}
     if isinstance(derivation, Select):
         fields["sql"] = dedent(derivation.sql).strip()
+        if derivation.memory is not None:
+            fields["memory"] = int(derivation.memory)
     else:
         fields["function"], fields["digest"] = derivation.code.name, derivation.code.digest
     if derivation.lookback is not None:
         fields["lookback"] = duration(derivation.lookback)
-    if derivation.timeout is not None:
-        fields["timeout"] = duration(derivation.timeout)
+    if derivation.time_limit is not None:
+        fields["timeLimit"] = duration(derivation.time_limit)
     return fields
 
 

@@ -118,7 +118,7 @@ class ChangeSet(TypedDict):
 class DerivationFields(TypedDict):
     """How a source is derived: by ``sql``, or by a ``function`` whose code has this ``digest``.
 
-    ``inputs`` maps the names in the code to sources.
+    ``inputs`` maps the names in the code to sources. ``memory`` is in bytes.
     """
 
     inputs: dict[str, str]
@@ -126,4 +126,5 @@ class DerivationFields(TypedDict):
     function: NotRequired[str]
     digest: NotRequired[str]
     lookback: NotRequired[str]
-    timeout: NotRequired[str]
+    timeLimit: NotRequired[str]
+    memory: NotRequired[int]
