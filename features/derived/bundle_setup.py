@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import os
 import sys
 from pathlib import Path
 from typing import Any
 
+from tondo.features.system.fast_imports import fast_imports
 from tondo.features.system.requirements import install_requirements
 from tondo.features.user_code.bundles import CODE, FILES, MANIFEST
 from tondo.features.user_code.locations import bundle_folder, store_variables
@@ -36,6 +38,13 @@ def activate_bundle() -> str:
     sys.path[:0] = [str(path) for path in (folder / CODE, packages) if path]
     os.chdir(folder / FILES)
     return str(manifest["entry"])
+
+
+def set_up_worker() -> None:
+    """Activates the bundle, and imports Ray Data faster than the worker's first task would."""
+    activate_bundle()
+    with fast_imports():
+        importlib.import_module("ray.data")
 
 
 def _read_manifest(folder: Path) -> Any:

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import traceback
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -28,7 +29,15 @@ _ERRORS = {kind.__name__: kind for kind in (DefinitionError, Unavailable)}
 class Child:
     """Starts a module that calls ``serve``. ``context`` is the prefix of error messages."""
 
-    def __init__(self, module: str, context: str, environment: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        module: str,
+        context: str,
+        environment: Mapping[str, str],
+        on_status: Callable[[str], None] = lambda status: None,
+    ) -> None:
+        self._on_status = on_status
+        self._failure: BadInput | None = None
         self._context = context
         self._is_busy = False
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
@@ -47,27 +56,41 @@ class Child:
     def call(self, request: Mapping[str, Any], time_limit: int | None) -> Any:
         """Returns the child's result, or raises its error. ``time_limit`` is in µs."""
         seconds = _DEFAULT_TIMEOUT_S if time_limit is None else int(time_limit) / 1e6
-        self._socket.settimeout(seconds)
-        self._is_busy, line = True, b""
+        if self._failure is not None:  # a late reply would be mistaken for that to this request
+            raise self._failure
+        self._is_busy = True
         try:
-            with suppress(ConnectionError), self._socket.makefile("rb") as replies:
-                self._socket.sendall(json.dumps(request).encode() + b"\n")
-                line = replies.readline()
-        except TimeoutError:
-            raise BadInput(
-                f"{self._context} was not computed within {seconds:g} s{self._log_tail()}",
-                "Raise time_limit=, or set lookback= so that only changed days are computed.",
-            ) from None
-        if not line.endswith(b"\n"):
-            raise BadInput(
-                f"{self._context}: the process that computes it crashed{self._log_tail()}",
-                "Check that the code does not exit, and that the machine has enough memory.",
-            )
-        self._is_busy, reply = False, json.loads(line)
+            reply = self._exchange(request, seconds)
+        except BadInput as error:
+            self._failure = error
+            raise
+        self._is_busy = False
         if "error" in reply:
             kind = _ERRORS.get(reply["error"], BadInput)
             raise kind(f"{self._context}: {reply['what']}", reply["hint"])
         return reply["result"]
+
+    def _exchange(self, request: Mapping[str, Any], seconds: float) -> Any:
+        deadline, status = time.monotonic() + seconds, ""
+        self._socket.settimeout(seconds)
+        try:
+            with suppress(ConnectionError), self._socket.makefile("rb") as replies:
+                self._socket.sendall(json.dumps(request).encode() + b"\n")
+                while (line := replies.readline()).endswith(b"\n"):
+                    if "status" not in (reply := json.loads(line)):
+                        return reply
+                    self._on_status(status := reply["status"])
+                    self._socket.settimeout(max(0.001, deadline - time.monotonic()))
+        except TimeoutError:
+            detail = f", and was {status}" if status else self._log_tail()
+            raise BadInput(
+                f"{self._context} was not computed within {seconds:g} s{detail}",
+                "Raise time_limit=, or set lookback= so that only changed days are computed.",
+            ) from None
+        raise BadInput(
+            f"{self._context}: the process that computes it crashed{self._log_tail()}",
+            "Check that the code does not exit, and that the machine has enough memory.",
+        )
 
     def close(self) -> None:
         """Stops the child and the processes that it started."""
@@ -100,6 +123,11 @@ def serve(handle: Callable[[Any], Any], clean_up: Callable[[], None] = lambda: N
                 reply = {"error": "", "what": traceback.format_exc(), "hint": ""}
             channel.sendall(json.dumps(reply).encode() + b"\n")
         clean_up()
+
+
+def send_status(status: str) -> None:
+    """Tells the parent why the current request is waiting. "" means that it no longer is."""
+    os.write(int(sys.argv[1]), json.dumps({"status": status}).encode() + b"\n")
 
 
 def _exit_with_parent() -> None:

@@ -25,11 +25,13 @@ from tondo.features.offline.lake import source_table_spec
 Result = TypeVar("Result")
 
 
-def start_engine(source: Source, cluster: Cluster | None) -> Engine:
+def start_engine(
+    source: Source, cluster: Cluster | None, on_status: Callable[[str], None]
+) -> Engine:
     """Starts the engine for a derived source. The caller must close it."""
     if isinstance(source.derived, Select):
         return SqlEngine(source) if cluster is None else ClusterSqlEngine(source, cluster)
-    return RayDataEngine(source, cluster)
+    return RayDataEngine(source, cluster, on_status)
 
 
 class Computation:

@@ -38,5 +38,5 @@ class Cluster(Protocol):
         ...
 
     def driver_options(self) -> dict[str, Any]:
-        """Returns the ``address`` for another driver, and the ``env_vars`` for its workers."""
+        """Returns another driver's ``address``, its workers' ``env_vars``, and ``may_scale_up``."""
         ...

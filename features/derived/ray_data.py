@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
+from tempfile import TemporaryDirectory, gettempdir
 from typing import Any, cast
 
 import pyarrow as pa
@@ -27,28 +28,39 @@ _PRIVATE_RAY_VARIABLES = {
     "RAY_AUTH_MODE": "token",
     "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # on any system, Ray then listens only on loopback
     "RAY_USAGE_STATS_ENABLED": "0",
+    "RAY_prestart_worker_first_driver": "0",  # workers without the bundle would never be used
+    "RAY_enable_worker_prestart": "0",
 }
+_MAX_TEMP_DIR_LENGTH = 24
+"""Ray keeps sockets in its folder, and their paths are limited to 103 bytes."""
 
 
 class RayDataEngine:
     """Runs a source's function as a Ray job of its own, so that no other job shares its workers."""
 
-    def __init__(self, source: Source, cluster: Cluster | None) -> None:
+    def __init__(
+        self, source: Source, cluster: Cluster | None, on_status: Callable[[str], None]
+    ) -> None:
         from tondo.features.derived.bundle_setup import bundle_variables
 
         self._name = source.name
         self._derivation = cast(RayData, source.derived)
-        options: dict[str, Any] = {"address": "local", "env_vars": {}}
+        options: dict[str, Any] = {"address": "local", "env_vars": {}, "may_scale_up": False}
         if cluster is not None:
             options = cluster.driver_options()
         variables = options["env_vars"] | bundle_variables(self._derivation.code.digest)
         self._options = options | {"env_vars": variables}
         environment = {**os.environ, **variables}
         environment.pop(_JOB_CONFIG_VARIABLE, None)
+        self._ray_folder = None
         if cluster is None:
+            # Ray would leave its logs and spilled rows behind, where erasure cannot find them.
+            parent = None if len(gettempdir()) < _MAX_TEMP_DIR_LENGTH else "/tmp"
+            self._ray_folder = TemporaryDirectory("", "tondo-", parent, ignore_cleanup_errors=True)
+            self._options["folder"] = self._ray_folder.name
             environment |= {**_PRIVATE_RAY_VARIABLES, "RAY_AUTH_TOKEN": secrets.token_hex(32)}
         module = "tondo.features.on_ray.derived_driver"
-        self._child = Child(module, f"source {source.name!r}", environment)
+        self._child = Child(module, f"source {source.name!r}", environment, on_status)
 
     def describe(self, inputs: Mapping[str, RowFiles]) -> list[ResultColumn]:
         """Computes the result to find its columns. The next ``compute`` reuses it."""
@@ -70,6 +82,8 @@ class RayDataEngine:
     def close(self) -> None:
         """Ends the job."""
         self._child.close()
+        if self._ray_folder is not None:
+            self._ray_folder.cleanup()
 
     def _call(
         self, inputs: Mapping[str, RowFiles], output: Output | None, shuffle: int | None

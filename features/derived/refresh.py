@@ -105,7 +105,11 @@ def derive(
             return refresh.skip(scope, summary or {})
         report_step = progress or (lambda task, done, total: None)
         report_step(f"derive {source.name}", 0, _STEPS)
-        with closing(start_engine(source, cluster)) as engine:
+
+        def report_status(status: str) -> None:
+            report_step(status or f"derive {source.name}", 0, 0)
+
+        with closing(start_engine(source, cluster, report_status)) as engine:
             run = Computation(
                 refresh.with_known_schema(),
                 engine,

@@ -16,6 +16,9 @@ Result = TypeVar("Result")
 class RayCluster:
     """Implements ``Cluster``. All nodes must be able to reach the lake."""
 
+    def __init__(self, *, may_scale_up: bool = False) -> None:
+        self._may_scale_up = may_scale_up
+
     def run(self, job: str, stage: str, task: Callable[[], Result]) -> Result:
         """Runs Tondo code as a task named ``job:stage``."""
         results: list[Result] = TaskRunner(job)(stage, operator.call, [task])
@@ -24,4 +27,8 @@ class RayCluster:
     def driver_options(self) -> dict[str, Any]:
         """Returns the cluster's address, and this job's variables, such as its priority."""
         context = ray.get_runtime_context()
-        return {"address": context.gcs_address, "env_vars": context.runtime_env.get("env_vars", {})}
+        return {
+            "address": context.gcs_address,
+            "env_vars": context.runtime_env.get("env_vars", {}),
+            "may_scale_up": self._may_scale_up,
+        }

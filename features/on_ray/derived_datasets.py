@@ -36,8 +36,9 @@ class InputDatasource(ray.data.Datasource):  # type: ignore[misc]
         self._group_sizes = {
             (path, group): size
             for path, file_sizes in zip(rows.paths, sizes, strict=True)
-            for group, size in enumerate(file_sizes)
+            for group, (_, size) in enumerate(file_sizes)
         }
+        self.row_count = sum(count for file_sizes in sizes for count, _ in file_sizes)
 
     def estimate_inmemory_data_size(self) -> int:
         """Returns the uncompressed size of the files, in bytes."""
@@ -60,10 +61,11 @@ class InputDatasource(ray.data.Datasource):  # type: ignore[misc]
         ]
 
 
-def _row_group_sizes(location: str) -> list[int]:
+def _row_group_sizes(location: str) -> list[tuple[int, int]]:
     filesystem, path = resolve_file_system(location)
     footer = pq.read_metadata(path, filesystem=filesystem)
-    return [footer.row_group(group).total_byte_size for group in range(footer.num_row_groups)]
+    groups = map(footer.row_group, range(footer.num_row_groups))
+    return [(group.num_rows, group.total_byte_size) for group in groups]
 
 
 def _read(selection: RowFiles, groups: Sequence[tuple[str, int]]) -> Iterator[pa.Table]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import pkgutil
 import re
 import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import asdict
+from functools import partial
 from typing import Any
 
 from tondo.features.system.fast_imports import fast_imports
@@ -16,17 +18,22 @@ with fast_imports():
     import ray.data
 
     from tondo.features.definitions.derivations import bind_inputs
-    from tondo.features.derived.bundle_setup import activate_bundle
-    from tondo.features.derived.child import serve
+    from tondo.features.derived.bundle_setup import activate_bundle, set_up_worker
+    from tondo.features.derived.child import send_status, serve
     from tondo.features.derived.ray_data import decode_input, decode_output
     from tondo.features.derived.recomputation import RowFiles
+    from tondo.features.derived.resource_watch import ResourceWatch, Step
     from tondo.features.errors import BadInput, DefinitionError, TondoError, Unavailable
     from tondo.features.on_ray.derived_datasets import (
         InputDatasource,
         OutputDatasink,
         infer_columns,
     )
+    from tondo.features.system.ray_internals import matches_selector, watch_datasets
 
+_MIN_PRIVATE_CPUS = 8
+"""As on a platform. With one per core, two actors would leave a laptop none to read the input."""
+_MIN_BLOCK_ROWS = 1024
 _MAX_PARTITIONS, _PARTITION_BYTES = 200, 4 << 20
 _BUNDLE_FRAME = re.compile(r'File "[^"]*/[0-9a-f]{64}/code/(.*\n(?:    .*\n)*)')
 
@@ -70,7 +77,9 @@ class Driver:
         _size_shuffles(sum(each.estimate_inmemory_data_size() for each in datasources.values()))
         datasets = {}
         for name, datasource in datasources.items():
-            dataset = ray.data.read_datasource(datasource)
+            dataset = ray.data.read_datasource(
+                datasource, override_num_blocks=_block_count(datasource.row_count)
+            )
             dataset.set_name(f"{job}:{name}")
             datasets[name] = dataset if shuffle is None else dataset.random_shuffle(seed=shuffle)
         result = bind_inputs(self._function, datasets)()
@@ -87,17 +96,52 @@ class Driver:
 
 
 def _connect(options: Mapping[str, Any]) -> None:
-    hook = f"{activate_bundle.__module__}.{activate_bundle.__name__}"
+    hook = f"{set_up_worker.__module__}.{set_up_worker.__name__}"
+    private_options: dict[str, Any] = {}
+    if folder := options.get("folder"):
+        cpus = _MIN_PRIVATE_CPUS if (os.cpu_count() or 1) < _MIN_PRIVATE_CPUS else None
+        private_options = {"num_cpus": cpus, "_temp_dir": folder}
     try:
         ray.init(
             address=options["address"],
             runtime_env={"env_vars": options["env_vars"], "worker_process_setup_hook": hook},
             include_dashboard=False,
             log_to_driver=False,
+            **private_options,
         )
     except ConnectionError as error:
         raise Unavailable(f"cannot connect to Ray: {error}", "Run: tondo doctor") from None
     ray.data.DataContext.get_current().enable_progress_bars = False
+    watch = ResourceWatch(send_status, may_scale_up=options["may_scale_up"])
+    watch_datasets(partial(_check_resources, watch))
+
+
+def _check_resources(watch: ResourceWatch, operators: list[dict[str, Any]], idle_s: float) -> None:
+    nodes, steps = [node for node in ray.nodes() if node["Alive"]], []
+    for operator in operators:
+        options = operator.pop("options")
+        labels = options.get("label_selector") or {}
+        capacities = [node["Resources"] for node in nodes if matches_selector(node, labels)]
+        steps.append(Step(request=_request(options), labels=labels, nodes=capacities, **operator))
+    watch.check(steps, ray.cluster_resources(), ray.available_resources(), idle_s)
+
+
+def _request(options: Mapping[str, Any]) -> dict[str, float]:
+    amounts = {
+        "CPU": options.get("num_cpus"),
+        "GPU": options.get("num_gpus"),
+        "memory": options.get("memory"),
+        **(options.get("resources") or {}),
+    }
+    if accelerator := options.get("accelerator_type"):
+        amounts[f"accelerator_type:{accelerator}"] = 0.001  # the amount that Ray requests
+    return {name: amount for name, amount in amounts.items() if amount}
+
+
+def _block_count(rows: int) -> int | None:
+    """Ray makes two blocks per CPU of even a few rows, and starts a worker on each CPU for them."""
+    blocks = 1 + rows // _MIN_BLOCK_ROWS
+    return blocks if blocks < 2 * ray.cluster_resources().get("CPU", 1) else None
 
 
 def _size_shuffles(input_bytes: int) -> None:

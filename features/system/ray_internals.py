@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import re
 import sys
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -281,6 +282,48 @@ def matches_selector(node: Mapping[str, Any], selector: Mapping[str, str]) -> bo
     from ray._raylet import node_labels_match_selector  # type: ignore[attr-defined]
 
     return bool(node_labels_match_selector(node["Labels"], dict(selector)))
+
+
+def watch_datasets(observe: Callable[[list[dict[str, Any]], float], None]) -> None:
+    """Calls ``observe`` once a second while a dataset runs. If it raises, the dataset fails.
+
+    It gets the unfinished operators, and the seconds since the last output of any operator. The
+    public API does not show which resources an operator is waiting for.
+    """
+    from ray.data import DataContext
+    from ray.data._internal.execution.execution_callback import ExecutionCallback
+
+    class Callback(ExecutionCallback):  # type: ignore[misc]
+        def before_execution_starts(self, executor: Any) -> None:
+            self._outputs = 0
+            self._observed_at = self._output_at = time.monotonic()
+
+        def on_execution_step(self, executor: Any) -> None:
+            if (now := time.monotonic()) < self._observed_at + 1:
+                return
+            self._observed_at = now
+            outputs = sum(op.metrics.num_task_outputs_generated for op in executor._topology)
+            if outputs != self._outputs:
+                self._outputs, self._output_at = outputs, now
+            operators = [op for op in executor._topology if not op.has_execution_finished()]
+            observe([_describe_operator(op, operators) for op in operators], now - self._output_at)
+
+    # A class in custom_execution_callback_classes would be pickled for every worker.
+    classes = [*DataContext.get_current().execution_callback_classes, Callback]
+    DataContext.execution_callback_classes = property(lambda _: list(classes))
+
+
+def _describe_operator(operator: Any, operators: list[Any]) -> dict[str, Any]:
+    consumers = list(operator.output_dependencies)
+    for consumer in consumers:
+        consumers.extend(consumer.output_dependencies)
+    pools = operator.get_autoscaling_actor_pools()
+    return {
+        "name": operator.name,
+        "options": getattr(operator, "_ray_remote_args", {}),
+        "actors": sum(min(pool.min_size(), pool.num_running_actors()) for pool in pools),
+        "consumers": [index for index, other in enumerate(operators) if other in consumers],
+    }
 
 
 def is_draining(node_id: str) -> bool:

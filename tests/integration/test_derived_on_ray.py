@@ -49,6 +49,15 @@ def failing(lines):
 
 def halves(lines):
     return lines.map(lambda row: {**row, "x": row["x"] / 2})
+
+def two_gpus(lines):
+    return lines.map_batches(Embed, num_gpus=2, batch_size=2)
+
+def all_cpus(lines):
+    return lines.map_batches(Embed, num_cpus=8)
+
+def rare_node(lines):
+    return lines.map(divide, resources={"TPU": 1})
 """
 
 
@@ -97,6 +106,28 @@ def test_errors_in_tasks_are_shown(
         shop.derive(derived(project[name], schema=LINES.schema), cluster=RayCluster())
     assert "site-packages" not in str(error.value)
     assert not shop.files_on_disk()
+
+
+@pytest.mark.parametrize(
+    ("name", "message"),
+    [("two_gpus", "2 GPU, which no node has"), ("all_cpus", "1 CPU, which the actors of later")],
+)
+def test_steps_that_can_never_start_are_refused(
+    shop: DerivedLake, project: Any, name: str, message: str
+) -> None:
+    code = f.RayData(project[name], inputs=[LINES], files=["weight.txt"])
+    with pytest.raises(f.DefinitionError, match=message):
+        shop.derive(replace(derived("FROM lines"), derived=code), cluster=RayCluster())
+
+
+def test_a_wait_for_the_autoscaler_is_shown(shop: DerivedLake, project: Any) -> None:
+    def interrupt(step: str, completed_count: int, total: int) -> None:
+        if step.startswith("waiting"):
+            raise KeyboardInterrupt(step)
+
+    cluster = RayCluster(may_scale_up=True)
+    with pytest.raises(KeyboardInterrupt, match="1 TPU, which no node has"):
+        shop.derive(derived(project["rare_node"]), cluster=cluster, progress=interrupt)
 
 
 def test_queries_read_no_rows_in_the_caller(

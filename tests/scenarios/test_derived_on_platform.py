@@ -4,13 +4,34 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import duckdb
+import pyarrow.parquet as pq
 import pytest
 
 from tests.support.app.derived_shop import KEY, LEAK, DerivedShop, revenue, write_project
-from tests.support.app.installation import assert_eventually, installed
+from tests.support.app.installation import Installation, assert_eventually, installed
 from tondo.app.errors import BadInput
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1500)]
+HOLD_CPUS = """
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import open_platform
+
+ray = connect(open_platform().cluster())
+bundle = {"CPU": int(ray.available_resources()["CPU"]) - 1}
+assert ray.util.placement_group([bundle], lifetime="detached").wait(60)
+"""
+RAY_DATA = """
+def sum_lines(group):
+    return group.tail(1).assign(ts=group["ts"].max(), price=group["price"].sum())
+
+def to_orders(lines):
+    return lines.groupby("order_id").map_groups(sum_lines, batch_format="pandas")
+
+orders = f.Source(
+    "orders", table="lake.orders", event_time="ts", derived=f.RayData(to_orders, inputs=[lines])
+)
+checkout ="""
 
 
 def test_jobs_derive_refresh_and_erase(tmp_path: Path) -> None:
@@ -33,6 +54,19 @@ def test_jobs_derive_refresh_and_erase(tmp_path: Path) -> None:
         assert shop.online() == revenue(shop.lines)
         platform.tondo("features", "erase", "customer", "--key", f"customer_id={KEY}", "--yes")
         assert shop.online() == revenue(shop.lines, without=KEY)
-        platform.api.apply(write_project(shop.folder, LEAK))
+        platform.api.apply(write_project(shop.folder, LEAK, ("checkout =", RAY_DATA)))
         with pytest.raises(BadInput, match=r"(?s)sees the future.*total="):
             platform.api.derive("sales")
+        _check_ray_data_with_one_free_cpu(shop, platform)
+
+
+def _check_ray_data_with_one_free_cpu(shop: DerivedShop, platform: Installation) -> None:
+    holder = platform.run(platform.python, "-c", HOLD_CPUS)
+    assert holder.returncode == 0, holder.stderr
+    with pytest.MonkeyPatch.context() as patch:  # the caller must not read rows
+        patch.delattr(duckdb, "connect")
+        patch.delattr(pq, "ParquetFile")
+        assert shop.store.derive("orders")["check"] == "passed"
+    orders = shop.platform.lake().scan("lake.orders").to_pylist()
+    assert len(orders) == 18
+    assert revenue(orders) == revenue(shop.lines, without=KEY)

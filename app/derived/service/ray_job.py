@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import shutil
 import sys
 from contextlib import nullcontext, suppress
@@ -28,10 +29,12 @@ from tondo.app.installation.jobs.submitters import (
 )
 from tondo.app.runs.service.training_quota import job_admission
 from tondo.features.derived.leaks import report  # noqa: F401  read_error must know its errors
+from tondo.features.derived.resource_watch import WAITING
 from tondo.features.system.progress import ProgressCallback
 
 _NICENESS = 10
 """Predictions on the same nodes come first."""
+_log = logging.getLogger("tondo.derive")
 
 
 def job_folders(home: Home) -> Path:
@@ -46,9 +49,14 @@ def derive_in_job(
     job_id = f"derived-{run.source}-{token_hex(4)}"
     folder = job_folders(platform.home) / job_id
     folder.mkdir(parents=True)
+    logged_waits: set[str] = set()
 
     def report_progress() -> None:
-        on_progress(*(files.latest_progress(folder) or ("starting a job", 0, 0)))
+        step, completed_count, total = files.latest_progress(folder) or ("starting a job", 0, 0)
+        on_progress(step, completed_count, total)
+        if step.startswith(WAITING) and step not in logged_waits:  # a schedule has no progress bar
+            logged_waits.add(step)
+            _log.warning("source %s is %s", run.source, step)
 
     try:
         _submit(platform, cluster, run, job_id)

@@ -103,7 +103,7 @@ def _connect(platform: Platform) -> Cluster | None:
     connect(cluster)
     from tondo.features.on_ray.derived import RayCluster
 
-    return RayCluster()
+    return RayCluster(may_scale_up=not cluster.is_managed)
 
 
 def _check_not_held(platform: Platform, source: Source) -> None:

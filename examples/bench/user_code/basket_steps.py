@@ -25,7 +25,7 @@ def _main(address: str, input_folder: str, output_folder: str) -> None:
     ray.data.DataContext.get_current().enable_progress_bars = False
     columns = ["order_id", "customer", "ordered_at", "price"]
     lines = ray.data.read_parquet(input_folder).select_columns(columns)
-    to_baskets(lines).write_parquet(output_folder, compression="zstd")
+    to_baskets(lines).write_parquet(output_folder, compression="zstd", use_dictionary=["customer"])
 
 
 if __name__ == "__main__":

@@ -52,7 +52,8 @@ duckdb.execute("""COPY ({_SQL}) TO '%s' (
 def measure(platform: Platform, folder: Path, size: int) -> tuple[Json, dict[str, float | None]]:
     """Turns 20 loads of ``size`` order lines into baskets."""
     lake = IcebergLake(folder / "lake")
-    lines, runs = _load_lines(lake, size), 3 if size >= 100_000 else 1
+    # The first job on a cluster also starts Ray Data's shared actors, so one run is not enough.
+    lines, runs = _load_lines(lake, size), 3 if size >= 100_000 else 2
     sql, ray_data = _measure_sql(lake, lines, runs), _measure_ray_data(lake, lines, runs)
     values = {"derived_input_rows": _LOADS * size, "derived_sql": sql, "derived_ray_data": ray_data}
     return values, {
