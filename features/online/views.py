@@ -44,6 +44,7 @@ ABSENT_VALUE = Value(None, "absent")
 EMPTY_VALUE = Value(None, "empty")
 _EMPTY_ROW: Row = {}
 _PLACEHOLDER = Lit(0, "int")
+"""Stands in for a feature that ``with_request`` computes. No other feature may read it."""
 
 # The memory of a cache entry's Python objects. Measuring each entry would be too slow.
 _ENTRY_BYTES, _CELL_BYTES, _MEMO_BYTES, _GROUP_BYTES, _VALUE_BYTES = 600, 400, 450, 170, 110
@@ -109,7 +110,7 @@ class ViewReader:
         self._time_independent_features: list[DerivedEvaluator] = []
         self._time_dependent_features: list[DerivedEvaluator] = []
         self._function_indexes: list[int] = []
-        schema, dependents = plan.schema, request_dependents(plan)
+        schema, deferred_names = plan.schema, _deferred_features(plan)
         self.expressions = [(expr, schema) for _, expr in plan.derived]
         for is_time_dependent, features in (
             (False, self._time_independent_features),
@@ -118,8 +119,7 @@ class ViewReader:
             for name, expr in plan.derived:
                 if (name in time_dependent_names) == is_time_dependent:
                     has_function = next(python_calls(expr), None) is not None
-                    # Until the request is added, a function would get inputs that it never should.
-                    is_deferred = has_function and name in dependents
+                    is_deferred = name in deferred_names
                     features.append(
                         DerivedEvaluator(_PLACEHOLDER if is_deferred else expr, schema, indexes)
                     )
@@ -353,6 +353,16 @@ def request_dependents(plan: ViewPlan) -> dict[str, Expr]:
         if not changed.isdisjoint(feature_references(expr)):
             changed.add(name)
     return {name: expr for name, expr in plan.derived if name in changed}
+
+
+def _deferred_features(plan: ViewPlan) -> set[str]:
+    """Returns the features whose functions must wait for the request, and those that read them."""
+    names: set[str] = set()
+    for name, expr in request_dependents(plan).items():
+        has_function = next(python_calls(expr), None) is not None
+        if has_function or not names.isdisjoint(feature_references(expr)):
+            names.add(name)
+    return names
 
 
 def compile_request_features(

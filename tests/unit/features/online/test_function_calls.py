@@ -151,3 +151,14 @@ def test_computed_keys_are_batched_and_fail_only_their_view():
 
 def test_functions_of_stored_events_are_not_needed_for_reads():
     assert Service(feature_view(total=f.sum(split(X)["double"]))).reader.functions == ()
+
+
+def test_features_that_read_a_deferred_function_wait_for_the_request_too():
+    view = feature_view(
+        text=split(f.count().including_request())["text"],
+        lower=f.ref("text").lower(),
+        indirect=f.ref("lower").lower(),
+    )
+    service = Service(view)
+    service.publish(view)
+    assert service.values(3.0) == [["1.0", "1.0", "1.0"]]
