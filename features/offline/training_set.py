@@ -127,7 +127,6 @@ def build_training_set(
         write_tables(
             staging_dir / SPINE_FILE, (with_plain_keys(p, (splits or {}).values()) for p in parts)
         )
-        _store_times_as_micros(staging_dir / SPINE_FILE)
         record = {
             "plan": to_data(plan),
             "time_column": time_column,
@@ -176,19 +175,6 @@ def build_training_set(
             if not destination.is_dir():  # else another process created the same set first
                 raise
     return load_training_set(destination)
-
-
-def _store_times_as_micros(path: Path) -> None:
-    """Converts pandas' nanosecond columns, which Spark cannot read, unless that changes a value."""
-    with pq.ParquetFile(path, pre_buffer=False) as file:
-        schema = file.schema_arrow
-        for index, column in enumerate(file.schema_arrow):
-            if pa.types.is_timestamp(column.type) and column.type.unit == "ns":
-                schema = schema.set(index, column.with_type(pa.timestamp("us", column.type.tz)))
-        if schema != file.schema_arrow:
-            groups = map(file.read_row_group, range(file.num_row_groups))
-            with suppress(pa.ArrowInvalid):  # the write is atomic, so the file stays as it was
-                write_tables(path, (rows.cast(schema) for rows in groups))
 
 
 @boundary

@@ -32,14 +32,15 @@ from tondo.features.outside.table import (
     ExternalTable,
     wrap_driver_errors,
 )
+from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import ConversionWarnings
 from tondo.features.reading.files import (
     COMPRESSION_BY_SUFFIX,
     FILE_KIND_BY_SUFFIX,
     DataFile,
-    is_hidden,
     is_partition,
     parse_partition_values,
+    visible_names,
 )
 from tondo.features.reading.piece import FileBatch, row_ranges
 from tondo.features.reading.spark_streams import UNCOMMITTED_REASON, commit_filter
@@ -158,11 +159,12 @@ class ParquetEvents(ExternalTable):
                 "time of this join. Folders are not versioned: if a file was rewritten or deleted "
                 "since then, its earlier rows are missing"
             )
-        data_files = [entry for entry in entries if _is_data_file(root, entry, self._SUFFIXES)]
+        data_files = _select_data_files(root, entries, self._SUFFIXES)
         committed_paths = {file.path for file in self._committed(data_files)}
         if names := sorted(f.base_name for f in data_files if f.path not in committed_paths):
             yield f"{self.address}: skipped {_list_names(names)}: {UNCOMMITTED_REASON}"
-        skipped_files = (e for e in entries if not _is_data_file(root, e, self._SUFFIXES))
+        data_paths = {file.path for file in data_files}
+        skipped_files = (entry for entry in entries if entry.path not in data_paths)
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in skipped_files)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
             yield (
@@ -184,12 +186,20 @@ class ParquetEvents(ExternalTable):
         These are ambiguous timestamp columns, and partition columns whose values may conflict with
         the file contents.
         """
-        files = map(self._file, self._data_files(self._list_files()))
+        files = [*map(self._file, self._committed(self._data_files(self._list_files())))]
+        time_columns = [name for name in columns if "time" in self.source.columns[name]]
+        is_julian = bool(time_columns) and any(map(self._may_be_julian, files))
         partition_columns = {name for file in files for name in file.folders}
         return [
             *super()._ambiguous_columns(columns),
             *(c for c in columns if c in partition_columns),
+            *(time_columns if is_julian else ()),
         ]
+
+    def _may_be_julian(self, file: DataFile) -> bool:
+        """Checks whether a file may be in Spark's legacy calendar, as all its ORC files are."""
+        with wrap_driver_errors(self.address, _CONNECTION_HINT, pa.ArrowInvalid):
+            return file.kind == "orc" or bool(ParquetRows.open(file, self.source.format, {}).julian)
 
     def _partition_matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
         """Checks whether a file's partition values satisfy the conditions."""
@@ -268,7 +278,7 @@ class ParquetEvents(ExternalTable):
     def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
         """Selects the data files from ``entries``, oldest first."""
         _, root = self._location
-        data_files = [entry for entry in entries if _is_data_file(root, entry, self._SUFFIXES)]
+        data_files = _select_data_files(root, entries, self._SUFFIXES)
         if not data_files:
             raise NotFound(f"no {self._FORMAT} files found in {self.address}", _CONNECTION_HINT)
         return sorted(data_files, key=lambda file: (_mtime_ms(file), file.path))
@@ -367,8 +377,19 @@ def _candidate_table_roots(root: str) -> Iterator[PurePosixPath]:
         yield PurePosixPath(folder)
 
 
-def _is_data_file(root: str, file: FileInfo, suffixes: Sequence[str]) -> bool:
-    """Checks whether a file is not hidden, and has one of the suffixes or none."""
-    parts = file.path[len(root) :].strip("/").split("/")
-    suffix = os.path.splitext(file.path)[1].lower()
-    return suffix in ("", *suffixes) and not any(map(is_hidden, parts))
+def _select_data_files(
+    root: str, files: Sequence[FileInfo], suffixes: Sequence[str]
+) -> list[FileInfo]:
+    """Returns the files that are not hidden, and have one of the suffixes or none."""
+    paths = [tuple(file.path[len(root) :].strip("/").split("/")) for file in files]
+    folders: dict[tuple[str, ...], dict[str, bool]] = {}
+    for parts in paths:
+        for depth, name in enumerate(parts):
+            folders.setdefault(parts[:depth], {})[name] = depth < len(parts) - 1
+    visible = {folder: visible_names(entries) for folder, entries in folders.items()}
+    return [
+        file
+        for file, parts in zip(files, paths, strict=True)
+        if os.path.splitext(file.path)[1].lower() in ("", *suffixes)
+        and all(name in visible[parts[:depth]] for depth, name in enumerate(parts))
+    ]

@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile, wrap_read_errors
 from tondo.features.reading.format import Format
-from tondo.features.reading.julian_dates import check_julian_dates
+from tondo.features.reading.julian_dates import julian_date_warnings, rebase_first_day
 from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
 from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.pandas_periods import periods_as_text, with_periods_as_strings
@@ -64,7 +64,9 @@ class ParquetRows(FileReader):
                     rows = rows.set_column(rows.schema.get_field_index(name), name, times)
                 columns = {name: nested_column(rows, name) for name in names}
                 julian = {name: columns[name] for name in names if name in self.julian}
-                remarks = list(check_julian_dates(self.file.name, julian))
+                remarks = list(julian_date_warnings(julian))
+                if remarks:
+                    columns |= rebase_first_day(julian)
                 yield FileBatch(columns, batch.num_rows, first_row, remarks=remarks)
                 first_row += batch.num_rows
 

@@ -137,8 +137,10 @@ def _walk_folder(
     """Walks a folder in sorted order, yielding each entry and the reason to skip it, if any."""
     if is_committed is None or not is_partition(folder):
         is_committed = commit_filter(LocalFileSystem(), PurePosixPath(folder.absolute()))
-    for entry in sorted(folder.iterdir()):
-        if is_hidden(entry.name):
+    entries = sorted(folder.iterdir())
+    visible = visible_names({entry.name: os.path.isdir(entry) for entry in entries})
+    for entry in entries:
+        if entry.name not in visible:
             yield (
                 entry,
                 "files whose names start with _ or a dot are only read if passed explicitly",
@@ -175,9 +177,17 @@ def skipped_file_warnings(paths: Iterable[str | Path]) -> Iterator[str]:
             yield f"skipped {checksum_count:,} checksum file{'s' * (checksum_count > 1)} (.crc)"
 
 
-def is_hidden(name: str) -> bool:
-    """Checks for names such as ``_SUCCESS``. As in Spark, the partition ``_day=1`` has data."""
-    return name.startswith(".") or (name.startswith("_") and "=" not in name)
+def visible_names(is_folder_by_name: Mapping[str, bool]) -> set[str]:
+    """Returns the entries of one folder that are not hidden, as ``_SUCCESS`` is.
+
+    Folders such as ``_day=1`` are partitions only if nothing else is visible. Beside ``day=1``,
+    ``_tmp_day=1`` is an unfinished write.
+    """
+    return {name for name in is_folder_by_name if not name.startswith(("_", "."))} or {
+        name
+        for name, is_folder in is_folder_by_name.items()
+        if is_folder and name.startswith("_") and "=" in name
+    }
 
 
 def is_partition(folder: Path) -> bool:

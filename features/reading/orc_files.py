@@ -21,7 +21,7 @@ from pyarrow.fs import LocalFileSystem
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.julian_dates import check_julian_dates
+from tondo.features.reading.julian_dates import julian_date_warnings, rebase_first_day
 from tondo.features.reading.names import flatten_schema, nested_column, top_level_columns
 from tondo.features.reading.nested_values import leaf_fields, map_leaves
 from tondo.features.reading.orc_footer import OrcFooter
@@ -79,8 +79,10 @@ class OrcRows(FileReader):
                 for start in range(0, stripe.num_rows, BATCH_ROWS):
                     rows = stripe.slice(start, BATCH_ROWS)
                     columns = {name: nested_column(rows, name) for name in names}
-                    remarks = check_julian_dates(self.file.name, columns if is_spark else {})
-                    yield FileBatch(columns, rows.num_rows, first_row, remarks=list(remarks))
+                    remarks = list(julian_date_warnings(columns if is_spark else {}))
+                    if remarks:
+                        columns = rebase_first_day(columns)
+                    yield FileBatch(columns, rows.num_rows, first_row, remarks=remarks)
                     first_row += rows.num_rows
 
 

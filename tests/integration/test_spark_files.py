@@ -16,6 +16,7 @@ from tests.support.features.spark_rows import (
     make_rows,
     read_by_ingest,
     read_in_place,
+    reading_warnings,
 )
 from tondo.features import Orc, Parquet
 from tondo.features.errors import BadInput
@@ -187,14 +188,13 @@ def test_the_year_9999_does_not_overflow(folder, kind):
 
 
 @both_formats
-def test_julian_dates_are_refused(spark, folder):
-    """They would be several days off."""
+def test_julian_dates_load_with_a_warning(spark, folder):
+    """They are several days off."""
     with spark.configured({"spark.sql.parquet.datetimeRebaseModeInWrite": "LEGACY"}):
         folder.append(f"SELECT {AT_NOON}, date'1000-01-01' AS born")
     folder.check([{"at": NOON}], {"at": "time"})
-    for read, location in ((read_in_place, folder.at), (read_by_ingest, folder.path)):
-        with pytest.raises(BadInput, match="Julian"):
-            read(location, {"at": "time", "born": "time"}, times="UTC")
+    for text in reading_warnings(folder.at, folder.path, {"at": "time", "born": "time"}):
+        assert "Julian calendar" in text
 
 
 @both_formats

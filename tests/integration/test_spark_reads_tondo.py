@@ -110,13 +110,13 @@ def test_spark_prunes_by_buckets_and_statistics(spark, store, catalog, tmp_path,
 
 @pytest.mark.parametrize("library", ["arrow", "pandas"])
 def test_spark_reads_a_training_set(spark, store, tmp_path, library):
-    """Spark has no nanoseconds, in which pandas often holds times."""
+    """The spine is in microseconds, as the manual says, because Spark has no nanoseconds."""
     apply(store, tmp_path)
     store.ingest("orders", rows := make_rows())
     spine = pa.Table.from_pylist(rows).append_column("empty", pa.nulls(len(rows)))
     if library == "pandas":
         spine = pd.DataFrame(rows)[["key", "at", "seen"]].astype(
-            {"key": "category", "at": "datetime64[ns, UTC]", "seen": "datetime64[ns, UTC]"}
+            {"key": "category", "at": "datetime64[us, UTC]", "seen": "datetime64[us, UTC]"}
         )
     training_set = store.create_set(spine, "history:*", time="at")
     spark_rows = spark.sql(f"SELECT * FROM parquet.`{training_set.path}`")

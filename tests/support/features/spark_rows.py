@@ -88,3 +88,11 @@ def read_by_ingest(folder: Path, schema: Any = SCHEMA, **options: Any) -> list[s
     source = Source("events", table="lake.events", event_time="at", schema=schema, **options)
     ingest(lake := MemoryLake(), source, [folder])
     return comparable(lake.scan("lake.events", columns=list(schema)))
+
+
+def reading_warnings(at: Any, folder: Path, schema: Any) -> list[str]:
+    """Returns the warnings of a read in place, and the report of a load."""
+    options: Any = {"event_time": "at", "schema": schema, "times": "UTC"}
+    table = open_external(Source("events", at=at, **options))
+    report = ingest(MemoryLake(), Source("events", table="lake.events", **options), [folder])
+    return [str([*table.reading_remarks(table.latest(), list(schema))]), str(report)]

@@ -83,13 +83,12 @@ def test_training_sets_and_erasure(store, tondo):
     assert values(scan(id)) == values(scan("payments")) == [1, 3]
 
 
-@pytest.mark.parametrize(("nanos", "unit"), [([1_000], "us"), ([1_001], "ns"), ([], "us")])
-def test_training_sets_avoid_nanoseconds_if_no_value_changes(store, nanos, unit):
-    """Spark cannot read them."""
-    times = pa.array(nanos, pa.timestamp("ns", "UTC"))
-    spine = pa.Table.from_pylist(ROWS)[: len(nanos)].append_column("seen", times)
+def test_training_sets_keep_the_nanoseconds_of_their_spine(store):
+    """Converting them would change the ids and types that released programs get."""
+    times = pa.array([1_000], pa.timestamp("ns", "UTC"))
+    spine = pa.Table.from_pylist(ROWS[:1]).append_column("seen", times)
     stored = store.create_set(spine, "fraud", time="paid_at").table()["seen"]
-    assert (stored.type.unit, stored.cast(times.type).combine_chunks()) == (unit, times)
+    assert stored.combine_chunks() == times
 
 
 def test_members_find_only_the_data_of_their_project(tmp_path, tondo, monkeypatch):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime
 from decimal import Decimal
 
+import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -18,6 +19,7 @@ from tests.support.features.spark_rows import (
     make_rows,
     read_by_ingest,
     read_in_place,
+    reading_warnings,
 )
 from tests.support.paths import ROOT
 from tondo.features import Iceberg, Orc, Parquet, Source
@@ -82,12 +84,49 @@ def test_a_decimal_zero_is_an_integer(tmp_path):
     assert read_by_ingest(tmp_path, TIME | {"n": "int"}) == comparable([ROW | {"n": 0}])
 
 
-def test_julian_dates_are_refused(tmp_path):
-    """Spark marks the files that it writes in its legacy calendar."""
+@pytest.mark.parametrize("days", [-719_164, -171_664])
+def test_julian_dates_load_with_a_warning(tmp_path, days):
+    """The first is how Spark stores the placeholder 0001-01-01 in its legacy calendar."""
     legacy = {"org.apache.spark.legacyDateTime": ""}
-    write(tmp_path / "a.parquet", {"at": date(1500, 1, 1)}, legacy)
-    with pytest.raises(BadInput, match="Julian"):
-        read_by_ingest(tmp_path, TIME, times="UTC")
+    rows = pa.table({"at": [START], "born": pa.array([days], pa.date32())}, metadata=legacy)
+    pq.write_table(rows, tmp_path / "a.parquet")
+    for text in reading_warnings(Parquet(tmp_path), tmp_path, TIME | {"born": "time"}):
+        assert "Julian calendar" in text
+
+
+def test_the_julian_placeholder_is_the_year_1(tmp_path):
+    """It is stored as December 30 of the year 0."""
+    born = pa.array([-719_164 * 86_400_000_000], pa.timestamp("us", "UTC"))
+    rows = pa.table({"at": [START], "born": born}, metadata={"org.apache.spark.version": "2.4.8"})
+    pq.write_table(rows, tmp_path / "a.parquet")
+    expected = comparable([ROW | {"born": datetime(1, 1, 1, tzinfo=UTC)}])
+    assert read_by_ingest(tmp_path, TIME | {"born": "time"}) == expected
+
+
+def test_int96_after_an_extension_column(tmp_path):
+    """An interval is one Arrow column, but two in the file."""
+    rows = pa.table(pd.DataFrame({"band": pd.interval_range(0, 1), "at": [START], "n": [1]}))
+    pq.write_table(rows, tmp_path / "a.parquet", use_deprecated_int96_timestamps=True)
+    stored = read_by_ingest(tmp_path, TIME | {"n": "int"}, times="Asia/Tokyo")
+    assert stored == comparable([ROW | {"n": 1}])
+
+
+@pytest.mark.parametrize(
+    ("visible", "hidden"),
+    [
+        ("day=1/a", "_tmp_day=1/a"),
+        ("a", "_day=1/a"),
+        ("y=1/day=1/a", "y=1/_tmp_day=1/a"),
+        ("_day=1/a", "_temporary/a"),
+        ("day=1/a", "day=2/_part=1"),
+    ],
+)
+def test_an_underscore_hides_a_partition_beside_visible_data(tmp_path, visible, hidden):
+    """It always hides a file."""
+    write(tmp_path / f"{visible}.parquet")
+    write(tmp_path / f"{hidden}.parquet", {"at": START.replace(year=2020)})
+    assert read_in_place(Parquet(tmp_path), TIME) == comparable([ROW])
+    assert read_by_ingest(tmp_path, TIME) == comparable([ROW])
 
 
 def test_partition_names_match_like_column_names(tmp_path):
