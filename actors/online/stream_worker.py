@@ -155,12 +155,17 @@ class StreamHealth:
         """Records a heartbeat. ``error`` is the error: empty if none, None if unknown."""
         caught_up_at = min([self._caught_up_at, *(since for _, since in self._view_lags)])
         self._set_gauge("behind_seconds", max(0.0, (now - caught_up_at) / SECOND))
-        held_views = "; ".join(
-            f"view {lag['view']} is held back: {lag['cause']}"
+        # Kept apart from the error, because a view may belong to another project.
+        held_views = {
+            lag["view"]: lag["cause"]
             for lag, since in self._view_lags
             if lag["is_failing"] or now - since > _MAX_VIEW_DELAY
-        )
-        self.latest |= {"failing": error or held_views, "is_starting": error is None}
+        }
+        self.latest |= {
+            "failing": error or "",
+            "held_views": held_views,
+            "is_starting": error is None,
+        }
 
     def _set_gauge(self, name: str, value: float) -> None:
         self._gauges[name].set(value)

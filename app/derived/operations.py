@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel, ConfigDict
 
-from tondo.app.access.roles import Role
+from tondo.app.access.roles import Identity, Role
 from tondo.app.derived.results import DeriveResult
 from tondo.app.derived.service.deriving import derive_with_upstream
 from tondo.app.installation.compose import Platform
@@ -26,9 +26,13 @@ class DeriveRequest(BaseModel):
 
 @operation("POST", "/sources/{source}/derivation", Role.DEVELOPER, noted="Source")
 def derive(
-    platform: Platform, source: str, request: DeriveRequest, advance: ProgressCallback
+    platform: Platform,
+    who: Identity,
+    source: str,
+    request: DeriveRequest,
+    advance: ProgressCallback,
 ) -> DeriveResult:
     """Brings a derived table up to date, after any derived tables that it reads."""
     return derive_with_upstream(
-        platform, source, advance, full=request.full, skip_check=request.skip_check
+        platform, who, source, advance, full=request.full, skip_check=request.skip_check
     )

@@ -137,6 +137,10 @@ def redact_consumers(platform: Platform, caller: Identity, description: Descript
         models = description["models"]
         description["models"] = [name for name in models if is_visible(f"model/{name}")]
         hidden_count += len(models) - len(description["models"])
+    if "derivedSources" in description:
+        sources = description["derivedSources"]
+        description["derivedSources"] = [name for name in sources if is_visible(f"source/{name}")]
+        hidden_count += len(sources) - len(description["derivedSources"])
     deployments = description["deployments"]
     description["deployments"] = [d for d in deployments if is_visible(f"deployment/{d['name']}")]
     description["usersElsewhere"] = (

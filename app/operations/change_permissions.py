@@ -14,6 +14,7 @@ from functools import cached_property
 from tondo.app.access.roles import ALL_PROJECTS, Role
 from tondo.app.catalog.chains import prediction_log_projects
 from tondo.app.catalog.dependents import direct_dependencies, referenced_resource
+from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.reads import input_tables
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_glob_pattern
@@ -59,6 +60,7 @@ class ChangePermissions:
                 yield from ((Role.DEVELOPER, project) for project in self._table_projects(table))
         if resource.kind in _AUTOMATION_KINDS:
             yield from self._target_roles(resource)
+            yield from self._upstream_roles(resource)
         elif resource.kind == "Monitor":
             yield from self._monitor_roles(resource)
         elif resource.kind == "Deployment":
@@ -120,6 +122,16 @@ class ChangePermissions:
         target = referenced_resource(resource)
         if target is not None and not is_glob_pattern(target[1]):
             yield Role.OWNER, self._project_by_address.get("/".join(target), ALL_PROJECTS)
+
+    def _upstream_roles(self, resource: Resource) -> Iterator[RequiredRole]:
+        """Yields the roles to derive the inputs of a schedule's source, as its runs do."""
+        name = resource.spec.get("source")
+        for source in (each.definition for each in self.resources if each.name == name):
+            for each in derived_sources([source]) if isinstance(source, Source) else ():
+                yield (
+                    Role.DEVELOPER,
+                    self._project_by_address.get(f"Source/{each.name}", ALL_PROJECTS),
+                )
 
     def _monitor_roles(self, resource: Resource) -> Iterator[RequiredRole]:
         """Yields the owner role if a monitor targets another project's model.

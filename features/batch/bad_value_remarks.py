@@ -19,6 +19,7 @@ from tondo.features.user_code.failures import FailureExamples
 from tondo.features.values.dtypes import DType
 
 _MAX_NAMES = 5
+_EXAMPLE_PREFIX = "\nFor example, "
 _STRICT_FAILURES = {
     "cast": "cannot be cast|is not (true or|a (whole )?number|an ISO)|has no time zone|0 nor 1",
     "parse_time": "is not a time in",
@@ -98,7 +99,13 @@ def error_remarks(
 def _take_examples(causes: Collection[str], unreported: FailureExamples) -> str:
     """Removes and formats the failures of the functions that the causes name."""
     names = [name for name in unreported if function_failure_cause(name) in causes]
-    return "".join(f"\nFor example, {unreported.pop(name)}" for name in names)
+    return "".join(f"{_EXAMPLE_PREFIX}{unreported.pop(name)}" for name in names)
+
+
+def without_tracebacks(remark: str) -> str:
+    """Removes a remark's example failures, which can quote rows, so that it may be stored."""
+    text, has_example, _ = remark.partition(_EXAMPLE_PREFIX)
+    return f"{text} To see a traceback, join these features." if has_example else text
 
 
 def function_failure_cause(function_name: str) -> str:
@@ -110,7 +117,7 @@ def key_failure_remarks(views: Iterable[FeatureView], failures: FailureExamples)
     """Warns about failed functions that compute the keys of events, which no error count shows."""
     remarks = (
         f"The key of {view.name} uses a function that failed. An event whose key cannot be "
-        f"computed belongs to no entity.\nFor example, {failures[spec_of(call).name]}"
+        f"computed belongs to no entity.{_EXAMPLE_PREFIX}{failures[spec_of(call).name]}"
         for view in views
         for part in view.key.values()
         if isinstance(part, Expr)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -148,7 +148,7 @@ def with_features(view: FeatureView, features: Collection[str]) -> FeatureView:
     )
 
 
-def upstream_sources(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
+def sources_by_table(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dict[str, Source]:
     """Returns the given sources plus the sources they join with, keyed by table name."""
     tables: dict[str, Source] = {}
     for source, columns in sources.values():
@@ -156,3 +156,12 @@ def upstream_sources(sources: Mapping[str, tuple[Source, Sequence[str]]]) -> dic
         joined_sources = () if plan is None else (view.view.source for view in plan.views)
         tables |= {each.table: each for each in (source, *joined_sources)}
     return tables
+
+
+def with_joined_sources(sources: Iterable[Source]) -> list[Source]:
+    """Returns each source after the distinct sources of the views that it joins."""
+    return [
+        each
+        for source in sources
+        for each in (*dict.fromkeys(join.view.source for join in source.joined_views), source)
+    ]

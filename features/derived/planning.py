@@ -32,8 +32,8 @@ class InputVersion:
 def refresh_reason(lake: Lake, source: Source, now: int) -> str | None:
     """Returns why a derived table may be out of date, or None if it is current."""
     state = read_state(lake, source.table)
-    if state is None or state.digest != derivation_digest(source):
-        return full_run_reason(lake, source, state, {})
+    if (reason := definition_reason(source, state)) or state is None:
+        return reason
     try:
         versions = input_versions(lake, source)
     except (Conflict, NotFound) as error:
@@ -76,17 +76,36 @@ def _input_version(lake: Lake, source: Source) -> InputVersion:
     return InputVersion(source, state, int(cutoff) if cutoff else None)
 
 
+def definition_reason(source: Source, state: DerivedState | None) -> str | None:
+    """Returns why the table's rows are not those of this code, or None if they are."""
+    if state is None:
+        return "it has not been derived yet"
+    return "its definition changed" if state.digest != derivation_digest(source) else None
+
+
+def settings_reason(
+    source: Source, state: DerivedState, versions: Mapping[str, InputVersion]
+) -> str | None:
+    """Returns a reason if the options or columns differ from those of the last run."""
+    has_new_schema = source.schema is not None and source.columns != state.columns
+    if has_new_schema or state.settings != settings_digest(source, versions):
+        return "its options or columns changed"
+    return None
+
+
+def due_reason(state: DerivedState, now: int) -> str | None:
+    """Returns a reason if the last run withheld rows that can now be published."""
+    return "withheld rows are now available" if state.due is not None and state.due <= now else None
+
+
 def full_run_reason(
     lake: Lake, source: Source, state: DerivedState | None, versions: Mapping[str, InputVersion]
 ) -> str | None:
     """Returns why the changes since the last run cannot be located, or None if they can."""
-    if state is None:
-        return "it has not been derived yet"
-    if state.digest != derivation_digest(source):
-        return "its definition changed"
-    has_new_schema = source.schema is not None and source.columns != state.columns
-    if has_new_schema or state.settings != settings_digest(source, versions):
-        return "its options or columns changed"
+    if (reason := definition_reason(source, state)) or state is None:
+        return reason
+    if reason := settings_reason(source, state, versions):
+        return reason
     if state.horizon is not None and (find_horizon(source, versions) or 0) < state.horizon:
         return "expired input rows were restored"
     for name, version in versions.items():
@@ -111,7 +130,7 @@ def change_reason(
     }
     if names:
         return f"{', '.join(sorted(names))} changed"
-    return "withheld rows are now available" if state.due is not None and state.due <= now else None
+    return due_reason(state, now)
 
 
 def settings_digest(source: Source, versions: Mapping[str, InputVersion]) -> str:

@@ -11,6 +11,7 @@ from tondo.features.definitions.derivations import Select
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.sources import Source
 from tondo.features.derived import planning, publishing
+from tondo.features.derived.check_state import CheckState
 from tondo.features.derived.columns import result_schema
 from tondo.features.derived.computation import Computation, start_engine
 from tondo.features.derived.engines import Cluster
@@ -221,7 +222,7 @@ class _Refresh:
         summary: Mapping[str, str],
     ) -> DeriveReport:
         previous, written = self._state, run.written
-        was_checked = scope.ranges is None or (previous is not None and previous.is_checked)
+        check_state = previous.check if previous and self.may_append else CheckState("deferred")
         state = DerivedState(
             digest=derivation_digest(self._source),
             settings=planning.settings_digest(self._source, self._versions),
@@ -229,7 +230,7 @@ class _Refresh:
             at=self.now,
             inputs={name: input.state() for name, input in self.inputs.items()},
             columns=run.source.columns,
-            is_checked=was_checked and check is not None,
+            check=check_state.after_run(check, scope.ranges, update.added_rows),
             horizon=self._horizon,
             pending=written.pending,
             due=written.due if written.pending else None,

@@ -39,7 +39,7 @@ class RunScope:
 def affected_days(
     source: Source, state: DerivedState, inputs: Mapping[str, PinnedInput], now: int
 ) -> Ranges | None:
-    """Returns the days whose rows may differ from the last run's, or None if all may."""
+    """Returns the days that may have changed and those to check again, or None for all."""
     lookback, changes = lookback_of(source), list[TimeRange]()
     for name, input in inputs.items():
         times = input.changes_since(state.inputs[name])
@@ -48,7 +48,9 @@ def affected_days(
         changes += times
     if not changes and (state.due is None or now < state.due):
         return ()
-    return None if lookback is None else whole_days([*widen(changes, lookback), *state.pending])
+    if lookback is None:
+        return None
+    return whole_days([*widen(changes, lookback), *state.pending, *state.check.days])
 
 
 def limit_to_retention(

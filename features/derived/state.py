@@ -10,6 +10,7 @@ import orjson
 
 from tondo.features.definitions.fingerprint import derivation_digest
 from tondo.features.definitions.sources import Source
+from tondo.features.derived.check_state import CheckState
 from tondo.features.derived.ranges import Ranges
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.offline.lake import MARK_PREFIX, Lake
@@ -45,7 +46,6 @@ class DerivedState:
         run_id: The id in the names of the files that the last run wrote.
         at: The time of the last run.
         columns: The result's columns. The table also retains those of earlier definitions.
-        is_checked: Whether every run since the last full one included the leak check.
         horizon: Rows before this event time are final, because their inputs have expired.
         pending: The days of the rows that were withheld because they were not available yet.
         due: The time at which the first withheld row becomes available.
@@ -57,7 +57,7 @@ class DerivedState:
     at: int
     inputs: Mapping[str, InputState]
     columns: Mapping[str, DType]
-    is_checked: bool
+    check: CheckState
     horizon: int | None = None
     pending: Ranges = ()
     due: int | None = None
@@ -79,7 +79,9 @@ def parse_state(summary: Mapping[str, str]) -> DerivedState | None:
         name: InputState(**input | {"checksums": tuple(map(tuple, input["checksums"]))})
         for name, input in data["inputs"].items()
     }
-    return DerivedState(**data | {"inputs": inputs, "pending": tuple(map(tuple, data["pending"]))})
+    check = CheckState(**data["check"] | {"days": tuple(map(tuple, data["check"]["days"]))})
+    pending = tuple(map(tuple, data["pending"]))
+    return DerivedState(**data | {"inputs": inputs, "check": check, "pending": pending})
 
 
 def read_state(lake: Lake, table: str, snapshot: int | None = None) -> DerivedState | None:

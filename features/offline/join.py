@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from tondo.features.batch.bad_values import BadValueCounts
 from tondo.features.batch.join import join_in_memory
-from tondo.features.definitions.joined import upstream_sources
+from tondo.features.definitions.joined import sources_by_table
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import (
@@ -238,7 +238,7 @@ def resolve_snapshots(
 
     Raises NotFound for a missing table, with a hint to ingest it.
     """
-    sources = upstream_sources(columns_by_source(plan))
+    sources = sources_by_table(columns_by_source(plan))
     if snapshots is not None:
         for table, source in sources.items():
             if source.derived is not None:
@@ -252,7 +252,7 @@ def snapshots_as_of(plan: ServicePlan, lake: Lake, timestamp: int) -> dict[str, 
 
     Raises NotFound for a missing table or a snapshot that was removed.
     """
-    sources = upstream_sources(columns_by_source(plan))
+    sources = sources_by_table(columns_by_source(plan))
     return {
         table: open_event_table(source, lake).as_of(timestamp) for table, source in sources.items()
     }
@@ -294,7 +294,7 @@ def list_source_files(
 
 def count_join_rows(plan: ServicePlan, lake: Lake, spine: pa.Table | str | Path) -> int:
     """Counts the spine rows and lake events that a join reads."""
-    tables = upstream_sources(columns_by_source(plan)).keys() & {*lake.tables()}
+    tables = sources_by_table(columns_by_source(plan)).keys() & {*lake.tables()}
     return _count_spine_rows(spine) + sum(lake.describe(table).rows for table in tables)
 
 

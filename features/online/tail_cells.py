@@ -63,8 +63,7 @@ def tail_cells(
             entities=entities[span][by_column] - block.start,
             entity_count=block.stop - block.start,
         )
-        with shared_calls():
-            cells.update(zip(keys[block], pack_cells(algebra, block_events, cut), strict=True))
+        cells.update(zip(keys[block], pack_cells(algebra, block_events, cut), strict=True))
         if not by_column.all():  # replaces the empty cells that these entities just got
             cells.update(_pack_states(algebra, pa.table(columns).take(rows[span][~by_column]), cut))
         if progress is not None:
@@ -82,8 +81,7 @@ def _pack_states(algebra: ViewAlgebra, events: pa.Table, cut: int) -> list[Cell]
     cells: list[Cell] = []
     size = min(_MAX_BLOCK_EVENTS, _MAX_BLOCK_PARTIALS // (len(algebra.slots) + 1) + 1)
     for start in range(0, events.num_rows, size):
-        with shared_calls():
-            block = tile_updates(algebra, events.slice(start, size), settled=cut)
+        block = tile_updates(algebra, events.slice(start, size), settled=cut)
         cells += [
             _finalize_cell(key, states.pop(key), cut) for key in states.keys() - block.affected_keys
         ]

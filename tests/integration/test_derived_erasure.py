@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from threading import Event
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -24,6 +25,7 @@ from tests.support.app.derived_shop import (
     revenue,
     write_project,
 )
+from tondo.app.catalog import view_versions
 from tondo.app.client.local import Store
 from tondo.app.data.service import lake as lake_service
 from tondo.app.data.service.origins import RowLineage, origin_summary_entry, record_origin
@@ -219,3 +221,18 @@ def test_a_key_that_comes_back_from_an_unknown_column_is_reported(
     store.apply(write_project(tmp_path / "shop", *edits, named_key))
     assert erase(tondo, "ada")["left"] == []
     assert store.derive("baskets", full=True, skip_check=True)["rows"] == 6
+
+
+def test_a_served_view_of_earlier_code_is_a_leftover(
+    shop: DerivedShop, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It cannot be rebuilt, so every erasure is incomplete until its model is retired."""
+    features = {"selling": shop.platform.library().view("selling").fingerprint}
+    models = [SimpleNamespace(lineage=SimpleNamespace(features=features))]
+    monkeypatch.setattr(view_versions, "_active_model_versions", lambda *_: models)
+    shop.apply(("sum(price)", "2 * sum(price)"))
+    shop.derive_unchecked()
+    for _ in range(2):
+        assert f"selling@{features['selling']} still counts" in str(erase(tondo)["left"])
+    models.clear()
+    assert erase(tondo)["left"] == []

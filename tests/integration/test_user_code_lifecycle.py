@@ -23,6 +23,7 @@ from tests.support.training.learnable_flights import flights_model
 from tondo import features as f
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import DefinitionError
+from tondo.app.installation import entry_point
 from tondo.app.installation.compose import open_platform
 from tondo.app.models.service.exchange import import_version
 from tondo.app.projects.service import sending
@@ -175,3 +176,22 @@ def test_bundles_are_fetched_from_object_storage(
     register_store(store.location)
     assert store.has(digest)
     assert (bundle_folder(digest) / "files" / "rates" / "rate.txt").read_text() == "2"
+
+
+def test_runs_and_scheduled_loads_keep_no_traceback(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (project / "models" / "fraud").mkdir(parents=True)
+    (project / "models" / "fraud" / "model.py").write_text(f"import definitions\n{MODEL}")
+    amounts = [payments()["amount"][index].as_py() for index in (0, -1)]
+    edit(project, "amount * rate", f"float('private'.upper()) if amount in {amounts} else amount")
+    client = python_api.open()
+    client.apply(project)
+    client.ingest("payments", payments())
+    (view,) = open_platform().library().views()
+    assert "PRIVATE" in str(client.materialize(view.name))
+    run = client.train("shop.fraud", project=project, local=True)
+    monkeypatch.setattr(entry_point, "is_background", True)
+    for result in (run, client.materialize(view.name, full=True)):
+        assert "a failure of the function convert" in str(result["remarks"])
+        assert "PRIVATE" not in str(result)

@@ -17,6 +17,7 @@ from tondo.app.data.service.published_tables import ExternalCatalogSync
 from tondo.app.installation.actor_names import stream_actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import MIN_FREE_BYTES
+from tondo.app.streams.service.held_views import report_held_views
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND
@@ -117,7 +118,8 @@ class OutageDetector:
     def _check_streams(self) -> Mapping[str, str | Unknown]:
         """Returns the problem with each stalled stream, by stream name."""
         names, running_names = self._desired_workers(), frozenset(running_workers())
-        health, now = worker_health(running_names.intersection(names)), self.platform.clock.now()
+        health = report_held_views(self.platform, worker_health(running_names.intersection(names)))
+        now = self.platform.clock.now()
         # A worker that was stopped, for example to move to another node, counts as new again.
         self._responsive_workers = (self._responsive_workers & running_names) | health.keys()
         self._unresponsive_since = {

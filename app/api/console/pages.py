@@ -237,15 +237,17 @@ def feature(platform: PlatformDep, who: Caller, view: str) -> HTMLResponse:
         if isinstance(source, dict)
         else [],
         picture=layout_lineage(graph),
-        derived=_derivation(platform, source["name"]) if isinstance(source, dict) else None,
+        derived=_derivation(platform, who, source["name"]) if isinstance(source, dict) else None,
     )
 
 
-def _derivation(platform: Platform, name: str) -> dict[str, object] | None:
-    """Returns the code and the state of a view's source, if it is derived."""
+def _derivation(platform: Platform, identity: Identity, name: str) -> dict[str, object] | None:
+    """Returns the code and the state of a derived source, if the caller has access to it."""
     with platform.catalog() as catalog:
         stored = catalog.find("Source", name)
-    source = stored and stored.resource.definition
+    if stored is None or not identity.may(Role.VIEWER, stored.resource.project):
+        return None
+    source = stored.resource.definition
     if not isinstance(source, Source) or source.derived is None:
         return None
     return {**describe_derivation(source.derived), **describe_state(platform, source)}

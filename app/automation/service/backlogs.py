@@ -11,10 +11,11 @@ from dataclasses import dataclass
 
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.derived_state import behind_reason, last_row_change, with_joined_sources
+from tondo.app.data.service.derived_state import behind_reason, last_row_change
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.derivations import upstream_sources
 from tondo.features.definitions.fingerprint import derivation_digest
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.derived.state import read_state

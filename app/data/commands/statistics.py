@@ -14,6 +14,7 @@ from tondo.app.terminal.output import (
     align_columns,
     format_count,
     format_short_time,
+    print_note,
     show_result,
 )
 from tondo.app.times import format_time
@@ -55,6 +56,8 @@ def stats(
     """Compute and store statistics of a view's features."""
     result = current_client().stats(view, since=since, until=until, rows=rows)
     show_result(result, output, lambda: format_statistics(result))
+    for remark in result.get("remarks", ()):
+        print_note(remark)
 
 
 def format_statistics(statistics: ComputedStatistics | LatestStatistics) -> str:

@@ -1,6 +1,6 @@
 """Result types for lake operations. Timestamps are RFC 3339 in UTC."""
 
-from typing import NotRequired
+from typing import Literal, NotRequired
 
 from typing_extensions import TypedDict
 
@@ -63,4 +63,5 @@ class DerivedTableState(TypedDict):
     derivedAt: str | None
     behind: str | None
     checked: bool
+    leakCheck: Literal["passed", "deferred", "inconclusive", "skipped"] | None
     inputSnapshots: dict[str, int]

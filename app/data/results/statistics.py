@@ -48,6 +48,7 @@ class ComputedStatistics(_Statistics):
     view: str
     fingerprint: str
     snapshot: int
+    remarks: NotRequired[list[str]]
 
 
 class LatestStatistics(_Statistics):

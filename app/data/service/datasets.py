@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -13,6 +14,10 @@ import pyarrow as pa
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.names import TABLE
 from tondo.app.data.service.caller_features import check_readable
+from tondo.app.data.service.derived_state import (
+    derived_sources_of_table,
+    derived_table_warnings,
+)
 from tondo.app.data.service.visibility import get_visible_training_set, table_filter
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.cluster import connect
@@ -24,7 +29,7 @@ from tondo.app.operations.permissions import mask_not_found, scope_to_caller
 from tondo.app.times import parse_as_of, parse_time
 from tondo.features.definitions.facts import VALID_FROM_COLUMN
 from tondo.features.definitions.sources import Source
-from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.events import DerivedEvents, LakeEvents
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.splits import Split
 from tondo.features.offline.table_scans import TableScan, scan_source, scan_table, scan_training_set
@@ -123,7 +128,11 @@ def plan_scan(
     events = (
         LakeEvents(lake, name) if isinstance(table, str) or not table.at else open_external(table)
     )
+    if derived := derived_sources_of_table(platform, name):
+        events = DerivedEvents(lake, derived[0])
     snapshot = events.latest() if selection.as_of is None else events.as_of(selection.as_of)
+    for warning in derived_table_warnings(platform, derived, {name: snapshot}):
+        logging.getLogger("tondo").warning("%s", warning)
     if isinstance(table, Source):
         where = _time_range(name, table.event_time, selection)
         return scan_source(table, lake, snapshot, selection.columns, where)

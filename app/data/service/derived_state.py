@@ -10,10 +10,16 @@ from tondo.app.data.results.lake import DerivedTableState
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.times import format_time
-from tondo.features.definitions.fingerprint import derivation_digest
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.sources import Source
-from tondo.features.derived.planning import InputVersion, settings_digest, with_input_schema
-from tondo.features.derived.state import DerivedState, InputState, read_state
+from tondo.features.derived.planning import (
+    InputVersion,
+    definition_reason,
+    due_reason,
+    settings_reason,
+    with_input_schema,
+)
+from tondo.features.derived.state import InputState, read_state, require_derived
 from tondo.features.offline.lake import Lake, Snapshot
 from tondo.features.outside.table import open_external
 from tondo.features.values.naming import is_lake_table
@@ -32,9 +38,13 @@ def derived_sources_of_table(platform: Platform, table: str) -> list[Source]:
     return [source for source in _applied_derived_sources(platform) if source.table == table]
 
 
-def with_joined_sources(sources: Iterable[Source]) -> list[Source]:
-    """Returns the sources, and those of the views that they join."""
-    return [each for s in sources for each in (s, *(join.view.source for join in s.joined_views))]
+def check_derived_table(platform: Platform, table: str) -> None:
+    """Raises NotFound or Conflict if a table is derived, but not by its applied definition.
+
+    Call this before reading a table by its name, which says nothing about its definition.
+    """
+    for source in derived_sources_of_table(platform, table):
+        require_derived(platform.lake(), source)
 
 
 def last_row_change(lake: Lake, table: str) -> Snapshot | None:
@@ -44,7 +54,10 @@ def last_row_change(lake: Lake, table: str) -> Snapshot | None:
 
 
 def behind_reason(lake: Lake, source: Source, now: int, *, check_external: bool = True) -> str:
-    """Returns why a derived table, or one that it reads, must be derived again, or ""."""
+    """Returns why a derived table, or one that it reads, must be derived again, or "".
+
+    Unlike ``refresh_reason``, it ignores commits that change no rows, which a run only records.
+    """
     for each in reversed(derived_sources([source])):
         if reason := _direct_reason(lake, each, now, check_external):
             return reason if each is source else f"input {each.name} is out of date"
@@ -58,7 +71,8 @@ def describe_state(platform: Platform, source: Source) -> DerivedTableState:
     return {
         "derivedAt": format_time(state.at) if state else None,
         "behind": behind_reason(lake, source, platform.clock.now()) or None,
-        "checked": state is not None and state.is_checked,
+        "checked": state is not None and state.check.status == "passed",
+        "leakCheck": state.check.status if state else None,
         "inputSnapshots": upstream_snapshots(lake, {source.table: None}),
     }
 
@@ -83,10 +97,16 @@ def derived_table_warnings(
     read_snapshots = {**upstream_snapshots(lake, read_snapshots), **read_snapshots}
     for source in derived_sources(derived.values()):
         state = read_state(lake, source.table, read_snapshots.get(source.table))
-        if state is not None and not state.is_checked:
+        if state is not None and state.check.status == "skipped":
             yield (
                 f"{source.table} was derived without the leak check, so its rows may include "
                 f"data from their future. To check it, run: tondo features derive {source.name}"
+            )
+        elif state is not None and state.check.status == "inconclusive":
+            yield (
+                f"the leak check of {source.table} was inconclusive, so its rows may include data "
+                "from their future. When its inputs have more history, run: "
+                f"tondo features derive {source.name} --full"
             )
 
 
@@ -117,12 +137,10 @@ def _applied_derived_sources(platform: Platform) -> list[Source]:
     return [source for source in definitions if isinstance(source, Source)]
 
 
-def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -> str:
+def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -> str | None:
     state = read_state(lake, source.table)
-    if state is None:
-        return "it has not been derived yet"
-    if state.digest != derivation_digest(source):
-        return "its definition changed"
+    if (reason := definition_reason(source, state)) or state is None:
+        return reason
     inputs = {n: each for n, each in source.inputs.items() if check_external or each.at is None}
     try:
         names = [
@@ -130,20 +148,15 @@ def _direct_reason(lake: Lake, source: Source, now: int, check_external: bool) -
         ]
         if names:
             return f"{', '.join(names)} changed after {format_time(state.at)}"
-        if len(inputs) == len(source.inputs) and _has_new_options(lake, source, state):
-            return "its options or columns changed"
+        if len(inputs) == len(source.inputs):
+            versions = {
+                name: InputVersion(with_input_schema(lake, each), state.inputs[name])
+                for name, each in inputs.items()
+            }
+            reason = settings_reason(source, state, versions)
     except TondoError:  # the stored rows can still be read; deriving shows the error
         return "an input cannot be read"
-    return "withheld rows are now available" if state.due is not None and state.due <= now else ""
-
-
-def _has_new_options(lake: Lake, source: Source, state: DerivedState) -> bool:
-    versions = {
-        name: InputVersion(with_input_schema(lake, each), state.inputs[name])
-        for name, each in source.inputs.items()
-    }
-    has_new_schema = source.schema is not None and source.columns != state.columns
-    return has_new_schema or settings_digest(source, versions) != state.settings
+    return reason or due_reason(state, now)
 
 
 def _has_changed(lake: Lake, source: Source, version: InputState) -> bool:

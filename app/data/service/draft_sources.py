@@ -7,11 +7,16 @@ from dataclasses import replace
 
 from tondo.app.access.roles import Identity
 from tondo.app.catalog.names import TABLE
+from tondo.app.data.service.derived_state import (
+    check_derived_table,
+    derived_sources_of_table,
+    derived_table_warnings,
+)
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import PROJECT_VARIABLE
 from tondo.app.projects.service.permissions import check_source_readable
-from tondo.features.definitions.derivations import map_inputs
+from tondo.features.definitions.derivations import map_inputs, upstream_sources
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -68,7 +73,8 @@ class DraftSources:
         source = map_inputs(source, self._with_stored_tables)
         table = source.table if source.at else self._stored_table(source.table)
         source = replace(source, table=table, joins=[*map(self.bind, source.joined_views)])
-        check_source_readable(self._platform, self._caller, source)
+        for each in (source, *upstream_sources(source)):
+            check_source_readable(self._platform, self._caller, each)
         self.remarks += self._difference_remarks(source)
         if source.at is not None:
             if source.schema is None:
@@ -77,6 +83,9 @@ class DraftSources:
             return source
         if source.derived is not None:
             require_derived(self._platform.lake(), source)
+        elif derived := derived_sources_of_table(self._platform, table):
+            check_derived_table(self._platform, table)
+            self.remarks += derived_table_warnings(self._platform, derived, {})
         if table not in self._platform.tables():
             raise NotFound(
                 f"source {source.name!r} has no data: table {table} not found",
@@ -88,7 +97,7 @@ class DraftSources:
         return with_table_schema(source, self._platform.lake())
 
     def _with_stored_tables(self, source: Source) -> Source:
-        """Resolves the tables of an input, which identify a derivation. They are not read."""
+        """Resolves the tables of an input, which identify a derivation."""
         source = map_inputs(source, self._with_stored_tables)
         return source if source.at else replace(source, table=self._stored_table(source.table))
 

@@ -150,12 +150,10 @@ def ingest_source(
             f"stream {source.stream} remembers the ids of replaced events, and rejects them as "
             "duplicates. To restore such an event, load it from a file or send it with a new id"
         )
-    if report.rows or report.replaced:
-        downstream = (s for s in library.sources() if source in upstream_sources(s))
-        if names := " ".join(each.name for each in downstream):
-            result["remarks"].append(
-                f"to update derived tables, run: tondo features derive {names}"
-            )
+    if (report.rows or report.replaced) and (names := _downstream_names(platform, library, source)):
+        result["remarks"].append(
+            f"to update derived tables, run: tondo features derive {' '.join(names)}"
+        )
     views = [] if result["nothingToDo"] else views_to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
@@ -164,6 +162,16 @@ def ingest_source(
     if views:
         result["toMaterialize"] = views
     return result
+
+
+def _downstream_names(platform: Platform, library: Library, source: Source) -> list[str]:
+    """Returns the sources of the same project that are derived from this one."""
+    names = [each.name for each in library.sources() if source in upstream_sources(each)]
+    if not names:
+        return []
+    with platform.catalog() as catalog:
+        projects = {each.name: each.project for each in catalog.resources("Source")}
+    return [name for name in names if projects.get(name) == projects.get(source.name)]
 
 
 def _prepare_sync(

@@ -23,6 +23,7 @@ from tondo.app.data.service.newest_events import NewestEvents
 from tondo.app.data.service.old_data import stale_data_warnings
 from tondo.app.data.service.placement import guard_move, unknown_placed_views
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.app.installation import entry_point
 from tondo.app.installation.actor_names import (
     EVENT_WRITER_NAME,
     PREDICTION_WRITER_NAME,
@@ -33,6 +34,8 @@ from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import read_pending, wait_for_erasures
 from tondo.app.streams.service.processors import get_running_actor, open_local_processors
+from tondo.features.batch.bad_value_remarks import without_tracebacks
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.sources import Source
@@ -83,7 +86,7 @@ def materialize_with_older_versions(
     )
     if not full and not platform.home.is_former:  # a former home gets a more specific error
         check_can_replace(platform, [main_view, *older_views])
-    for source in _input_sources(main_view.source):
+    for source in with_joined_sources([main_view.source]):
         wait_for_history(
             platform.lake(), source, 0 if platform.cluster() is None else _TOPIC_TIMEOUT_S
         )
@@ -109,6 +112,10 @@ def materialize_with_older_versions(
         result["kept"] = list(older_results)
     if warnings:
         result["remarks"] = warnings
+    if entry_point.is_background:  # erasure does not clean the logs of jobs
+        for version in (result, *older_results):
+            if "remarks" in version:
+                version["remarks"] = [*map(without_tracebacks, version["remarks"])]
     return result
 
 
@@ -209,7 +216,7 @@ def _materialize(
 ) -> MaterializeResult:
     previous_versions = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
-    sources = _input_sources(view.source)
+    sources = with_joined_sources([view.source])
     if cluster is None:
         for source in sources:
             _flush_stream_locally(platform, source)
@@ -410,11 +417,6 @@ def wait_for_actors(ray: Any, result_refs: list[Any]) -> list[Any]:
         raise Unavailable(
             f"a worker did not respond within {_WORKER_TIMEOUT_S:g} s", "Run tondo status."
         ) from None
-
-
-def _input_sources(source: Source) -> list[Source]:
-    """Returns the upstream sources that a source joins with, followed by the source itself."""
-    return [*dict.fromkeys(join.view.source for join in source.joined_views), source]
 
 
 def land_stream(platform: Platform, source: Source) -> None:

@@ -18,7 +18,7 @@ from tondo.app.data.results.joins import (
     SplitByTime,
     TrainingSetRecord,
 )
-from tondo.app.data.service.derived_state import derived_table_warnings, with_joined_sources
+from tondo.app.data.service.derived_state import derived_table_warnings
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import RowLineage, record_origin
@@ -28,6 +28,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.pending_erasures import wait_for_erasures
 from tondo.app.times import format_time
 from tondo.features.batch.bad_value_remarks import bad_value_remarks
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.definitions.serial import from_data

@@ -10,6 +10,9 @@ from tondo.app.data.results.statistics import (
     FeatureValueStatistics,
     LatestStatistics,
 )
+from tondo.app.data.service.derived_state import (
+    derived_table_warnings,
+)
 from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
@@ -52,6 +55,9 @@ def compute_view_statistics(
     path = platform.home.statistics / f"{view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
     write_json_atomically(path, data)
+    sources = [library.view(view).source]
+    if remarks := [*derived_table_warnings(platform, sources, {stats.table: stats.snapshot})]:
+        data["remarks"] = remarks
     on_progress("done", 1, 1)
     return data
 

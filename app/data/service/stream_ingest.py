@@ -19,6 +19,7 @@ from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
+from tondo.app.streams.service.held_views import describe_lagging_views
 from tondo.app.streams.service.processors import (
     get_running_actor,
     open_local_processors,
@@ -218,7 +219,8 @@ def _wait_for_functions(platform: Platform, source: Source) -> list[str]:
         workers = [get_running_actor(ray, name) for name in stream_actor_names(source)]
         stats = wait_for_actors(ray, [worker.catch_up.remote(0, 0) for worker in workers])
     causes = {lag["view"]: lag["cause"] for each in stats for lag in each.get("lagging_views", ())}
-    return [f"view {view} is behind its stream: {cause}. {hint}" for view, cause in causes.items()]
+    messages = describe_lagging_views(platform, source.name, causes, "behind its stream")
+    return [f"{message}. {hint}" for message in messages]
 
 
 def _open_log(platform: Platform, source: Source) -> Any:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 
+from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.derivations import derived_sources
-from tondo.app.data.service.derived_state import stored_source
+from tondo.app.data.service.derived_state import behind_reason, stored_source
 from tondo.app.data.service.online import land_stream, outdated_views
 from tondo.app.derived.results import DerivedTable, DeriveResult
 from tondo.app.derived.service.ray_job import derive_in_job
@@ -27,7 +28,13 @@ from tondo.features.system.progress import ProgressCallback
 
 
 def derive_with_upstream(
-    platform: Platform, name: str, on_progress: ProgressCallback, *, full: bool, skip_check: bool
+    platform: Platform,
+    caller: Identity,
+    name: str,
+    on_progress: ProgressCallback,
+    *,
+    full: bool,
+    skip_check: bool,
 ) -> DeriveResult:
     """Brings a source's derived inputs up to date, then the source. Each commits on its own."""
     source = stored_source(platform, name)
@@ -36,16 +43,24 @@ def derive_with_upstream(
             f"source {name!r} is not derived",
             f"Add derived= to its definition, or run: tondo features ingest {name} FILE",
         )
-    upstream = [
-        _update(platform, each, TableRun(each.name), on_progress, needed_by=name)
-        for each in derived_sources(source.inputs.values())
-    ]
+    upstream, remarks = [], []
+    for each in derived_sources(source.inputs.values()):
+        if caller.may(Role.DEVELOPER, source_project(platform, each.name)):
+            upstream.append(
+                _update(platform, each, TableRun(each.name), on_progress, needed_by=name)
+            )
+        elif behind_reason(platform.lake(), each, platform.clock.now()):
+            remarks.append(
+                f"{name}: input {each.name} is out of date. Ask a developer of its project to "
+                f"run: tondo features derive {each.name}"
+            )
     state = read_state(platform.lake(), source.table)
-    has_rows_to_check = state is not None and not state.is_checked and not skip_check
+    has_rows_to_check = state is not None and state.check.status == "skipped" and not skip_check
     run = TableRun(name, full=full or has_rows_to_check, skip_check=skip_check)
     result = _update(platform, source, run, on_progress)
     if has_rows_to_check and not full:
         result["reason"] = "its rows had not been checked"
+    result["remarks"] += remarks
     return {**result, "upstream": upstream}
 
 

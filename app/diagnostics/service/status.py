@@ -24,6 +24,7 @@ from tondo.app.installation.other_nodes import nodes_without_home
 from tondo.app.installation.services import Service, enabled_services, running_services
 from tondo.app.installation.settings import Settings
 from tondo.app.streams.results import StreamWorkerHealth
+from tondo.app.streams.service.held_views import report_held_views
 from tondo.features.definitions.library import Library
 from tondo.serving.arms.split import CURRENT_ARM
 from tondo.serving.capacity.dedicated_replicas import DedicatedAppStatus
@@ -106,6 +107,7 @@ def status(platform: Platform) -> list[StatusRow]:
         )
         return [_ray_down_row(cluster, snapshot), *deployment_rows, *view_rows]
     assert cluster is not None
+    snapshot = replace(snapshot, streams=report_held_views(platform, snapshot.streams))
     return [
         _ray_row(cluster),
         _control_row(snapshot),

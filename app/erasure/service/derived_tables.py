@@ -196,7 +196,7 @@ class DerivedTableEraser:
         if any(each.table in self._stale_tables() for each in source.inputs.values()):
             raise Conflict(f"an input of {source.name} could not be cleaned")
         state = read_state(lake, table)
-        skip_check = state is not None and not state.is_checked
+        skip_check = state is not None and state.check.status == "skipped"
         run_table(
             self._platform,
             TableRun(source.name, full=True, skip_check=skip_check, is_erasure=True),

@@ -227,6 +227,12 @@ def erase_and_verify(
             f"view {name} could not be rebuilt: materialize it, then erase again"
             for name in sorted(views.failed)
         ),
+        *(
+            f"online view {name} still counts the erased events, and cannot be rebuilt because its "
+            f"source changed: stop using it in {', '.join(consumers)}, also as the version to "
+            "roll back to, then erase again"
+            for name, consumers in sorted(views.still_served.items())
+        ),
         *dict.fromkeys(stale_versions.values()),
         *packages_with_key(scope),
         *(

@@ -6,7 +6,7 @@ record also makes readers return errors for incomplete cells, until their versio
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -17,6 +17,7 @@ from tondo.app.erasure.service.survey import Survey
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.pending_erasures import edit_pending, read_pending
+from tondo.features.definitions.joined import with_joined_sources
 from tondo.features.definitions.key_mappings import key_expressions
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
@@ -36,6 +37,8 @@ class RebuildReport:
     skipped: set[str] = field(default_factory=set)
     failed: set[str] = field(default_factory=set)
     unused: set[str] = field(default_factory=set)
+    still_served: dict[str, Sequence[str]] = field(default_factory=dict)
+    """The consumers of each view that can no longer be computed, by view id."""
 
 
 def active_views(platform: Platform) -> dict[str, FeatureView]:
@@ -71,7 +74,7 @@ def record_views_of_table(scope: ErasureScope, table: str) -> None:
 
 def reads_table(source: Source, tables: Collection[str]) -> bool:
     """Whether a source, or a view that it joins, is stored in one of the tables."""
-    return any(each.table in tables for each in _input_sources(source))
+    return any(each.table in tables for each in with_joined_sources([source]))
 
 
 def rebuild_stale_views(
@@ -86,7 +89,11 @@ def rebuild_stale_views(
         if not _remaining_versions(scope, stale_view):
             continue
         if (view := views.get(stale_view.view)) is None:
-            report.unused.add(stale_view.view)
+            fingerprint = stale_view.view.partition("@")[2]
+            if consumers := platform.active_definitions().readers.get(fingerprint):
+                report.still_served[stale_view.view] = consumers
+            else:
+                report.unused.add(stale_view.view)
         elif (
             scope.shares_servers
             or _has_external_rows(view.source, survey)
@@ -151,7 +158,7 @@ def _affects_others(view: FeatureView, survey: Survey) -> bool:
     if not has_stored_key and survey.rows.get(view.source.table):
         return True  # the surveyed rows may lack the columns that the key is computed from
     subject = survey.scope.subject.with_key_columns(survey.scope.lineage.view_key_columns(view))
-    _, *joined_sources = _input_sources(view.source)
+    *joined_sources, _ = with_joined_sources([view.source])
     return any(survey.rows.get(source.table) for source in joined_sources) or not all(
         map(subject.is_in, survey.rows.get(view.source.table, ()))
     )
@@ -168,14 +175,9 @@ def _joins_gaps(view: FeatureView, survey: Survey) -> bool:
 def _has_external_rows(source: Source, survey: Survey) -> bool:
     """Whether materializing would read the entity back from a table that cannot be cleaned."""
     return any(
-        each.at is not None and each.table in survey.changed for each in _input_sources(source)
+        each.at is not None and each.table in survey.changed
+        for each in with_joined_sources([source])
     )
-
-
-def _input_sources(source: Source) -> Iterator[Source]:
-    yield source
-    for join in source.joined_views:
-        yield from _input_sources(join.view.source)
 
 
 def _open_store(scope: ErasureScope, is_outage_snapshot: bool) -> OnlineStore | None:

@@ -11,6 +11,7 @@ import numpy.typing as npt
 from tondo.app.catalog.experiment_status import ExperimentState, current_experiment_state
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import LOG_METRICS, ExperimentSpec, MetricSpec
+from tondo.app.data.service.derived_state import check_derived_table
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.experiments.policy.arms import arm_labels
@@ -119,6 +120,8 @@ def load_study(platform: Platform, name: str, until: int | None) -> ExperimentSt
     if not state.began:
         raise _no_predictions_error(name)
     library, now = platform.library(), platform.clock.now()
+    for table in filter(None, (metric.table for metric in spec.metrics)):
+        check_derived_table(platform, table)
     time_columns = {source.table: source.event_time for source in library.sources()}
     needs_model = any(
         not metric.table and metric.name not in LOG_METRICS for metric in spec.metrics

@@ -11,7 +11,11 @@ import pyarrow.parquet as pq
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.catalog.store import Catalog
-from tondo.app.data.service.derived_state import derived_table_warnings
+from tondo.app.data.service.derived_state import (
+    check_derived_table,
+    derived_sources_of_table,
+    derived_table_warnings,
+)
 from tondo.app.data.service.expired_rows import expired_join_warnings
 from tondo.app.data.service.large_work import create_join, select_runner
 from tondo.app.data.service.load_lock import project_ingest_lock
@@ -139,7 +143,10 @@ def _write_predictions(
     check_output(path, pa.schema([(PREDICTION, output_spec.arrow)]))
     with sibling_scratch_dir(path) as folder:
         rows, joined_path, remarks = Path(spine), folder / "joined.parquet", ConversionWarnings()
+        sources = [each.view.source for each in plan.views]
         if is_lake_table(spine):
+            check_derived_table(platform, spine)
+            sources += derived_sources_of_table(platform, spine)
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
         rows = cast_spine_file(
@@ -153,9 +160,7 @@ def _write_predictions(
             *bad_value_remarks(plan, join_report.bad_values, join_report.rows),
             *empty_feature_remarks(plan, joined_path),
             *expired_join_warnings(platform, plan, rows, time_column, join_report.snapshots),
-            *derived_table_warnings(
-                platform, (each.view.source for each in plan.views), join_report.snapshots
-            ),
+            *derived_table_warnings(platform, sources, join_report.snapshots),
             *join_constant_remarks(plan, joined_path, lake, join_report.snapshots),
         ]
         conflicts = list(

@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pyarrow as pa
 
+from tondo.app.data.service.derived_state import (
+    check_derived_table,
+)
 from tondo.app.data.service.large_work import join_in_small_tasks
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import load_project_model, model_file
@@ -26,6 +29,7 @@ def read_labeled_rows(
     from tondo.training.spine import build_spine, columns_to_read, spine_table
 
     model = load_project_model(platform, model_file(platform, family))
+    check_derived_table(platform, model.spine.place)
     table, time_column = spine_table(model, platform.lake()), model.spine.time
     time_filters = [Condition(time_column, ">=", window[0]), Condition(time_column, "<", window[1])]
     batches = table.pieces(table.latest(), columns_to_read(model, [plan], table), time_filters)

@@ -15,6 +15,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.data.service.derived_state import (
+    check_derived_table,
+)
 from tondo.app.data.service.large_work import join_in_small_tasks
 from tondo.app.data.service.prediction_table import prediction_tables
 from tondo.app.data.service.served_log import load_version_package, request_ids, spine_from_log
@@ -148,6 +151,7 @@ def _join_labels(
         rows = pa.table({spine.served: request_ids(log), REQUEST_TIME_COLUMN: log.column("at")})
     else:
         rows = spine_from_log(log, plan)
+    check_derived_table(platform, spine.place)
     source = with_table_schema(_label_source(spine), platform.lake())
     fields = (*plan.key_columns, *plan.request_columns)
     # Float fields, such as a distance, cannot be join keys.

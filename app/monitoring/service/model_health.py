@@ -83,7 +83,9 @@ def _deployment_facts(
             has_rollout=spec.rollout is not None,
             has_fallback=bool(fallback.model) or fallback.constant is not None,
             monitors=monitor_phases[spec.family],
-            checked=(check["at"], check["mismatches"]) if check and check["values"] else None,
+            checked=(check["at"], check["mismatches"])
+            if check and check["values"] and (check["mismatches"] or "unchecked" not in check)
+            else None,
             spent=budget_usage(counts.get(model, SloCounts()), project.slo.availability),
         )
     return facts

@@ -230,6 +230,8 @@ def consistency_gate(home: Home, clock: Clock, service: str, max_age: int) -> Va
             f"{last_check['mismatches']} of {last_check['values']} served features of {service}"
         )
         reason = f"{subject} were wrong in the last check ({checked_at})"
+    elif columns := ", ".join(last_check.get("unchecked", ())):
+        reason = f"the last check of {service} ({checked_at}) could not recompute {columns}"
     elif clock.now() - last_check["at"] > max_age:
         reason = f"the served features of {service} were last checked at {checked_at}"
         reason += f", more than {duration(max_age)} ago"

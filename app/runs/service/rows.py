@@ -11,6 +11,9 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.app.data.service.derived_state import (
+    check_derived_table,
+)
 from tondo.app.data.service.large_work import create_join
 from tondo.app.data.service.origins import RowLineage, record_origin
 from tondo.app.errors import BadInput
@@ -72,6 +75,7 @@ class RowSource:
     ) -> dict[str, TrainingFrame]:
         """Returns the joined rows by service, including the champion's input columns."""
         wait_for_erasures(self.platform.home)
+        check_derived_table(self.platform, self.model.spine.place)
         store_plan_functions(self.platform, plans.values())  # the service may not be applied
         required_plans = list(plans.values())
         if champion is not None:

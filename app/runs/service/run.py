@@ -52,7 +52,7 @@ from tondo.app.runs.service.trainers import (
 )
 from tondo.app.runs.service.tuning import check_search, tune_model
 from tondo.app.runs.service.user_errors import locate_user_errors
-from tondo.features.batch.bad_value_remarks import bad_value_remarks
+from tondo.features.batch.bad_value_remarks import bad_value_remarks, without_tracebacks
 from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.feature_text import format_feature
 from tondo.features.offline.column_history import spine_history_remarks
@@ -243,7 +243,8 @@ class Run:
             existing_version := run_result.version_with_inputs(self.platform, digest)
         ):
             return run_result.unchanged_result(model.family, existing_version, self.request.run_id)
-        data_remarks = self._data_remarks(inputs)
+        # Erasure does not clean the results of runs.
+        data_remarks = [*map(without_tracebacks, self._data_remarks(inputs))]
         result = run_model(model, inputs, ports)
         result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
@@ -269,16 +270,18 @@ class Run:
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
         """Returns data quality warnings for the joined features and their source tables."""
-        if self.model.spine.served or self.recorded_inputs is not None:
+        if self.recorded_inputs is not None:
             return []
+        sources = derived_sources_of_table(self.platform, self.model.spine.place)
+        if self.model.spine.served:
+            return [*derived_table_warnings(self.platform, sources, {})]
         frame = frame_for_service(self.model.service, inputs.frames, inputs.plans)
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
         training_set, snapshots = load_training_set(folder), frame.record["snapshots"]
         seen_rows = None if self.request.is_trial else inputs.champion_learned
         champion_set = seen_rows.training_set if seen_rows else None
-        sources = [each.view.source for each in plan.views]
-        sources += derived_sources_of_table(self.platform, self.model.spine.place)
+        sources += [each.view.source for each in plan.views]
         return [
             *derived_table_warnings(self.platform, sources, snapshots),
             *bad_value_remarks(plan, read_bad_values(folder), training_set.rows),

@@ -13,6 +13,7 @@ from tondo.app.streams.results import (
     StreamedSource,
     StreamWorkerHealth,
 )
+from tondo.app.streams.service.held_views import report_held_views
 from tondo.app.times import format_time
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import FILE_COLUMN, REASON_COLUMN, dead_letter_name
@@ -117,4 +118,4 @@ def _fetch_worker_health(
     from tondo.app.streams.service.workers import worker_health
 
     names = [name for source in sources for name in stream_actor_names(source)]
-    return worker_health(names, _HEALTH_TIMEOUT_S)
+    return report_held_views(platform, worker_health(names, _HEALTH_TIMEOUT_S))

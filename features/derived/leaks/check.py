@@ -70,12 +70,13 @@ def check_derivation(run: Recomputation) -> LeakReport:
             )
         except RecomputationFailed as error:
             is_conclusive = False
+            failures.append(error.what)
             notes.append(
                 "Later input removes or replaces some rows, which could not be examined because "
                 f"the code failed: {error.what}"
             )
     status: Literal["passed", "inconclusive"] = "passed" if is_conclusive else "inconclusive"
-    return LeakReport(status, tuple(compared), rows, (*notes, *replay.notes))
+    return LeakReport(status, tuple(compared), rows, (*notes, *replay.notes), bool(failures))
 
 
 def _check_rerun(replay: Replay) -> None:

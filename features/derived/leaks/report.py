@@ -29,12 +29,14 @@ class LeakReport:
         cuts: The past times (µs) at which the table was recomputed.
         rows_compared: The largest number of rows that were compared at one cut.
         notes: Differences that were tolerated, and cuts that were skipped.
+        has_failures: Whether the code failed on a part of the inputs.
     """
 
     status: Literal["passed", "inconclusive"]
     cuts: tuple[int, ...] = ()
     rows_compared: int = 0
     notes: tuple[str, ...] = ()
+    has_failures: bool = False
 
     @property
     def summary(self) -> str:

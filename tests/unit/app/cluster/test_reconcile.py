@@ -176,6 +176,18 @@ def test_a_new_version_waits_for_a_check_of_what_is_served(bench: Bench) -> None
     assert (bench.served, bench.phase, bench.judge.asked) == ({2}, "Steady", [1, 2])
 
 
+def test_a_check_with_unchecked_columns_lets_no_version_in(bench: Bench) -> None:
+    """The other columns had no mismatch."""
+    bench.register()
+    bench.deploy(checked_within="1h")
+    bench.plane.step()
+    bench.register()
+    save_check(bench.platform.home, bench.platform.clock, "s", 100, 0, unchecked=["v__x"])
+    bench.plane.step()
+    assert "could not recompute v__x" in bench.message
+    assert bench.served == {1}
+
+
 def test_chores_are_done_while_an_action_fails(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
