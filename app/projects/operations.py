@@ -31,7 +31,7 @@ from tondo.app.projects.service.applying import (
     with_warnings,
 )
 from tondo.app.projects.service.permissions import authorize_change, resolve_resources
-from tondo.features.definitions.user_code import functions_in
+from tondo.app.user_code.service.references import FUNCTION, find_code
 
 Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
@@ -98,7 +98,9 @@ def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """Returns the changes that applying the resources would make, and their consequences."""
     resources = _parse_resources(platform, who, wanted)
     change_set = plan_resources(_as_caller(platform, who), resources, wanted.whole)
-    return _redact_warnings(who, with_warnings(change_set, _try_functions(platform, resources)))
+    return _redact_warnings(
+        who, with_warnings(change_set, _try_functions(platform, who, resources))
+    )
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -112,7 +114,7 @@ def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
 def apply(platform: Platform, who: Identity, wanted: ApplyRequest) -> ChangeSet:
     """Applies resources atomically."""
     resources = _parse_resources(platform, who, wanted)
-    warnings = _try_functions(platform, resources)  # before the catalog is locked
+    warnings = _try_functions(platform, who, resources)  # before the catalog is locked
     with open_change(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
         result = (
@@ -146,12 +148,15 @@ def _parse_resources(platform: Platform, caller: Identity, request: Wanted) -> l
     return resources
 
 
-def _try_functions(platform: Platform, resources: Sequence[Resource]) -> list[str]:
-    if not functions_in([resource.definition for resource in resources]):
+def _try_functions(
+    platform: Platform, caller: Identity, resources: Sequence[Resource]
+) -> list[str]:
+    code = (each for resource in resources for each in find_code(resource.spec.get("definition")))
+    if not any(each.kind == FUNCTION for each in code):
         return []
     from tondo.app.user_code.service.trials import try_resources  # slow to import
 
-    return try_resources(platform, resources)
+    return try_resources(platform, caller, resources)
 
 
 def _as_caller(platform: Platform, caller: Identity) -> Platform:

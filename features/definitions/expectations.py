@@ -13,7 +13,7 @@ import pyarrow as pa
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import error_context
 from tondo.features.language.expressions import Expr, uses_query_time
-from tondo.features.language.python_calls import python_calls
+from tondo.features.language.python_calls import calls_python
 from tondo.features.language.types import infer_dtype
 from tondo.features.language.units import Units
 from tondo.features.values.checks import as_name_tuple, check_type, set_fields, validate_duration
@@ -50,7 +50,7 @@ class Expect(ByValue):
         for name, condition in self.rows.items():
             check_type("expect=", "the name of a rule", name, str)
             check_type("expect=", f"rows[{name!r}]", condition, Expr)
-            if next(python_calls(condition), None) is not None:
+            if calls_python(condition):
                 raise DefinitionError(
                     f"expect=: rule {name!r} calls a Python function, which could block ingestion",
                     "Use it in a feature's where(), or clean the rows in a derived table.",

@@ -32,7 +32,7 @@ from tondo.features.language.compile_row import bind_parameters, split_arguments
 from tondo.features.language.expressions import Col, Expr, Lit, QueryTime, Ref, uses_query_time
 from tondo.features.language.functions.registry import Nulls
 from tondo.features.language.guards import GUARDING_OPS, unneeded_rows
-from tondo.features.language.python_calls import PYTHON_FUNCTION, python_calls
+from tondo.features.language.python_calls import PYTHON_FUNCTION, calls_python
 from tondo.features.language.types import NULL, TypedCall, TypedExpr, annotate_types
 from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
@@ -108,7 +108,7 @@ def _compile(tree: TypedExpr) -> _Evaluator:
     evaluators, operation = [_compile(arg) for arg in args], _compile_operation(tree, params)
     if tree.function is PYTHON_FUNCTION:
         return partial(_evaluate_python_call, operation, evaluators)
-    if tree.node.op in GUARDING_OPS and next(python_calls(tree.node), None) is not None:
+    if tree.node.op in GUARDING_OPS and calls_python(tree.node):
         return partial(_evaluate_guarded, tree.node.op, operation, evaluators)
     return lambda cells, size: operation(*(evaluate(cells, size) for evaluate in evaluators))
 

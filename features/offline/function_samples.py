@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -19,13 +19,17 @@ from tondo.features.language.compile_columns import Column, compile_columns
 from tondo.features.language.composition import public_name
 from tondo.features.language.expressions import Call, Expr, lit, when
 from tondo.features.language.previous import without_previous
-from tondo.features.language.python_calls import select_inputs, spec_of
+from tondo.features.language.python_calls import calls_python, select_inputs, spec_of
 from tondo.features.language.python_examples import SAMPLE_ROWS, example_columns, generated_columns
 from tondo.features.language.types import infer_dtype
 from tondo.features.offline.events import open_event_table
 from tondo.features.offline.lake import Lake
 from tondo.features.user_code.specs import PYTHON_OP
-from tondo.features.values.dtypes import DType
+from tondo.features.user_code.trial import MAX_TRIAL_ROWS
+from tondo.features.user_code.varied_rows import varied_rows
+from tondo.features.values.dtypes import DType, to_arrow
+
+_MAX_CANDIDATE_ROWS = 50_000
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -44,6 +48,10 @@ class CallSite:
     condition: Expr
     source: Source | None
 
+    def names(self) -> set[str]:
+        """Returns the columns and features that the call and its condition read."""
+        return {*self.call.names(), *self.condition.names()}
+
     def dtypes(self) -> tuple[DType, ...] | None:
         """Returns the types that the function receives, or None until a schema is known."""
         pairs = zip(spec_of(self.call).parameters, self.call.args, strict=True)
@@ -59,6 +67,14 @@ class Sample:
 
     columns: list[pa.Array]
     is_generated: bool
+
+
+@dataclass(frozen=True, slots=True)
+class TimedRows:
+    """Events or rows of a spine, from which arguments are computed."""
+
+    table: pa.Table
+    time_column: str
 
 
 def call_sites(library: Library, definition: object) -> Iterator[CallSite]:
@@ -126,53 +142,84 @@ def _known_types(
 
 
 def sample_arguments(
-    site: CallSite, dtypes: Sequence[DType], sources: Sequence[Source], lake: Lake | None
+    site: CallSite,
+    dtypes: Sequence[DType],
+    sources: Iterable[Source],
+    lake: Lake | None,
+    spine: TimedRows | None = None,
 ) -> Sample:
-    """Returns a function's examples and arguments from stored rows, or else generated ones.
+    """Returns a function's examples and arguments from real rows, or if too few, generated ones.
 
-    A call on request fields reads the first of ``sources`` that has columns with the same names
-    and types.
+    It reads the spine, and the first of ``sources`` that has rows. See ``can_sample``.
     """
     spec = spec_of(site.call)
-    columns = example_columns(spec, dtypes)
+    parts = [_needed_rows(site, dtypes, example_columns(spec, dtypes))]
     for source in sources:
-        is_candidate = site.source is None or site.source.name == source.name
-        if lake is not None and is_candidate and (rows := _sample_events(site, source, lake)):
-            pairs = zip(columns, _evaluate(site, dtypes, source, rows), strict=True)
-            columns = [pa.concat_arrays(pair) for pair in pairs]
+        if lake is not None and (events := _first_events(site, source, lake)):
+            parts.append(_evaluate(site, dtypes, events))
             break
-    _, columns = select_inputs(spec, [*map(from_array, columns, dtypes)])
-    if len(columns[0]) > 1:  # one row cannot show that a result depends on its batch
-        return Sample(columns, is_generated=False)
-    pairs = zip(columns, generated_columns(spec, dtypes), strict=True)
-    return Sample([pa.concat_arrays(pair) for pair in pairs], is_generated=True)
+    # One row cannot show that a result depends on its batch.
+    is_generated = sum(len(part[0]) for part in parts) < 2
+    if spine is not None and _reads_only_spine(site, spine.table):
+        parts.append(_evaluate(site, dtypes, spine))
+        is_generated &= len(parts[-1][0]) < SAMPLE_ROWS
+    if is_generated:
+        parts.append(generated_columns(spec, dtypes))
+    return Sample([*map(pa.concat_arrays, zip(*parts, strict=True))], is_generated)
 
 
-def _sample_events(site: CallSite, source: Source, lake: Lake) -> pa.Table | None:
-    """Returns rows spread over the first batch of a table, or None if it cannot provide any."""
-    names = {*site.call.names(), *site.condition.names()}
-    if source.is_open or any(source.columns.get(n, "") != site.schema.get(n) for n in names):
-        return None
+def can_sample(site: CallSite, source: Source) -> bool:
+    """Whether a call reads this source, or request fields with the same names and types."""
+    return (
+        (site.source is None or site.source.name == source.name)
+        and not source.is_open
+        and all(source.columns.get(name, "") == site.schema.get(name) for name in site.names())
+    )
+
+
+def _reads_only_spine(site: CallSite, spine: pa.Table) -> bool:
+    return site.source is None and all(
+        name in site.schema
+        and name in spine.column_names
+        and spine[name].type == to_arrow(site.schema[name])
+        for name in site.names()
+    )
+
+
+def _first_events(site: CallSite, source: Source, lake: Lake) -> TimedRows | None:
     with suppress(TondoError):  # it has no rows yet, or lacks a new column
         table = open_event_table(replace(source, joins=None), lake)
-        for rows in table.pieces(table.latest(), sorted({*names, source.event_time})):
+        for rows in table.pieces(table.latest(), sorted({*site.names(), source.event_time})):
             if len(rows):
-                random = np.random.default_rng(0)
-                return rows.take(
-                    random.choice(len(rows), min(len(rows), SAMPLE_ROWS), replace=False)
-                )
+                return TimedRows(rows, source.event_time)
     return None
 
 
-def _evaluate(
-    site: CallSite, dtypes: Sequence[DType], source: Source, rows: pa.Table
-) -> list[pa.Array]:
-    def compute(expr: Expr, rows: pa.Table) -> Column:
-        columns = {name: rows[name].combine_chunks() for name in rows.column_names}
-        return compile_columns(expr, site.schema)(columns, columns[source.event_time])
+def _evaluate(site: CallSite, dtypes: Sequence[DType], rows: TimedRows) -> list[pa.Array]:
+    """Computes the arguments for many rows, and keeps a varied sample of them."""
 
-    rows = rows.filter(compute(site.condition, rows).values)
-    return [
-        compute(arg, rows).values.cast(storage_type(dtype), safe=False)
+    def compute(expr: Expr, table: pa.Table) -> Column:
+        columns = {name: table[name].combine_chunks() for name in table.column_names}
+        return compile_columns(expr, site.schema)(columns, columns[rows.time_column])
+
+    table = rows.table.select(sorted({*site.names(), rows.time_column}))
+    limit = SAMPLE_ROWS if calls_python(site.condition, *site.call.args) else _MAX_CANDIDATE_ROWS
+    if len(table) > limit:
+        table = table.take(np.random.default_rng(0).choice(len(table), limit, replace=False))
+    table = table.filter(compute(site.condition, table).values)
+    columns = [
+        compute(arg, table).values.cast(storage_type(dtype), safe=False)
         for arg, dtype in zip(site.call.args, dtypes, strict=True)
     ]
+    columns = _needed_rows(site, dtypes, columns)
+    if len(columns[0]) <= MAX_TRIAL_ROWS:
+        return columns
+    # Rows may repeat, so that a column with one value is not mistaken for an empty table.
+    positions = np.append(varied_rows(columns, MAX_TRIAL_ROWS), np.arange(SAMPLE_ROWS))
+    return [column.take(positions[:MAX_TRIAL_ROWS]) for column in columns]
+
+
+def _needed_rows(
+    site: CallSite, dtypes: Sequence[DType], columns: Sequence[pa.Array]
+) -> list[pa.Array]:
+    return select_inputs(spec_of(site.call), [*map(from_array, columns, dtypes)])[1]

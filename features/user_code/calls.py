@@ -6,6 +6,7 @@ thread-safe, and raise FunctionUnavailable if the function cannot run at all.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 from typing import Any
@@ -23,7 +24,7 @@ from tondo.features.user_code.distinct_rows import (
     row_codes,
 )
 from tondo.features.user_code.failures import FunctionFailed, RowFailure, record_failure
-from tondo.features.user_code.interception import INTERCEPTOR
+from tondo.features.user_code.interception import INTERCEPTOR, SPOT_CHECKS
 from tondo.features.user_code.messages import ColumnResults, RowResult, concatenate, wire_type
 from tondo.features.user_code.parallel_run import compute_in_parallel
 from tondo.features.user_code.process import CallInterrupted
@@ -31,6 +32,7 @@ from tondo.features.user_code.process_cache import current_cache
 from tondo.features.user_code.sharing import SHARED_RESULTS
 from tondo.features.user_code.sharing import shared_calls as shared_calls
 from tondo.features.user_code.specs import FunctionSpec
+from tondo.features.user_code.spot_checks import spot_check
 from tondo.features.values.dtypes import DType
 
 RowResolver = Callable[[FunctionSpec, tuple[DType, ...], Sequence[Any]], Sequence[Any]]
@@ -78,13 +80,15 @@ def call_columns(
     spec: FunctionSpec, dtypes: tuple[DType, ...], arrays: Sequence[pa.Array]
 ) -> tuple[list[pa.Array], npt.NDArray[np.bool_]]:
     """Returns an array for each of the function's results, and a mask of the rows that failed."""
-    arguments = as_arguments(arrays, dtypes)
+    arguments, start_time = as_arguments(arrays, dtypes), time.monotonic()
     if (intercept := INTERCEPTOR.get()) is not None:
         results = intercept(spec, dtypes, arguments)
     elif (shared := SHARED_RESULTS.get()) is None:
         results = _compute_distinct(spec, dtypes, arguments)
     else:
         results = _compute_shared(spec, dtypes, arguments, shared.setdefault((spec, dtypes), []))
+    if SPOT_CHECKS.get():
+        spot_check(spec, dtypes, arguments, results, time.monotonic() - start_time)
     if results.failures:
         record_failure(spec.name, next(iter(results.failures.values())))
     return results.arrays, results.error_mask()

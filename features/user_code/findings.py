@@ -23,10 +23,13 @@ _STATE_HINT = (
 HINTS = {
     "always_fails": "Fix the function. If it does not apply to a row, return None.",
     "batch": "A request is a batch of one row, so each result must depend only on its row. For a "
-    "mean or a rank, pass an aggregation as an argument.",
+    "mean or a rank, pass an aggregation as an argument. Give parsers a fixed format, as in "
+    "pd.to_datetime(…, format=…).",
     "clock": "Pass the time as an argument: the event's time column, or query_time() outside of "
     "an aggregation.",
     "crash": "Fix the function, or skip such rows with .where() or when().",
+    "direct_call": "Configure libraries in load=, add all data that it reads to files=, and read "
+    "environment variables outside of the function. If you have removed a setting, restart Python.",
     "exception": "These values will be errors. Return None for such rows, or skip them with "
     ".where() or when().",
     "files": "Add them to files=, so that every machine has the same version.",
@@ -34,6 +37,7 @@ HINTS = {
     "leak": "Do not keep data between calls, or bound it, as with functools.lru_cache. The process "
     "is restarted whenever it nears its memory limit.",
     "memory": "Use less memory, or raise memory=.",
+    "missing_files": "Add them to files=, and open them by that relative path.",
     "network": "Its results can change without a new version. Add the data to files=, or load it "
     "as a source.",
     "order": _STATE_HINT,
@@ -45,6 +49,8 @@ HINTS = {
     "time_zone": "Functions always run in UTC. Name the zone, as in astimezone(ZoneInfo(…)).",
     "timeout": "Fix the function or raise time_limit=. Move slow imports and setup to load=.",
     "type": "Convert the result, or change its declared type.",
+    "variables": "Read them outside of the function and of the modules that it imports, so that "
+    "their values are stored with it.",
 }
 
 
@@ -71,6 +77,12 @@ def dependency_findings(spec: FunctionSpec, observations: Observations) -> Itera
         ("files", "reads files that are not stored with it", observations.files),
         ("network", "uses the network", observations.hosts),
         ("programs", "runs other programs", observations.programs),
+        (
+            "missing_files",
+            "looks for files that are not stored with it",
+            observations.missing_files,
+        ),
+        ("variables", "reads environment variables that it does not get", observations.variables),
     ):
         if names:
             yield finding(kind, f"function {spec.name} {action}: {', '.join(map(repr, names))}")
@@ -97,18 +109,27 @@ def format_difference(
     return subscript, _format_value(left, field.dtype), _format_value(right, field.dtype)
 
 
+def differ_clearly(first: RowResult, second: RowResult) -> bool:
+    """Returns whether results differ in more than their last digits. All failures are equal."""
+    if isinstance(first, RowFailure) and isinstance(second, RowFailure):
+        return False
+    return not is_rounding_difference(first, second, tolerance=1e-6)
+
+
 def is_rounding_difference(first: Any, second: Any, tolerance: float = 0.0) -> bool:
     """Returns whether two results agree up to the rounding errors of 32-bit floats."""
     if isinstance(first, float) and isinstance(second, float) and math.isfinite(first):
         return math.isclose(first, second, rel_tol=1e-4, abs_tol=tolerance)
+    if isinstance(first, dict) and isinstance(second, dict) and first.keys() == second.keys():
+        first, second = list(first.values()), [second[key] for key in first]
     if (
         isinstance(first, (list, tuple))
         and type(second) is type(first)
         and len(first) == len(second)
     ):
         scale = max((abs(value) for value in first if isinstance(value, float)), default=0.0)
-        pairs = zip(first, second, strict=True)
-        return all(is_rounding_difference(left, right, 1e-5 * scale) for left, right in pairs)
+        pairs, tolerance = zip(first, second, strict=True), max(tolerance, 1e-5 * scale)
+        return all(is_rounding_difference(left, right, tolerance) for left, right in pairs)
     return repr(first) == repr(second)
 
 

@@ -18,13 +18,16 @@ if TYPE_CHECKING:
 Interceptor = Callable[[FunctionSpec, tuple[DType, ...], "Sequence[pa.Array]"], "ColumnResults"]
 """Returns a function's results for columns of arguments, like ``compute_columns``."""
 INTERCEPTOR: ContextVar[Interceptor | None] = ContextVar("interceptor", default=None)
+SPOT_CHECKS = ContextVar("spot_checks", default=True)
+"""False inside ``intercepted``: a stream must keep running, and a check reports mismatches."""
 
 
 @contextmanager
 def intercepted(interceptor: Interceptor | None) -> Iterator[None]:
     """Passes this thread's calls to ``interceptor``, or makes them as usual if it is None."""
-    token = INTERCEPTOR.set(interceptor)
+    token, checks_token = INTERCEPTOR.set(interceptor), SPOT_CHECKS.set(False)
     try:
         yield
     finally:
+        SPOT_CHECKS.reset(checks_token)
         INTERCEPTOR.reset(token)

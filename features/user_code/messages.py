@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from tondo.features.system.lazy_module import LazyModule
 from tondo.features.user_code.child.containers import read_arrow, write_arrow
-from tondo.features.user_code.child.protocol import SIZES, TYPE_CODES, pack, unpack
+from tondo.features.user_code.child.protocol import TYPE_CODES, pack, unpack
 from tondo.features.user_code.failures import RowFailure
 from tondo.features.user_code.specs import FunctionSpec
 from tondo.features.values.dtypes import DType, element_dtype, to_arrow
@@ -72,14 +72,6 @@ def wire_type(dtype: DType) -> pa.DataType:
 def to_rows(arrays: Sequence[pa.Array]) -> list[tuple[Any, ...]]:
     """Converts columns to rows of Python values."""
     return list(zip(*(array.to_pylist(maps_as_pydicts="lossy") for array in arrays), strict=True))
-
-
-def frame_size(buffer: bytes | bytearray | memoryview) -> int | None:
-    """Returns the size of the message that a buffer starts with, or None if it is incomplete."""
-    if len(buffer) < SIZES.size:
-        return None
-    size: int = SIZES.size + sum(SIZES.unpack_from(buffer))
-    return size if len(buffer) >= size else None
 
 
 def encode_rows(

@@ -81,12 +81,16 @@ class Observations:
         files: Paths that it read outside its bundle and the Python installation.
         hosts: Network hosts that it looked up or connected to.
         programs: Programs that it started.
+        missing_files: Paths that it looked for, but that do not exist.
+        variables: Environment variables that it read, but that are not set.
     """
 
     read_clock: bool = False
     files: Sequence[str] = ()
     hosts: Sequence[str] = ()
     programs: Sequence[str] = ()
+    missing_files: Sequence[str] = ()
+    variables: Sequence[str] = ()
 
 
 class CallInterrupted(Exception):
@@ -166,14 +170,7 @@ class FunctionProcess(SupervisedProcess):
             "files": str(folder / FILES),
             "entry": manifest["entry"],
             "load": manifest["load"],
-            "parameters": [
-                (dtype, parameter.container, parameter.is_nullable)
-                for parameter, dtype in zip(spec.parameters, self.dtypes, strict=True)
-            ],
-            "fields": [result.name for result in spec.results if result.name],
-            "result_types": [result.dtype for result in spec.results],
-            "is_batch": spec.is_batch,
-            "batch_size": spec.batch_size,
+            **invoker_setup(spec, self.dtypes),
             "memory": spec.memory,
             "progress": descriptor,
             "trial": trial and {"clock_shift_s": trial.clock_shift_s},
@@ -229,6 +226,20 @@ class FunctionProcess(SupervisedProcess):
     def _exit_error(self) -> ProcessEnded:
         error = super()._exit_error()
         return self._memory_error() if self._process.returncode == OUT_OF_MEMORY_STATUS else error
+
+
+def invoker_setup(spec: FunctionSpec, dtypes: Sequence[DType]) -> dict[str, Any]:
+    """Describes a function's arguments and results to the ``Invoker`` that calls it."""
+    return {
+        "parameters": [
+            (dtype, parameter.container, parameter.is_nullable)
+            for parameter, dtype in zip(spec.parameters, dtypes, strict=True)
+        ],
+        "fields": [result.name for result in spec.results if result.name],
+        "result_types": [result.dtype for result in spec.results],
+        "is_batch": spec.is_batch,
+        "batch_size": spec.batch_size,
+    }
 
 
 def _failure_kind(error: ProcessEnded) -> FailureKind:

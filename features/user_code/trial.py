@@ -5,20 +5,21 @@ Each row's result when it is computed alone is the reference, since that is what
 
 from __future__ import annotations
 
+import ast
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 import pyarrow as pa
 
 from tondo.features.durations import SECOND
+from tondo.features.user_code.bundles import CODE
 from tondo.features.user_code.calls import as_arguments
 from tondo.features.user_code.distinct_rows import (
     Positions,
     are_identical,
-    first_positions,
-    row_codes,
 )
 from tondo.features.user_code.failures import FunctionUnavailable, RowFailure
 from tondo.features.user_code.findings import Finding as Finding
@@ -29,12 +30,16 @@ from tondo.features.user_code.findings import (
     format_difference,
     is_rounding_difference,
 )
+from tondo.features.user_code.locations import bundle_folder
 from tondo.features.user_code.messages import ColumnResults, concatenate, to_rows
 from tondo.features.user_code.process import CallInterrupted, FunctionProcess, TrialConditions
 from tondo.features.user_code.specs import FunctionSpec
+from tondo.features.user_code.varied_rows import varied_rows
 from tondo.features.values.dtypes import DType
 
-_MAX_ROWS, _PREFERRED_ROWS, _MIN_ROWS = 2_000, 32, 3
+MAX_TRIAL_ROWS = 2_000
+_PREFERRED_ROWS, _MIN_ROWS = 32, 3
+_GENERATED_TIME_LIMIT = 2 * SECOND
 _PASS_S, _SLOW_PASS_S = 0.2, 1.0
 """The time for one pass over the sample, and the time for reaching the preferred row count."""
 _LEAK_ROUNDS, _LEAK_ROUND_S, _LEAK_ROUND_ROWS, _LEAK_BYTES = 4, 0.05, 5_000, 200_000
@@ -46,6 +51,8 @@ _VARIED = TrialConditions(clock_shift_s=_SHIFT_S, hash_seed=1, time_zone="XXX-13
 _CLOCK_SHIFTS_S = (-_SHIFT_S, *((92 * 24 + 6) * 3_600 * quarter for quarter in (1, 2, 3)))
 """Further dates, so that a check for a season, a weekend or the night flips at one of them."""
 _MAX_CLOCK_SEARCH_S = 10.0
+_HASH_SEEDS, _MAX_SEED_SEARCH_S = range(2, 8), 1.0
+"""Further seeds, because two strings in a set have the same order for half of all seeds."""
 _SITUATIONS = {
     "repeat": ("is not deterministic", "at first", "the second time"),
     "order": ("depends on the order of rows", "at first", "in another order"),
@@ -71,16 +78,22 @@ class _Refused(Exception):
 
 
 def try_function(
-    spec: FunctionSpec, dtypes: Sequence[DType], arrays: Sequence[pa.Array]
+    spec: FunctionSpec,
+    dtypes: Sequence[DType],
+    arrays: Sequence[pa.Array],
+    generated: Sequence[pa.Array] = (),
 ) -> TrialReport:
     """Tries a function in new processes, and stops at the first reason to refuse it.
 
     ``arrays`` are sample arguments, as for ``call_columns``. A slow function gets fewer of the
-    rows, and without any rows, the function is only loaded.
+    rows, and without any rows, the function is only loaded. ``generated`` rows may be invalid, so
+    they count only if their results depend on the batch.
     """
     trial = _Trial(spec, dtypes, as_arguments(arrays, dtypes))
     try:
         trial.run()
+        if generated and spec.is_batch and spec.batch_size != 1:
+            trial.check_generated_rows(as_arguments(generated, dtypes))
     except _Refused as refusal:
         trial.report.refusals.append(refusal.args[0])
     except FunctionUnavailable as error:
@@ -90,12 +103,20 @@ def try_function(
     return trial.report
 
 
+def _uses_sets(spec: FunctionSpec) -> bool:
+    return any(
+        isinstance(node, ast.Set | ast.SetComp) or getattr(node, "id", "") in ("set", "frozenset")
+        for file in (bundle_folder(spec.digest) / CODE).rglob("*.py")
+        for node in ast.walk(ast.parse(file.read_bytes()))
+    )
+
+
 class _Trial:
     def __init__(self, spec: FunctionSpec, dtypes: Sequence[DType], arrays: list[pa.Array]) -> None:
         self.report = TrialReport()
         self._spec, self._dtypes = spec, dtypes
-        rows = np.random.default_rng(0).permutation(first_positions(row_codes(arrays)))
-        self._arrays = [array.take(rows[:_MAX_ROWS]) for array in arrays]
+        rows = varied_rows(arrays, MAX_TRIAL_ROWS)
+        self._arrays = [array.take(rows) for array in arrays]
         self._process: FunctionProcess | None = None
         self._conditions, self._restarts, self._read_clock = _NORMAL, 0, False
         self._seconds_per_row = 0.0
@@ -114,6 +135,25 @@ class _Trial:
         self._check_failures()
         self._check_memory_growth()
         self._check_other_processes()
+
+    def check_generated_rows(self, arrays: list[pa.Array]) -> None:
+        """Replaces the sample, and reuses the last process, so it must be the last check."""
+        assert self._process is not None
+        process, observations = self._process, self._process.observations
+        time_limit = min(self._spec.time_limit, _GENERATED_TIME_LIMIT)
+        process.spec = replace(self._spec, time_limit=time_limit)
+        count = max(_MIN_ROWS, int(_SLOW_PASS_S / self._seconds_per_row))
+        positions = varied_rows(arrays, count)
+        pairs = zip(self._arrays, arrays, strict=True)
+        self._arrays = [pa.concat_arrays([real[:1], new.take(positions)]) for real, new in pairs]
+        rows = np.arange(len(self._arrays[0]))
+        with suppress(CallInterrupted):
+            self._reference = self._send(rows, 1)
+            rows = rows[~self._reference.error_mask()]
+            for batch in (rows, rows[::-1]) if len(rows) else ():
+                if difference := self._compare("batch", batch, self._send(batch, len(batch))):
+                    raise _Refused(difference)
+        process.observations = observations
 
     def end_process(self) -> None:
         if self._process is not None:
@@ -289,6 +329,10 @@ class _Trial:
             if warning is None:
                 raise _Refused(difference)
             self._warn(warning)
+        deadline = time.monotonic() + _MAX_SEED_SEARCH_S
+        for seed in _HASH_SEEDS if _uses_sets(self._spec) else ():
+            if time.monotonic() < deadline:
+                self._require_equal_in("hash_seed", replace(_NORMAL, hash_seed=seed))
         deadline = time.monotonic() + _MAX_CLOCK_SEARCH_S
         for shift_s in _CLOCK_SHIFTS_S:
             if self._read_clock and time.monotonic() < deadline:

@@ -1,14 +1,18 @@
 """Plan, apply and joins of drafts try each Python function on sample rows."""
 
+import os
 import time
 from datetime import UTC, datetime
 
+import pandas as pd
 import pytest
 
 import tondo
 import tondo.features as f
+from tondo.app.projects.service.loading.execution import run_file
 from tondo.app.row_values import redact_all_values
 from tondo.app.user_code.service import trials
+from tondo.features.errors import TondoError
 
 pytestmark = pytest.mark.thorough
 AT = datetime(2025, 3, 1, tzinfo=UTC)
@@ -137,3 +141,90 @@ def test_a_draft_is_tried_before_it_is_joined(store, project):
     draft = f.RequestView("draft", request={"x": float}, features={"age": age(f.col("x"))})
     with pytest.raises(f.DefinitionError, match="clock"):
         store.join([{"x": 1.0, "event_time": AT}], draft)
+
+
+def test_an_edit_that_the_capture_misses_is_found_by_a_direct_call(store, project, monkeypatch):
+    monkeypatch.setattr("string.digits", "0123456789")
+    code = "import string\n@f.function\ndef g(x: float, *, n=1) -> str: return string.digits[n]\n"
+    store.plan(project(code, ON_REQUESTS("g(x, n=-1)")))
+    with pytest.raises(f.DefinitionError, match="'0' when called directly, but '9'"):
+        store.plan(project(code + "vars(string)['digits'] += '0'", ON_REQUESTS("g(x, n=-1)")))
+
+
+def test_a_variable_that_is_reassigned_later_is_not_a_difference(store, project):
+    code = "K = 1\n@f.function\ndef g(x: float) -> float: return K * x"
+    assert store.plan(project(code, ON_REQUESTS("g(x)") + "\nK = 2"))["warnings"] == []
+
+
+def test_an_original_that_hangs_is_skipped(store, project, monkeypatch):
+    monkeypatch.setattr("tondo.features.user_code.direct_calls._GRACE_S", 0.1)
+    code = "import sys\n@f.function\ndef g(x: float) -> float:\n"
+    code += " while 'tondo' in sys.modules: time.sleep(1)\n return x"
+    assert store.plan(project(code, ON_REQUESTS("g(x)")))["warnings"] == []
+
+
+def test_optional_files_and_variables_get_warnings(store, project):
+    code = "import os, pathlib\n@f.function\ndef g(x: float) -> str:\n"
+    code += " return os.getenv('SHOP_RATE', '1') * pathlib.Path('rate.txt').exists()"
+    files, variables = store.plan(project(code, ON_REQUESTS("g(x)")))["warnings"]
+    assert "'rate.txt'" in files
+    assert "'SHOP_RATE'" in variables
+
+
+def test_one_row_in_a_rare_format_is_tried(store, project):
+    store.apply(project())
+    texts = [*map(str, range(20_000)), "SKU"]
+    store.ingest("events", [{"user": "u", "x": 1.0, "text": text, "at": AT} for text in texts])
+    with pytest.raises(f.DefinitionError, match="SKU"):
+        store.plan(project(RANDOM_FOR_SKUS(""), ON_EVENTS("f.sum(g(text))")))
+
+
+def test_generated_rows_count_only_if_they_depend_on_their_batch(store, project):
+    store.apply(project())
+    ingest(store)
+    code = (
+        "@f.function(batch=True)\ndef g(s: list[str]) -> list[int]: return [{} for t in s]".format
+    )
+    assert not store.plan(project(code("int(t[3:])"), ON_REQUESTS("g(text)")))["warnings"]
+    with pytest.raises(f.DefinitionError, match="depends on its batch"):
+        store.plan(project(code("ord(s[0][0])"), ON_REQUESTS("g(text)")))
+
+
+def test_a_spine_is_tried_and_an_applied_function_only_gets_a_warning(store, project, caplog):
+    store.apply(project())
+    folder = project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)"))
+    draft = run_file(folder / "definitions.py").usage
+    spine = pd.DataFrame([{"x": 1.0, "text": "SKU7", "event_time": AT}])
+    with pytest.raises(f.DefinitionError, match="SKU7"):
+        store.join(spine, draft)
+    store.apply(folder)
+    store.join(spine, draft)
+    assert "not deterministic" in caplog.text
+
+
+def test_a_join_stops_if_a_row_that_the_trial_missed_depends_on_its_batch(store, project):
+    code = "@f.function(batch=True)\ndef g(x: list[float]) -> list[float]:\n"
+    code += " return [None if v == 777 and len(x) > 1 else v for v in x]"
+    store.apply(project(code, ON_REQUESTS("g(x)")))
+    with pytest.raises(TondoError, match="depends on its batch: a row gave null"):
+        store.join([{"x": float(n), "text": "", "event_time": AT} for n in range(3_000)], "v:y")
+
+
+def test_rows_that_the_caller_may_not_read_are_not_tried(store, project, monkeypatch):
+    def forbid(*_):
+        raise trials.Forbidden("not your table")
+
+    store.apply(project())
+    ingest(store)
+    monkeypatch.setattr(trials, "check_source_readable", forbid)
+    assert not store.plan(project(RANDOM_FOR_SKUS(""), ON_REQUESTS("g(text)")))["warnings"]
+
+
+def test_old_markers_are_pruned(store, project, tmp_path):
+    store.apply(project())
+    marker = tmp_path / "home/run/function-trials/old"
+    marker.parent.mkdir(parents=True)
+    marker.touch()
+    os.utime(marker, (0, 0))
+    store.plan(project("@f.function\ndef g(x: float) -> float: return -x", ON_REQUESTS("g(x)")))
+    assert not marker.exists()

@@ -156,9 +156,17 @@ def _join_drafts(
         )
         label_source = drafts.sources.get((request.label or "").partition(":")[0])
         label = _resolve_label(platform, identity, library, drafts.plan, request, label_source)
-        options = _join_options(request, label)
+        options, remarks = _join_options(request, label), drafts.remarks
+        if drafts.untried:
+            from tondo.app.user_code.service.trials import try_drafts  # slow to import
+
+            scoped_platform = scope_to_caller(platform, identity)
+            spine = retrieval.first_spine_rows(drafts.plan, options)
+            remarks += try_drafts(
+                scoped_platform, identity, library, drafts.untried, spine, request.time
+            )
     summary = retrieval.join(platform, drafts.plan, options, out, advance)
-    return {**summary, "remarks": [*drafts.remarks, *summary["remarks"]]}
+    return {**summary, "remarks": [*dict.fromkeys(remarks), *summary["remarks"]]}
 
 
 def _join_options(request: Rows, label: Label | None) -> retrieval.JoinOptions:

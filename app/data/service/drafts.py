@@ -40,11 +40,15 @@ _SERVICE_NAME = "join"
 
 @dataclass(frozen=True, slots=True)
 class DraftPlan:
-    """A join plan, the drafts' sources by name, and warnings about the drafts."""
+    """A join plan, the drafts' sources by name, and warnings about the drafts.
+
+    ``untried`` are the drafts for ``try_drafts``. It is empty if they call no Python function.
+    """
 
     plan: ServicePlan
     sources: dict[str, Source]
     remarks: list[str]
+    untried: list[Draft]
 
 
 def plan_drafts(
@@ -114,11 +118,12 @@ def plan_drafts(
     services = [FeatureService(_SERVICE_NAME, roles_in_draft)] if roles_in_draft else []
     context = [*(each.view for each in plan.views), *(each.view for each in plan.requests)]
     remarks = [*draft_warnings([*views, *services], context), *sources.remarks]
-    if functions_in(draft_data):
-        from tondo.app.user_code.service.trials import try_drafts  # slow to import
-
-        remarks += try_drafts(platform, library, [*views, *services])
-    return DraftPlan(with_distinct_source_names(plan), sources.by_name, [*dict.fromkeys(remarks)])
+    return DraftPlan(
+        with_distinct_source_names(plan),
+        sources.by_name,
+        [*dict.fromkeys(remarks)],
+        [*views, *services] if functions_in(draft_data) else [],
+    )
 
 
 class _References:

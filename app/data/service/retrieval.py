@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import orjson
+import pyarrow as pa
 
 from tondo.app.catalog.derivations import derived_sources
 from tondo.app.data.results.joins import (
@@ -108,6 +109,16 @@ def join(
             *result_warnings,
         ],
     }
+
+
+def first_spine_rows(plan: ServicePlan, options: JoinOptions) -> pa.Table | None:
+    """Returns the first batch of a spine's file, with the plan's column types."""
+    if isinstance(options.spine, DateRange):
+        return None
+    parts = spine_parts(
+        options.spine, plan, options.time_column, options.format, ConversionWarnings()
+    )
+    return next(filter(len, parts), None)
 
 
 def cast_spine_file(

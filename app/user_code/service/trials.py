@@ -1,27 +1,45 @@
 """Tries the Python functions in a plan or a draft on sample rows.
 
-Call it only after checking that the caller may run the code and read the sources.
+Call it only after checking that the caller may run the code.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Collection, Iterable, Iterator, Sequence
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache, partial
 from importlib.metadata import version
+from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
+
+from tondo.app.access.roles import Identity
 from tondo.app.catalog.definitions import extract_definitions
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.compose import Platform
+from tondo.app.projects.service.permissions import check_source_readable
 from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
 from tondo.features.definitions.user_code import functions_in
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import DefinitionError
 from tondo.features.language.python_calls import spec_of
-from tondo.features.offline.function_samples import CallSite, Sample, call_sites, sample_arguments
+from tondo.features.language.python_examples import generated_columns
+from tondo.features.offline.function_samples import (
+    CallSite,
+    Sample,
+    TimedRows,
+    call_sites,
+    can_sample,
+    sample_arguments,
+)
+from tondo.features.user_code.capture.originals import find_original
+from tondo.features.user_code.direct_calls import compare_with_original
 from tondo.features.user_code.failures import FunctionUnavailable
 from tondo.features.user_code.findings import Finding
 from tondo.features.user_code.specs import FunctionSpec
@@ -29,43 +47,64 @@ from tondo.features.user_code.trial import TrialReport, try_function
 from tondo.features.user_code.unpinned import missing_pins
 from tondo.features.values.dtypes import DType
 from tondo.features.values.frozen import structural_key
+from tondo.serving.errors import Forbidden
+
+_MARKER_LIFETIME_S = 7 * 86_400
 
 
-def try_resources(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+def try_resources(platform: Platform, caller: Identity, resources: Sequence[Resource]) -> list[str]:
     """Returns warnings about functions. Raises DefinitionError if a new function is refused.
 
     One that is already applied only gets a warning, so that it does not block other changes.
     """
     with platform.catalog() as catalog:
         applied = list(extract_definitions(catalog.resources()))
-    trials = _Trials(platform, extract_definitions(resources), applied, functions_in(applied))
+    trials = _Trials(
+        platform, caller, extract_definitions(resources), applied, functions_in(applied)
+    )
     for definition in extract_definitions(resources):
         trials.check(definition)
     return trials.warnings
 
 
-def try_drafts(platform: Platform, library: Library, drafts: Sequence[Any]) -> list[str]:
+def try_drafts(
+    platform: Platform,
+    caller: Identity,
+    library: Library,
+    drafts: Sequence[Any],
+    spine: pa.Table | None,
+    time_column: str,
+) -> list[str]:
     """Like ``try_resources``, for the unapplied views and services of a join."""
-    warnings = []
+    with platform.catalog() as catalog:
+        applied_functions = functions_in(extract_definitions(catalog.resources()))
+    warnings, context = [], [*drafts, *library.definitions()]
+    rows = None if spine is None else TimedRows(spine, time_column)
     for draft in drafts:  # one at a time, because drafts may share a name
-        trials = _Trials(platform, [draft], [*drafts, *library.definitions()], ())
+        trials = _Trials(platform, caller, [draft], context, applied_functions, rows)
         trials.check(draft)
         warnings += trials.warnings
     return warnings
 
 
 class _Trials:
-    """Tries each distinct call once. Rows are sampled only from the sources of ``definitions``."""
+    """Tries each distinct call once, on the sources of ``definitions`` that the caller may read.
+
+    Those exclude, for example, the source behind a view that another project shares.
+    """
 
     def __init__(
         self,
         platform: Platform,
+        caller: Identity,
         definitions: Iterable[Any],
         context: Iterable[Any],
         applied_functions: Collection[FunctionSpec],
+        spine: TimedRows | None = None,
     ) -> None:
         self.warnings: list[str] = []
         self._platform, self._applied_functions = platform, applied_functions
+        self._spine, self._is_readable = spine, cache(partial(_is_readable, platform, caller))
         self._tried_calls: set[Any] = set()
         self._library = platform.with_table_schemas(_extend(Library(), definitions))
         self._sources = self._library.sources()
@@ -103,26 +142,63 @@ class _Trials:
                 [Finding("type", message, "Add schema= to the source that it reads.")]
             )
         lake = self._platform.lake() if self._platform.has_lake else None
+        sources = (s for s in self._sources if can_sample(site, s) and self._is_readable(s))
         try:
-            sample = sample_arguments(site, dtypes, self._sources, lake)
+            sample = sample_arguments(site, dtypes, sources, lake, self._spine)
         except FunctionUnavailable as error:  # another function computes its arguments
             return TrialReport([Finding("load", error.what, error.hint)])
-        marker = self._platform.home.run / "function-trials" / _trial_id(spec, dtypes, sample)
+        trial_id = _trial_id(spec, dtypes, sample)
+        report = self._unless_passed(trial_id, partial(_run_trial, spec, dtypes, sample))
+        if not report.refusals and (original := find_original(spec.digest)):
+
+            def compare() -> TrialReport:
+                difference = compare_with_original(original, spec, dtypes, sample.columns)
+                return TrialReport([difference] if difference else [])
+
+            # It looks for edits that keep the function's digest, so any edit repeats it.
+            comparison = self._unless_passed(f"{trial_id}-{original.project_digest}", compare)
+            report.refusals += comparison.refusals
+        return report
+
+    def _unless_passed(self, name: str, check: Callable[[], TrialReport]) -> TrialReport:
+        marker = self._platform.home.run / "function-trials" / name
         if marker.exists():
             return TrialReport()
-        report = try_function(spec, dtypes, sample.columns)
-        if sample.is_generated:
-            report = _for_generated_rows(spec, report)
-        if not report.refusals and (pins := missing_pins(spec.digest)):
-            message = f"function {spec.name} uses libraries whose versions are not stored with it"
-            report.warnings.append(
-                Finding("unpinned", message, f"Add requirements={json.dumps(pins)}.")
-            )
+        report = check()
         if not (report.refusals or report.warnings) and self._platform.home.run.parent.exists():
             with suppress(OSError):  # it only saves time
                 marker.parent.mkdir(parents=True, exist_ok=True)
                 marker.touch()
+                _prune_markers(marker.parent)
         return report
+
+
+def _run_trial(spec: FunctionSpec, dtypes: Sequence[DType], sample: Sample) -> TrialReport:
+    if sample.is_generated:
+        report = _for_generated_rows(spec, try_function(spec, dtypes, sample.columns))
+    else:
+        report = try_function(spec, dtypes, sample.columns, generated_columns(spec, dtypes))
+    if not report.refusals and (pins := missing_pins(spec.digest)):
+        message = f"function {spec.name} uses libraries whose versions are not stored with it"
+        report.warnings.append(
+            Finding("unpinned", message, f"Add requirements={json.dumps(pins)}.")
+        )
+    return report
+
+
+def _prune_markers(folder: Path) -> None:
+    oldest_time = time.time() - _MARKER_LIFETIME_S
+    for marker in folder.iterdir():
+        if marker.stat().st_mtime < oldest_time:
+            marker.unlink()
+
+
+def _is_readable(platform: Platform, caller: Identity, source: Source) -> bool:
+    try:
+        check_source_readable(platform, caller, source)
+    except Forbidden:
+        return False
+    return True
 
 
 def _extend(library: Library, definitions: Iterable[Any]) -> Library:
@@ -141,7 +217,7 @@ def _for_generated_rows(spec: FunctionSpec, report: TrialReport) -> TrialReport:
     """Adjusts a report for arguments that the function may never get in practice."""
     row = ", ".join(f'"{parameter.name}": …' for parameter in spec.parameters)
     hint = (
-        "These rows were generated, because no stored rows fit. To try real ones instead, add two "
+        "Rows were generated, because no stored rows fit. To try real ones instead, add two "
         f"or more: @f.function(examples=[{{{row}}}, …])."
     )
 

@@ -5,13 +5,19 @@ Only what the function can reach is included, so other edits to its file keep it
 
 from __future__ import annotations
 
+import hashlib
 import inspect
+import os
+import sys
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.bundles import MAX_CODE_BYTES, Bundle, build_manifest
+from tondo.features.user_code.capture.lost_state import reject_lost_state, scan_project
 from tondo.features.user_code.capture.module_writer import ModuleWriter
+from tondo.features.user_code.capture.originals import Original, remember_original
 from tondo.features.user_code.capture.resources import check_requirements, collect_files
 from tondo.features.user_code.capture.values import LOAD_HINT
 from tondo.features.user_code.locations import remember_bundle
@@ -32,7 +38,32 @@ def capture(
 
     ``constants`` are fixed arguments by name. The entry point takes the others by position.
     """
-    writer = ModuleWriter()
+    build, writer = partial(_build, function, load, files, requirements, constants), ModuleWriter()
+    bundle, project = build(writer), scan_project(writer.source_files)
+    entries = [writer.reference(each) for each in (function, load) if each is not None]
+    reject_lost_state(project, bundle.code, entries, str(getattr(function, "__annotations__", "")))
+    original = Original(
+        function,
+        load,
+        constants or {},
+        capture_again=lambda: build(ModuleWriter()),
+        import_path=[*map(os.path.abspath, sys.path)],
+        modules={name: sys.modules[name] for name in project.modules if name in sys.modules},
+        project_digest=hashlib.sha256(ascii(project.texts).encode()).hexdigest(),
+    )
+    remember_bundle(bundle)
+    remember_original(bundle.digest, original)
+    return bundle
+
+
+def _build(
+    function: Callable[..., Any],
+    load: Callable[..., Any] | None,
+    files: Files,
+    requirements: Sequence[str],
+    constants: Mapping[str, Any] | None,
+    writer: ModuleWriter,
+) -> Bundle:
     entry = writer.reference(function)
     parameters = inspect.signature(function).parameters.values()
     if constants is not None and (constants or any(p.kind is p.KEYWORD_ONLY for p in parameters)):
@@ -46,6 +77,4 @@ def capture(
     data_files = collect_files(files, function)
     pins = check_requirements([*check_requirements(requirements), *writer.requirements])
     manifest = build_manifest(f"{_MODULE}:{entry}", load_entry, pins, code, data_files)
-    bundle = Bundle(manifest, code, data_files)
-    remember_bundle(bundle)
-    return bundle
+    return Bundle(manifest, code, data_files)

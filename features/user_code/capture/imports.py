@@ -26,10 +26,22 @@ def is_library(module_name: str) -> bool:
     if module_name.startswith("_tondo_project_"):  # such as an example that Tondo installed
         return False
     location = vars(module).get("__file__") or next(iter(vars(module).get("__path__", ())), None)
-    return location is None or _is_installed(location)
+    return location is None or is_installed(location)
 
 
-def _is_installed(location: str) -> bool:
+def project_file(module_name: str) -> str | None:
+    """Returns the source file of a project module, without importing it."""
+    if module_name in sys.modules:
+        module = None if is_library(module_name) else sys.modules[module_name]
+        file = getattr(module, "__file__", None)
+    else:
+        spec = None if "." in module_name else _find_project_module(module_name)
+        file = spec.origin if spec else None
+    return file if file and file.endswith(".py") else None
+
+
+def is_installed(location: str) -> bool:
+    """Whether a path belongs to Python or to an installed package."""
     path = Path(location)
     if {"site-packages", "dist-packages"}.intersection(path.parts):
         return ("tondo", "examples") not in zip(path.parts, path.parts[1:], strict=False)
@@ -115,4 +127,4 @@ def _find_project_module(name: str) -> ModuleSpec | None:
         return None
     spec = find_spec(name)
     location = spec and (spec.origin or next(iter(spec.submodule_search_locations or ()), None))
-    return spec if location and not _is_installed(location) else None
+    return spec if location and not is_installed(location) else None

@@ -7,73 +7,34 @@ that share a name get a numbered suffix.
 from __future__ import annotations
 
 import ast
-import builtins
 import functools
 import inspect
 import sys
 from collections import namedtuple
 from collections.abc import Hashable, Iterable, Mapping
-from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import PurePath
-from types import CellType, FunctionType, ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from tondo.features.errors import DefinitionError
 from tondo.features.user_code.capture import source, syntax
+from tondo.features.user_code.capture.class_members import class_constants, take_method_defaults
 from tondo.features.user_code.capture.imports import (
     Imports,
     is_library,
     public_location,
     reject_tondo,
 )
-from tondo.features.user_code.capture.values import LOAD_HINT, ValueWriter
+from tondo.features.user_code.capture.reflection import reject_reflection
+from tondo.features.user_code.capture.scopes import MISSING, Scope
+from tondo.features.user_code.capture.values import LOAD_HINT, ValueWriter, is_nan
 from tondo.features.user_code.specs import DeclaredFunction
 
-_MISSING = object()
 _CACHE_TYPE = type(functools.cache(len))
-_PATH_HINT = "List the file in files=, and open it by that relative path."
-
-
-@dataclass(frozen=True)
-class _Scope:
-    """The variables that a function or class can see."""
-
-    variables: Mapping[str, Any]
-    cells: Mapping[str, CellType]
-    filename: str
-
-    @classmethod
-    def of(cls, functions: list[FunctionType]) -> _Scope:
-        cells = {
-            name: cell
-            for each in functions
-            for name, cell in zip(each.__code__.co_freevars, each.__closure__ or (), strict=True)
-        }
-        return cls(functions[0].__globals__, cells, functions[0].__code__.co_filename)
-
-    def lookup(self, name: str) -> tuple[Hashable, Any]:
-        """Returns a variable's identity and value."""
-        if name in self.cells:
-            with suppress(ValueError):  # not assigned yet
-                return id(self.cells[name]), self.cells[name].cell_contents
-            return id(self.cells[name]), _MISSING
-        return (id(self.variables), name), self.variables.get(
-            name, vars(builtins).get(name, _MISSING)
-        )
-
-    def library_import(self, name: str, value: Any) -> tuple[str, str] | None:
-        """Returns the module and name in the ``from … import`` that set a variable, if any."""
-        for node in source.file_tree(self.filename).body:
-            if isinstance(node, ast.ImportFrom) and node.module and is_library(node.module):
-                for alias in node.names:
-                    is_match = name == (alias.asname or alias.name)
-                    if (
-                        is_match
-                        and getattr(sys.modules[node.module], alias.name, _MISSING) is value
-                    ):
-                        return node.module, alias.name
-        return None
+_PATH_HINT = (
+    "List the file in files=, and use that relative path inside the function, as in "
+    "Path({!r}).read_text(). Listed files are in its working directory."
+)
 
 
 class ModuleWriter:
@@ -82,9 +43,11 @@ class ModuleWriter:
     def __init__(self) -> None:
         self.imports = Imports()
         self.requirements: list[str] = []
+        self.source_files: dict[tuple[str, str], None] = {}  # with the name of each module
         self._values = ValueWriter(self.reference)
         self._statements: list[str] = []
         self._used_names: set[str] = set()
+        self._last_suffixes: dict[str, int] = {}
         self._variable_names: dict[Hashable, str] = {}
         self._objects: dict[int, tuple[str, Any]] = {}  # holds each object, so that ids stay unique
         self._pending: dict[str, tuple[Any, tuple[str, str] | None]] = {}
@@ -135,11 +98,12 @@ class ModuleWriter:
         return "\n\n".join(("from __future__ import annotations", *self._statements)) + "\n"
 
     def _new_name(self, preferred_name: str) -> str:
-        name, number = preferred_name, 1
+        name, number = preferred_name, self._last_suffixes.get(preferred_name, 1)
         while name in self._used_names:
             number += 1
             name = f"{preferred_name}__{number}"
         self._used_names.add(name)
+        self._last_suffixes[preferred_name] = number
         return name
 
     def _define_all_except(self, names: set[str]) -> None:
@@ -158,40 +122,45 @@ class ModuleWriter:
             raise DefinitionError(f"{name} contains itself or is too deep", LOAD_HINT) from None
         self._current_name = outer_name
 
-    def _resolve(self, scope: _Scope, name: str, attributes: list[str], is_immediate: bool) -> str:
+    def _resolve(self, scope: Scope, name: str, attributes: list[str], is_immediate: bool) -> str:
         """Returns the expression for a variable and the attributes that are read from it."""
         if name == "__name__":
             return ".".join((name, *attributes))
         if name == "__file__":
-            raise DefinitionError("its code uses __file__, but runs in another folder", _PATH_HINT)
+            raise DefinitionError(
+                "its code uses __file__, but runs in another folder",
+                _PATH_HINT.format("rates.json"),
+            )
         variable, value = scope.lookup(name)
         if value is globals:
             raise DefinitionError("its code uses globals()", "Refer to each variable by name.")
         while attributes and isinstance(value, ModuleType) and not is_library(value.__name__):
             attribute = attributes.pop(0)
             name, variable = f"{name}__{attribute}", (id(vars(value)), attribute)
-            value = getattr(value, attribute, _MISSING)
+            value = getattr(value, attribute, MISSING)
         self._import_submodules(value, attributes)
         earlier_names = set(self._pending)
         if variable not in self._variable_names:
             self._variable_names[variable] = self._add_variable(scope, name, value)
-        if value is _MISSING and not is_immediate:  # else it is in an annotation
+        if value is MISSING and not is_immediate:  # else it is in an annotation
             self._undefined[variable] = name
         new_name = self._variable_names[variable]
         if is_immediate:
             self._define_all_except(earlier_names - {new_name})
         return ".".join((new_name, *attributes))
 
-    def _add_variable(self, scope: _Scope, name: str, value: Any) -> str:
+    def _add_variable(self, scope: Scope, name: str, value: Any) -> str:
         is_code = callable(value) or isinstance(value, ModuleType)
         if is_code and self._objects.get(id(value), ("",))[0] == name:
             return name
         new_name = self._new_name(name)
-        if value is not _MISSING:
+        if value is not MISSING:
             is_data = type(value) in (dict, list, set)  # the user may have changed a library's
             self._pending[new_name] = value, None if is_data else scope.library_import(name, value)
             # Python may or may not share equal immutable values, which must not affect the digest.
-            if is_code or (type(value).__hash__ in (None, object.__hash__) and value is not None):
+            hash_method: object = type(value).__hash__
+            has_identity = hash_method in (None, object.__hash__) and value is not None
+            if is_code or has_identity or is_nan(value):
                 self._objects.setdefault(id(value), (new_name, value))
         return new_name
 
@@ -252,8 +221,10 @@ class ModuleWriter:
         if alias or module != "builtins":
             self._statements.append(f"from {module} import {attribute}{alias}")
 
-    def _relocate(self, statement: ast.stmt, scope: _Scope) -> Any:
+    def _relocate(self, statement: ast.stmt, scope: Scope) -> Any:
         """Returns a copy of a statement that uses this module's names for its variables."""
+        self.source_files[scope.variables.get("__name__", ""), scope.filename] = None
+        reject_reflection(statement)
         syntax.simplify(statement, scope.cells)
         self.imports.follow(statement, scope.variables.get("__package__") or "")
         statement, uses = syntax.analyze(statement)
@@ -266,7 +237,7 @@ class ModuleWriter:
     ) -> None:
         node, scope, write = (
             source.function_node(function),
-            _Scope.of([function]),
+            Scope.of([function]),
             self._values.write,
         )
         syntax.set_defaults(node.args, [], {})
@@ -299,6 +270,11 @@ class ModuleWriter:
             self._assign(name, f"({write(value.__self__)}).{value.__name__}")
         elif inspect.ismethoddescriptor(value) and hasattr(value, "__objclass__"):
             self._assign(name, f"{write(value.__objclass__)}.{value.__name__}")
+        elif isinstance(value, FunctionType) and {"registry", "dispatch"} <= vars(value).keys():
+            variants = dict(vars(value)["registry"])
+            self._assign(name, f"{write(functools.singledispatch)}({write(variants.pop(object))})")
+            for kind, variant in variants.items():
+                self._statements.append(f"{name}.register({write(kind)}, {write(variant)})")
         elif decorator := _library_decorator(value):
             self._define_function(name, value.__wrapped__, [decorator])
         else:
@@ -322,10 +298,10 @@ class ModuleWriter:
             )
         variables = vars(sys.modules[cls.__module__]) if not methods else {}
         scope = (
-            _Scope.of(methods) if methods else _Scope(variables, {}, variables.get("__file__", ""))
+            Scope.of(methods) if methods else Scope(variables, {}, variables.get("__file__", ""))
         )
-        constants = _class_constants(cls, node)
-        defaults = _take_method_defaults(node, methods)
+        constants = class_constants(cls, node)
+        methods_by_position = take_method_defaults(node, methods)
         for key, statement in syntax.class_assignments(node):
             if key in constants:
                 statement.value = ast.Constant(None)
@@ -335,7 +311,7 @@ class ModuleWriter:
             if key in constants:
                 statement.value = ast.Name(write(constants[key]))
         moved_methods = [each for each in moved.body if isinstance(each, ast.FunctionDef)]
-        for index, method in defaults.items():
+        for index, method in methods_by_position.items():
             self._write_defaults(moved_methods[index].args, method)
         self._statements.append(ast.unparse(moved))
         if cls.__name__ != name:
@@ -352,7 +328,7 @@ class ModuleWriter:
             raise DefinitionError(
                 f"its code uses {self._current_name or name}, but a value of type {kind.__name__} "
                 "cannot be stored with the code",
-                _PATH_HINT if isinstance(value, PurePath) else LOAD_HINT,
+                _PATH_HINT.format(value.name) if isinstance(value, PurePath) else LOAD_HINT,
             )
         self._assign(name, f"{write(object)}.__new__({write(kind)})")
         state: Any = object.__getstate__(value)
@@ -372,39 +348,7 @@ def _library_decorator(wrapper: Any) -> ast.expr | None:
     function: Any = getattr(wrapper, "__wrapped__", None)
     if not _is_project_function(function) or hasattr(function, "__wrapped__"):
         return None
-    if hasattr(wrapper, "registry"):  # singledispatch would lose its other implementations
+    if hasattr(wrapper, "registry"):  # a dispatcher would lose its other implementations
         return None
     decorators: list[ast.expr] = getattr(source.function_node(function), "decorator_list", [])
     return decorators[-1] if decorators else None
-
-
-def _take_method_defaults(
-    node: ast.ClassDef, methods: list[FunctionType]
-) -> dict[int, FunctionType]:
-    """Removes the defaults of these methods from a class, and returns the methods by position."""
-    methods_by_line = {source.function_node(method).lineno: method for method in methods}
-    methods_by_position = {}
-    for index, statement in enumerate(
-        each for each in node.body if isinstance(each, ast.FunctionDef)
-    ):
-        if statement.lineno in methods_by_line:
-            syntax.set_defaults(statement.args, [], {})
-            methods_by_position[index] = methods_by_line[statement.lineno]
-    return methods_by_position
-
-
-def _class_constants(cls: type, node: ast.ClassDef) -> dict[str, Any]:
-    """Returns a class's data attributes, which are captured by value like other variables."""
-    dataclass_fields = {  # field(default=…) leaves only its default in the class
-        name
-        for name, statement in syntax.class_assignments(node)
-        if isinstance(statement.value, ast.Call)
-        and ast.unparse(statement.value.func).endswith("field")
-    }
-    return {
-        name: value
-        for name, value in vars(cls).items()
-        if type(value) in (bool, int, float, str, list, tuple, set, frozenset, dict)
-        and not name.startswith("__")
-        and name not in dataclass_fields
-    }

@@ -25,10 +25,16 @@ _CALL_SETUP = frozenset({"PUSH_NULL", "EXTENDED_ARG", "NOP"})
 
 def file_tree(filename: str) -> ast.Module:
     """Parses a file or a notebook cell. The tree is shared, and empty if there is no source."""
-    return _parse(_read(filename))
+    return parse_source(read_source(filename))
 
 
-def _read(filename: str) -> str:
+def notebook_cells() -> list[str]:
+    """Returns the file names of cells, the newest last. They have no modification time."""
+    return [name for name, entry in linecache.cache.copy().items() if entry[1:2] == (None,)]
+
+
+def read_source(filename: str) -> str:
+    """Returns the text of a file or a notebook cell, or "" if there is none."""
     if os.path.isfile(filename):  # linecache can miss an edit that keeps the size
         with tokenize.open(filename) as stream:
             return stream.read()
@@ -36,7 +42,8 @@ def _read(filename: str) -> str:
 
 
 @lru_cache(64)
-def _parse(text: str) -> ast.Module:
+def parse_source(text: str) -> ast.Module:
+    """Returns a shared syntax tree, which is empty if the text is invalid."""
     try:
         return ast.parse(text)
     except SyntaxError:
@@ -138,8 +145,8 @@ def class_node(cls: type) -> ast.ClassDef | None:
         filenames = [methods[0].__code__.co_filename]
     elif file:
         filenames = [file]
-    else:  # the cells of a notebook have no modification time; the newest is last
-        filenames = [name for name, entry in linecache.cache.items() if entry[1:2] == (None,)]
+    else:
+        filenames = notebook_cells()
     for filename in reversed(filenames):
         nodes = [
             node

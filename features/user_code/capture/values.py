@@ -59,6 +59,8 @@ class ValueWriter:
 
     def write(self, value: Any) -> str:
         """Returns an expression for any value that can be captured."""
+        if is_nan(value):  # lists and dicts find a NaN only by its identity
+            return self._reference(value)
         return self.write_data(value) or self._reference(value)
 
     def write_data(self, value: Any) -> str | None:
@@ -66,6 +68,8 @@ class ValueWriter:
         kind = type(value)
         if kind in _LITERAL_TYPES:
             return repr(value)
+        if value is np.nan or value is math.nan:
+            return f"{self.write(np if value is np.nan else math)}.nan"
         if kind is float:
             return repr(value) if math.isfinite(value) else self._call(float, repr(value))
         if kind is list:
@@ -101,13 +105,21 @@ class ValueWriter:
         if isinstance(value, tuple) and hasattr(kind, "_make"):
             return f"{self.write(kind)}._make({self.write(tuple(value))})"
         if (kind is np.ndarray or isinstance(value, np.generic)) and value.dtype.kind != "V":
-            array = self._call(np.array, value.ravel().tolist(), value.dtype.str)
+            items = value.ravel().tolist()
+            if value.dtype.kind == "f":  # one variable for all NaNs
+                items = [np.nan if is_nan(item) else item for item in items]
+            array = self._call(np.array, items, value.dtype.str)
             return f"{array}.reshape({value.shape})" if kind is np.ndarray else f"{array}[0]"
         return None
 
     def _call(self, function: Any, /, *args: Any, **options: Any) -> str:
         keywords = (f"{name}={self.write(value)}" for name, value in options.items())
         return f"{self._reference(function)}({', '.join([*map(self.write, args), *keywords])})"
+
+
+def is_nan(value: Any) -> bool:
+    """Whether a value is a plain float that is not a number."""
+    return type(value) is float and math.isnan(value)
 
 
 def _sort_key(value: Any) -> str:

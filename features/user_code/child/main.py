@@ -112,15 +112,19 @@ def _load_function(setup: dict[str, Any]) -> Any:
     function = _import_object(setup["entry"])
     if setup["load"] is None:
         return function
+    return partial(function, call_load(_import_object(setup["load"]), setup["files"]))
+
+
+def call_load(load: Any, folder: str) -> Any:
+    """Calls a function's ``load``, with the folder of its files if it takes one."""
     import inspect
     from pathlib import Path
 
-    load = _import_object(setup["load"])
     takes_folder = any(
         parameter.default is parameter.empty and parameter.kind < parameter.VAR_POSITIONAL
         for parameter in inspect.signature(load).parameters.values()
     )
-    return partial(function, load(Path(setup["files"])) if takes_folder else load())
+    return load(Path(folder)) if takes_folder else load()
 
 
 def _import_object(reference: str) -> Any:
