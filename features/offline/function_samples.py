@@ -160,8 +160,8 @@ def sample_arguments(
             break
     # One row cannot show that a result depends on its batch.
     is_generated = sum(len(part[0]) for part in parts) < 2
-    if spine is not None and _reads_only_spine(site, spine.table):
-        parts.append(_evaluate(site, dtypes, spine))
+    if spine is not None and (requests := _request_fields(site, spine)):
+        parts.append(_evaluate(site, dtypes, requests))
         is_generated &= len(parts[-1][0]) < SAMPLE_ROWS
     if is_generated:
         parts.append(generated_columns(spec, dtypes))
@@ -177,13 +177,16 @@ def can_sample(site: CallSite, source: Source) -> bool:
     )
 
 
-def _reads_only_spine(site: CallSite, spine: pa.Table) -> bool:
-    return site.source is None and all(
-        name in site.schema
-        and name in spine.column_names
-        and spine[name].type == to_arrow(site.schema[name])
-        for name in site.names()
-    )
+def _request_fields(site: CallSite, spine: TimedRows) -> TimedRows | None:
+    """Returns the columns that a call reads, or None unless they all come from the spine."""
+    if site.source is not None or site.names() - (site.schema.keys() & spine.table.column_names):
+        return None
+    dtypes = {**{name: site.schema[name] for name in site.names()}, spine.time_column: "time"}
+    with suppress(pa.ArrowException):  # the join explains a wrong type
+        columns = {n: spine.table[n].cast(to_arrow(t), safe=False) for n, t in dtypes.items()}
+        table = pa.table(columns).filter(columns[spine.time_column].is_valid())
+        return TimedRows(table, spine.time_column)
+    return None
 
 
 def _first_events(site: CallSite, source: Source, lake: Lake) -> TimedRows | None:

@@ -112,7 +112,7 @@ def join(
 
 
 def first_spine_rows(plan: ServicePlan, options: JoinOptions) -> pa.Table | None:
-    """Returns the first batch of a spine's file, with the plan's column types."""
+    """Returns the first batch of a spine's file, or None if it has no rows."""
     if isinstance(options.spine, DateRange):
         return None
     parts = spine_parts(

@@ -50,7 +50,7 @@ def convert_lookup(call: Call, terms: list[Term], origins: Origins, findings: Fi
     if not keys or not origins.dtype(terms[0].expr).startswith("map<"):
         return False
     expected = keys[0].origin
-    key = _convert_unit(terms[1], keys[0]) if terms[1:] else Lit(call.params[0], "str")
+    key = _convert_unit(terms[1], keys[0]) if terms[1:] else Lit(str(call.params[0]), "str")
     actual = replace(origins.trace(key), dtype=origins.dtype(key))
     converted_key = _convert_type(key, actual, expected.dtype)
     if converted_key is None and not expected.is_guess:
