@@ -5,6 +5,9 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+_PARTITIONS = 32
+"""For both sides. Ray's default of 200 would slow down only the plain job."""
+
 
 def sum_baskets(lines: Any) -> Any:
     """Aggregates a block that has all lines of its orders."""
@@ -15,7 +18,8 @@ def sum_baskets(lines: Any) -> Any:
 
 def to_baskets(lines: Any) -> Any:
     """Turns a dataset of order lines into one of baskets."""
-    return lines.sort("order_id").map_batches(sum_baskets, batch_size=None, batch_format="pyarrow")
+    orders = lines.repartition(_PARTITIONS, keys=["order_id"])
+    return orders.map_batches(sum_baskets, batch_size=None, batch_format="pyarrow")
 
 
 def _main(address: str, input_folder: str, output_folder: str) -> None:
