@@ -16,6 +16,7 @@ import tondo.features as f
 from tests.support.app.installation import assert_eventually, wait_until
 from tests.support.features.function_streams import CLICKS, CRASHES, RAISES, USER, Streams, Switch
 from tondo.actors.online.stream_worker import StreamWorker
+from tondo.app.diagnostics.service.log_owners import subject_of_line
 from tondo.features.errors import Conflict
 from tondo.features.online.view_ids import view_id
 from tondo.features.stream.checkpoint import Checkpoint
@@ -148,6 +149,7 @@ def test_a_traceback_is_logged_under_its_event(
     (record,) = (vars(each) for each in caplog.records if each.name == "tondo.stream")
     assert record["request_id"] == "clicks/0/3"
     assert "raise ValueError" in record["error"]
+    assert subject_of_line({**record, "stream": "clicks"}) == f"FeatureView/{view.name}"
 
 
 @pytest.mark.parametrize("expires", [False, True])

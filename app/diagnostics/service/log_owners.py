@@ -63,6 +63,8 @@ def subject_of_line(line: Mapping[str, Any]) -> str:
         return resource_from_path(str(line["path"]))
     if "model" in line:
         return f"models/{strip_arm_suffix(str(line['model']))}"
+    if "view" in line:  # its code may belong to another project than its stream
+        return f"FeatureView/{str(line['view']).partition('@')[0]}"
     if "stream" in line:
         return f"streams/{line['stream']}"
     return str(line.get("resource", ""))

@@ -167,7 +167,9 @@ class FunctionHead:
             except Missed as error:
                 if not self.position.has_states:
                     raise
-                _log.warning("rebuilding %s: %s", self.version.view, error)
+                _log.warning(
+                    "rebuilding %s: %s", self.version.view, error, extra={"view": self.version.view}
+                )
                 self.position = replace(self.position, has_states=False)
                 return
             except STORAGE_ERRORS:
@@ -216,7 +218,13 @@ class FunctionHead:
                 raise
             except Exception as error:
                 view, reason = self.version.view, failure_reason(error)
-                _log.warning("view %s skipped an event before %s: %s", view, block.end, reason)
+                _log.warning(
+                    "view %s skipped an event before %s: %s",
+                    view,
+                    block.end,
+                    reason,
+                    extra={"view": view},
+                )
                 states, events = {}, events.slice(0, 0)
             generation.put(states, events)
             self._tracebacks.report(generation.algebra, events, self._calls)
@@ -254,7 +262,13 @@ class FunctionHead:
 
     def _back_off(self, error: Exception) -> None:
         if str(error) != str(self.error):
-            _log.error("view %s is held back: %s", self.version.view, error, exc_info=error)
+            _log.error(
+                "view %s is held back: %s",
+                self.version.view,
+                error,
+                exc_info=error,
+                extra={"view": self.version.view},
+            )
         self.error = error
         self._failure_count += 1
         # If the first events are to blame, later ones can show that the function works.

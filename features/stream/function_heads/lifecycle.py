@@ -121,7 +121,12 @@ class FunctionHeads:
                 head.start()
         for head in heads:
             if not (head.wait(max(0.0, deadline - time.monotonic())) or head.error):
-                _log.warning("view %s is still behind: %s", head.version.view, head.cause)
+                _log.warning(
+                    "view %s is still behind: %s",
+                    head.version.view,
+                    head.cause,
+                    extra={"view": head.version.view},
+                )
 
     def wait_until_ready(self, version: Version, timeout_s: float) -> None:
         """Waits until a version can be published. Otherwise removes its head, and raises why."""

@@ -51,10 +51,14 @@ class TracebackLog:
             _log.warning(
                 "view %s: a function failed for %s %s (tondo logs --request %s)",
                 *(self._view, subject, event, event),
-                extra={"request_id": event, "error": str(failure)},
+                extra={"request_id": event, "view": self._view, "error": str(failure)},
             )
         if self._count == _MAX_PER_MINUTE:
-            _log.warning("view %s: further failures in this minute are not logged", self._view)
+            _log.warning(
+                "view %s: further failures in this minute are not logged",
+                self._view,
+                extra={"view": self._view},
+            )
 
 
 def _failed_events(
