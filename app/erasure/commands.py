@@ -213,7 +213,16 @@ def _format_result(result: ErasureResult) -> str:
     proof_label = f"proof {result['erasure']} (saved in erasures/ in the Tondo home)"
     if result["nothingToDo"]:
         return f"nothing to do: no data about this entity was found; {proof_label}"
-    cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in result["places"]]
+    # Recomputing changes aggregates without removing rows, so a count would suggest no effect.
+    cells = [
+        [
+            p["kind"],
+            p["name"],
+            "all" if p["how"].startswith("recomputed") else str(p["rows"]),
+            p["how"],
+        ]
+        for p in result["places"]
+    ]
     key_search = result["searched"]
     search_summary = (
         f"searched {key_search['files']:,} files, {key_search['bytes']:,} bytes: "

@@ -53,6 +53,7 @@ class Computation:
     ) -> None:
         self.now = now
         self.ranges = ranges
+        self.scratch = workspace.scratch
         self._engine = engine
         self._pinned_inputs = inputs
         self._workspace = workspace
@@ -75,6 +76,7 @@ class Computation:
         ranges: Sequence[TimeRange] | None = None,
         lookback: int | None = None,
         shuffle: int | None = None,
+        replacements: Mapping[str, RowFiles] | None = None,
     ) -> RowFiles:
         """Runs the code again, into temporary files."""
         lookback = lookback_of(self.source) if lookback is None else int(lookback)
@@ -85,7 +87,7 @@ class Computation:
             cut=self.now if cut is None else min(cut, self.now),
             is_check=True,
         )
-        inputs = self._select_inputs(ranges, lookback, cut)
+        inputs = {**self._select_inputs(ranges, lookback, cut), **(replacements or {})}
         return RowFiles(self.source, self._engine.compute(inputs, output, shuffle).paths)
 
     def discard(self, rows: RowFiles) -> None:

@@ -45,6 +45,10 @@ class PinnedInput:
             paths = self._without_duplicates(paths)
         return RowFiles(self.source, tuple(paths), ranges, cut)
 
+    def all_files(self) -> RowFiles:
+        """Returns all rows, without the cost of dropping duplicates."""
+        return RowFiles(self.source, tuple(self._event_spans))
+
     def changes_since(self, previous: InputState) -> Ranges:
         """Returns the event times of the rows that changed, other than by expiring."""
         if previous.snapshot == self._snapshot:

@@ -9,7 +9,7 @@ from typing import Protocol, TypeVar
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.ranges import TimeRange
 
-__all__ = ["Recomputation", "RowFiles", "TimeRange"]
+__all__ = ["History", "Recomputation", "RowFiles", "TimeRange"]
 Result = TypeVar("Result")
 
 
@@ -28,6 +28,24 @@ class RowFiles:
     cut: int | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class History:
+    """The rows outside an incremental run.
+
+    Attributes:
+        inputs: All rows of the inputs, duplicates included.
+        stored: The table's rows on the days that the run keeps and that can be recomputed.
+        input_rows: The number of rows in the inputs that are in the lake.
+        previous_input_rows: That number at the last run, which was at ``previous_time``.
+    """
+
+    inputs: Mapping[str, RowFiles]
+    stored: RowFiles
+    input_rows: int
+    previous_input_rows: int
+    previous_time: int
+
+
 class Recomputation(Protocol):
     """A computed result that has not been committed yet, with its pinned inputs.
 
@@ -37,6 +55,7 @@ class Recomputation(Protocol):
         ranges: The event times that the run computed, in whole days. None means all.
         inputs: The input rows that the run read, by the names that the code uses.
         output: The rows that the run computed.
+        scratch: A folder for temporary files that all nodes can reach.
     """
 
     source: Source
@@ -44,6 +63,7 @@ class Recomputation(Protocol):
     ranges: tuple[TimeRange, ...] | None
     inputs: Mapping[str, RowFiles]
     output: RowFiles
+    scratch: str
 
     def recompute(
         self,
@@ -52,6 +72,7 @@ class Recomputation(Protocol):
         ranges: Sequence[TimeRange] | None = None,
         lookback: int | None = None,
         shuffle: int | None = None,
+        replacements: Mapping[str, RowFiles] | None = None,
     ) -> RowFiles:
         """Runs the code again, and returns its rows in files that last until the run ends.
 
@@ -61,6 +82,7 @@ class Recomputation(Protocol):
                 them. None reads and returns all event times.
             lookback: Replaces the declared lookback (µs).
             shuffle: A seed for passing the input rows in another order.
+            replacements: Rows to read instead of these inputs.
         """
         ...
 

@@ -16,7 +16,8 @@ from tondo.features.derived.columns import result_schema
 from tondo.features.derived.computation import Computation, start_engine
 from tondo.features.derived.engines import Cluster
 from tondo.features.derived.inputs import PinnedInput
-from tondo.features.derived.recomputation import RowFiles
+from tondo.features.derived.ranges import complement, since
+from tondo.features.derived.recomputation import History, RowFiles
 from tondo.features.derived.scope import RunScope, affected_days, limit_to_retention
 from tondo.features.derived.sql import SqlEngine
 from tondo.features.derived.state import DerivedState, read_state, require_derived
@@ -122,7 +123,7 @@ def derive(
             )
             report_step(f"derive {source.name}", 1, _STEPS)
             publishing.check_ids(lake, run, scope.replaced)
-            leak_report = _check_leaks(run) if check else None
+            leak_report = _check_leaks(run, refresh.history(run.source, scope)) if check else None
         report_step(f"derive {source.name}", 2, _STEPS)
         update = publishing.plan_update(lake, run, scope.replaced, may_append=refresh.may_append)
         if before_commit is not None:
@@ -149,10 +150,10 @@ def infer_schema(lake: Lake, source: Source) -> dict[str, DType]:
         return result_schema(source, engine.describe(inputs))
 
 
-def _check_leaks(run: Computation) -> LeakReport:
+def _check_leaks(run: Computation, history: History | None) -> LeakReport:
     from tondo.features.derived.leaks.check import check_derivation
 
-    return check_derivation(run)
+    return check_derivation(run, history)
 
 
 class _Refresh:
@@ -200,6 +201,20 @@ class _Refresh:
         digests = derivation_digest(source), planning.settings_digest(source, self._versions)
         is_same_code = digests == (state.digest, state.settings)
         return source.with_schema(state.columns) if is_same_code else source
+
+    def history(self, source: Source, scope: RunScope) -> History | None:
+        """Returns the rows outside an incremental run, or None for a full run."""
+        if scope.ranges is None or self._state is None:
+            return None
+        kept_days = since(complement(scope.ranges), scope.start)
+        files = publishing.stored_files(self._lake, source, None)
+        return History(
+            inputs={name: input.all_files() for name, input in self.inputs.items()},
+            stored=RowFiles(source, tuple(file.path for file in files), kept_days),
+            input_rows=sum(version.state.rows for version in self._versions.values()),
+            previous_input_rows=sum(input.rows for input in self._state.inputs.values()),
+            previous_time=self._state.at,
+        )
 
     def skip(self, scope: RunScope, summary: Mapping[str, str]) -> DeriveReport:
         """Records new input snapshots that changed no rows, so that the old ones can expire."""

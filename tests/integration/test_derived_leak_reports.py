@@ -57,7 +57,8 @@ def test_a_leak_shows_both_values_and_publishes_nothing_until_the_hint_is_follow
     assert read_state(shop.lake, "lake.totals") is None
     report = shop.check(table(AT_LAST_LINE))
     assert report.status == "passed"
-    assert "unfinished basket" in report.notes[0]
+    assert "reveals that nothing followed" in report.notes[0]
+    assert "up to 1m after" in report.notes[0]
     assert shop.check(table(AT_LAST_LINE), full=True) == report
 
 
@@ -102,6 +103,27 @@ def test_a_basket_may_finish_on_a_day_that_is_not_recomputed(shop: Shop) -> None
     shop.check(source)
     sell(shop, [5], [5 * DAY + 12 * HOUR])
     assert shop.check(source).status == "passed"
+
+
+def test_a_time_that_is_rounded_down_is_not_blamed_on_later_rows(shop: Shop) -> None:
+    sell(shop, [1, 2], [SECOND, HOUR + SECOND])
+    with pytest.raises(LeakFound) as error:
+        shop.check(table("SELECT id, date_trunc('hour', ts) AS ts FROM sales"))
+    assert "round or shift" in error.value.hint
+    assert "later rows" not in error.value.hint
+
+
+def test_the_key_of_an_absent_group_is_not_named_as_a_leak(shop: Shop) -> None:
+    sell(shop, [1, 1, 2], [0, HOUR, HOUR], [1.0, 2.0, 4.0])
+    with pytest.raises(LeakFound, match="in column 'x'\n"):
+        shop.check(table("SELECT id, date_trunc('day', ts) ts, sum(x) x FROM sales GROUP BY 1, 2"))
+
+
+def test_the_last_event_of_a_day_gets_a_warning_until_it_is_delayed(shop: Shop) -> None:
+    sell(shop, [1, 1, 2], [HOUR, 20 * HOUR, 3 * DAY])
+    query = "SELECT id, max(ts) {} AS ts FROM sales GROUP BY id, sales.ts::DATE"
+    assert "up to 19h after" in shop.check(table(query.format(""))).notes[0]
+    assert not shop.check(table(query.format("+ INTERVAL 1 DAY"))).notes
 
 
 def test_one_session_that_grows_for_days_is_tolerated(shop: Shop) -> None:

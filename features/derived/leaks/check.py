@@ -9,23 +9,24 @@ import pyarrow as pa
 from tondo.features.derived.leaks.cuts import choose_cuts
 from tondo.features.derived.leaks.hints import suggest_fix
 from tondo.features.derived.leaks.lookback import check_lookback
-from tondo.features.derived.leaks.messages import leak_error, nondeterminism_error
+from tondo.features.derived.leaks.messages import leak_error, nondeterminism_error, superseded_note
 from tondo.features.derived.leaks.replay import RecomputationFailed, Replay, Selection
 from tondo.features.derived.leaks.report import LeakReport
+from tondo.features.derived.leaks.scouts import find_suspects
 from tondo.features.derived.leaks.withdrawn import check_withdrawn_rows
-from tondo.features.derived.recomputation import Recomputation
+from tondo.features.derived.recomputation import History, Recomputation
 
 _SHUFFLED_ROWS = 10_000
 
 
-def check_derivation(run: Recomputation) -> LeakReport:
+def check_derivation(run: Recomputation, history: History | None) -> LeakReport:
     """Recomputes a table from the inputs available at past times, and compares the results.
 
     Raises LeakFound, NotDeterministic or LookbackTooShort.
     """
     assert run.source.derived is not None
     replay, inputs = Replay(run), dict(run.inputs)
-    cuts = replay.read(choose_cuts, inputs, run.output, replay.profile)
+    cuts = replay.read(choose_cuts, inputs, run.output, replay.profile, find_suspects(replay))
     compared: dict[int, int] = {}
     withdrawn: dict[int, pa.Table] = {}
     failures = []
@@ -59,15 +60,12 @@ def check_derivation(run: Recomputation) -> LeakReport:
         notes += replay.check_row_order(Selection(run.ranges, cut))
     elif replay.profile.output.rows:
         _check_rerun(replay)
+    doubts = []
     if run.source.derived.lookback is not None:
-        notes += check_lookback(replay, run.source.derived.lookback)
+        doubts = check_lookback(replay, run.source.derived.lookback, history)
     if withdrawn:
         try:
-            check_withdrawn_rows(replay, withdrawn)
-            notes.append(
-                "Some rows are replaced when more input arrives, as an unfinished basket or "
-                "session is. Training sees only their final versions."
-            )
+            notes.append(superseded_note(run.source, check_withdrawn_rows(replay, withdrawn)))
         except RecomputationFailed as error:
             is_conclusive = False
             failures.append(error.what)
@@ -76,7 +74,8 @@ def check_derivation(run: Recomputation) -> LeakReport:
                 f"the code failed: {error.what}"
             )
     status: Literal["passed", "inconclusive"] = "passed" if is_conclusive else "inconclusive"
-    return LeakReport(status, tuple(compared), rows, (*notes, *replay.notes), bool(failures))
+    notes += [*doubts, *replay.notes]
+    return LeakReport(status, tuple(compared), rows, tuple(notes), bool(failures), bool(doubts))
 
 
 def _check_rerun(replay: Replay) -> None:

@@ -217,12 +217,24 @@ def _find_examples(db: Database, sql: _RowSql, source: Source) -> tuple[Mismatch
     same_id = f"coalesce({' AND '.join(ids) or 'false'}, false)"
     distances = [f"abs(a.{n} - b.{n})" for n in map(quote, columns_of(source, "float"))]
     order = [f"{same_id} DESC", "list_sum(__equal::INT[]) DESC", *distances, "b.__hash"]
-    pairs = db.execute(
-        f"""SELECT a.__row, b.__row, [{", ".join(map(sql.equal, sql.columns))}] AS __equal
+    equalities = f"[{', '.join(map(sql.equal, sql.columns))}]"
+    db.execute(
+        f"""CREATE TEMP TABLE pairs AS SELECT a.__row AS __first, b.__row AS __second,
+            {equalities} AS __equal, {same_id} AS __same_id, a.__available, a.__hash
         FROM (FROM missing ORDER BY __available DESC, __hash LIMIT {_EXAMPLES}) a
         LEFT JOIN extra b ON {same_id} OR ({equal_in(["__available", "__event"])})
-        QUALIFY row_number() OVER (PARTITION BY a.__row ORDER BY {", ".join(order)}) = 1
-        ORDER BY b.__row IS NULL, a.__available DESC, a.__hash"""
+        QUALIFY row_number() OVER (PARTITION BY a.__row ORDER BY {", ".join(order)}) = 1"""
+    )
+    # A group that is absent must not be paired with the changed row of another group.
+    db.execute(
+        f"""UPDATE pairs SET __second = NULL WHERE NOT __same_id AND __first IN (
+            SELECT __first FROM pairs JOIN extra b ON b.__row = __second
+            JOIN missing a ON {equal_in(["__available", "__event"])}
+            WHERE list_sum({equalities}::INT[]) > list_sum(__equal::INT[]))"""
+    )
+    pairs = db.execute(
+        """SELECT __first, __second, __equal FROM pairs
+        ORDER BY __second IS NULL, __available DESC, __hash"""
     ).fetchall()
     rows = []
     for side, table in enumerate(("missing", "extra")):

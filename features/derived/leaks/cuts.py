@@ -13,6 +13,7 @@ from itertools import chain, zip_longest
 from tondo.features.definitions.sources import Source
 from tondo.features.derived.database import quote
 from tondo.features.derived.leaks.profile import Profile, SharedKey
+from tondo.features.derived.leaks.scouts import Suspects
 from tondo.features.derived.leaks.tables import (
     Database,
     all_input_times,
@@ -25,21 +26,26 @@ from tondo.features.derived.recomputation import RowFiles
 
 MAX_CUTS = 12
 _SAMPLED_TIMES = 1_000
+_HIDDEN_KEYS = 2
 _SORTED_ROWS = 2_000_000
 
 
-def choose_cuts(inputs: Mapping[str, RowFiles], output: RowFiles, profile: Profile) -> list[int]:
+def choose_cuts(
+    inputs: Mapping[str, RowFiles], output: RowFiles, profile: Profile, suspects: Suspects
+) -> list[int]:
     """Returns cuts (µs) that each remove an input row, the earliest and so cheapest first."""
     with open_tables(inputs, output=output) as db:
         db.execute(
             f"CREATE TEMP VIEW claims AS FROM output WHERE __available < {profile.last_arrival}"
         )
-        cuts = set(_spread_cuts(db))
+        cuts = {cut for cut in (*_spread_cuts(db), *suspects.cuts) if cut < profile.last_arrival}
         strategies = [
             chain.from_iterable(_key_cuts(db, key, profile) for key in profile.keys),
             _arrival_cuts(db, profile),
-            _outlier_cuts(db, output.source, profile),
+            _outlier_cuts(db, output.source, profile, suspects.local_columns),
         ]
+        if output.source.columns.keys() - suspects.local_columns:
+            strategies.append(_hidden_key_cuts(db, inputs, profile))
         for cut in chain.from_iterable(zip_longest(*(_new(each, cuts) for each in strategies))):
             if cut is not None and cut < profile.last_arrival:
                 cuts.add(cut)
@@ -116,6 +122,31 @@ def _key_cuts(db: Database, key: SharedKey, profile: Profile) -> Iterator[int | 
     )
 
 
+def _hidden_key_cuts(
+    db: Database, inputs: Mapping[str, RowFiles], profile: Profile
+) -> Iterator[int | None]:
+    """Yields the claimed time that is followed most closely, for keys that the output lacks."""
+    shared = {key.input_column for key in profile.keys}
+    tables = sorted(profile.inputs.values(), key=lambda table: -table.rows)
+    columns = (name for table in tables for name in table.repeated_columns if name not in shared)
+    step = 1 + tables[0].rows // _SORTED_ROWS
+    for column in list(dict.fromkeys(columns))[:_HIDDEN_KEYS]:
+        views = [
+            f"""(SELECT hash({quote(column)}) AS key, __available FROM {input_view(name)}
+            WHERE {quote(column)} IS NOT NULL AND hash({quote(column)}) % {step} = 0)"""
+            for name in inputs
+            if column in profile.inputs[name].distinct
+        ]
+        for arrivals in views:
+            yield fetch_value(
+                db,
+                f"""SELECT a.__available
+                FROM (FROM ({" UNION ALL ".join(views)}) SEMI JOIN claims USING (__available)) a
+                ASOF JOIN {arrivals} b ON a.key = b.key AND a.__available < b.__available
+                ORDER BY b.__available - a.__available, 1 LIMIT 1""",
+            )
+
+
 def _arrival_cuts(db: Database, profile: Profile) -> Iterator[int | None]:
     """Yields times just before an input row arrives, to show its effect on earlier rows."""
     if profile.max_delay:
@@ -135,7 +166,9 @@ def _arrival_cuts(db: Database, profile: Profile) -> Iterator[int | None]:
         )
 
 
-def _outlier_cuts(db: Database, source: Source, profile: Profile) -> Iterator[int | None]:
+def _outlier_cuts(
+    db: Database, source: Source, profile: Profile, local_columns: frozenset[str]
+) -> Iterator[int | None]:
     """Yields the claimed times of rows with extreme values, such as a flag that is rarely set."""
     keys = {key.column for key in profile.keys}
     times = {source.event_time, source.available_at}
@@ -148,7 +181,7 @@ def _outlier_cuts(db: Database, source: Source, profile: Profile) -> Iterator[in
             )
     for dtype in ("bool", "int", "float"):
         for name in columns_of(source, dtype):
-            if name not in keys | times:
+            if name not in keys | times | local_columns:
                 yield fetch_value(
                     db,
                     f"""SELECT __available FROM claims

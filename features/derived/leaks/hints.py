@@ -29,9 +29,11 @@ def suggest_fix(
             keys = (key for key in profile.keys if key.input == name)
             key = next((key for key in keys if key.column not in example.columns), None)
             same_key = f"{quote(key.input_column)} = ?" if key else "true"
-            [(later, late)] = db.execute(
-                f"""SELECT count(*), count(*) FILTER (__event <= {row["__available"]})
-                FROM {input_view(name)} WHERE __available > {cut} AND {same_key}""",
+            [(earlier, later, late)] = db.execute(
+                f"""SELECT count(*) FILTER (__available <= {cut}),
+                    count(*) FILTER (__available > {cut}),
+                    count(*) FILTER (__available > {cut} AND __event <= {row["__available"]})
+                FROM {input_view(name)} WHERE {same_key}""",
                 [row[key.column]] if key else [],
             ).fetchall()
             if later and files.source.has_facts:
@@ -44,6 +46,13 @@ def suggest_fix(
                 hints.append(
                     f"Rows of {name!r} arrive after their event time. Return the latest "
                     f"{files.source.available_at!r} of the rows that each result uses, and name "
+                    "that column in available_at=."
+                )
+            elif later and key and not earlier and example.recomputed is None:
+                hints.append(
+                    f"This row's {source.available_at!r} is before the first row of {name!r} with "
+                    f"its {key.input_column!r}. If you round or shift times, also return the "
+                    f"latest unchanged {files.source.available_at!r} that the row uses, and name "
                     "that column in available_at=."
                 )
             elif later and key and key.column in profile.unique_keys:

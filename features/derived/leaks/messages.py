@@ -10,7 +10,7 @@ from tondo.features.definitions.sources import Source
 from tondo.features.derived.leaks.comparison import Difference
 from tondo.features.derived.leaks.report import LeakFound, LookbackTooShort, NotDeterministic
 from tondo.features.derived.leaks.tables import Row
-from tondo.features.durations import duration
+from tondo.features.durations import HOUR, MINUTE, SECOND, duration
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _SHOWN_COLUMNS = 6
@@ -59,6 +59,18 @@ def superseded_error(source: Source, row: Row, limit: int) -> LeakFound:
         "The remaining rows reveal that nothing followed them. Keep every version, and compute "
         "latest values and totals in a feature view, with f.last() or f.sum(). If a group such as "
         "a basket takes longer to finish, declare how long with lookback=.",
+    )
+
+
+def superseded_note(source: Source, wait: int) -> str:
+    """Returns the warning for rows that later input replaces within ``wait`` µs."""
+    unit = next((unit for unit in (HOUR, MINUTE) if wait >= unit), SECOND)
+    return (
+        "A row's presence reveals that nothing followed it in its group, such as its basket, "
+        f"session or day, which was not yet known at the time in column {source.available_at!r}. "
+        f"Later input replaced sampled rows up to {duration(-(-wait // unit) * unit)} after that "
+        "time, and training sees only the final rows. To fix this, add the longest possible delay "
+        "to that column, or use the time when the group closes, such as the end of the day."
     )
 
 

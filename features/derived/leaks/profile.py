@@ -38,6 +38,14 @@ class TableProfile:
     max_float: float
     distinct: Mapping[str, int]
 
+    @property
+    def repeated_columns(self) -> list[str]:
+        """The columns that may group rows, the most selective first."""
+        # An estimated count cannot tell a unique column from one with a few repeats.
+        limit = self.rows * (1 if self.rows < 2 * _EXACT_COUNT_ROWS else 0.98)
+        names = (name for name, count in self.distinct.items() if 1 < count < limit)
+        return sorted(names, key=lambda name: -self.distinct[name])
+
 
 @dataclass(frozen=True, slots=True)
 class SharedKey:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -36,6 +36,7 @@ class Selection:
     ranges: tuple[TimeRange, ...] | None
     cut: int | None = None
     lookback: int | None = None
+    replacements: Mapping[str, RowFiles] | None = None
 
 
 class Replay:
@@ -65,6 +66,7 @@ class Replay:
                 ranges=selection.ranges,
                 lookback=selection.lookback,
                 shuffle=shuffle,
+                replacements=selection.replacements,
             )
         except BadInput as error:
             raise RecomputationFailed(error.what, error.hint) from error
@@ -73,11 +75,11 @@ class Replay:
         finally:
             self.run.discard(files)
 
-    def compare(self, selection: Selection) -> Difference:
-        """Compares the run's output with a recomputation. Raises NotDeterministic."""
-        expected = replace(self.run.output, cut=selection.cut, ranges=selection.ranges)
+    def compare(self, selection: Selection, expected: RowFiles | None = None) -> Difference:
+        """Compares rows, by default the output, with a recomputation. Raises NotDeterministic."""
+        expected = replace(expected or self.run.output, cut=selection.cut, ranges=selection.ranges)
         with self.recompute(selection) as result:
-            difference = self._compare(expected, result)
+            difference = self.compare_files(expected, result)
             for shuffle in (None, *range(_SHUFFLES_FOR_FEW_ROWS)):
                 is_settled = shuffle == _SHUFFLES_FOR_MANY_ROWS and difference.missing >= _MANY_ROWS
                 if is_settled or not difference.missing:
@@ -85,7 +87,7 @@ class Replay:
                 equality = self._equality
                 unstable = self._rerun(selection, shuffle, result)
                 if self._equality != equality:
-                    difference = self._compare(expected, result)
+                    difference = self.compare_files(expected, result)
                 if difference.missing and (unstable.missing or unstable.extra):
                     stable = self._find_stable_difference(expected, result, difference, unstable)
                     if stable is None:
@@ -99,21 +101,22 @@ class Replay:
         unstable = self._rerun(selection, 0, expected)
         return [row_order_note(unstable)] if unstable.missing else []
 
-    def _compare(self, expected: RowFiles, result: RowFiles) -> Difference:
+    def compare_files(self, expected: RowFiles, result: RowFiles) -> Difference:
+        """Compares two results, with the tolerances that are known so far."""
         return self.read(compare_results, expected, result, self._equality)
 
     def _rerun(self, selection: Selection, shuffle: int | None, result: RowFiles) -> Difference:
         """Returns the differences in a rerun on the same rows that cannot be tolerated."""
         try:
             with self.recompute(selection, shuffle) as rerun:
-                unstable = self._compare(result, rerun)
+                unstable = self.compare_files(result, rerun)
                 for _ in range(_WIDENINGS):
                     equality = self._equality
                     for column in unstable.columns:
                         self._tolerate(column, unstable)
                     if self._equality == equality:
                         break
-                    unstable = self._compare(result, rerun)
+                    unstable = self.compare_files(result, rerun)
                 return unstable
         except RecomputationFailed:
             return Difference(0)  # a failed rerun must not excuse the difference that led to it

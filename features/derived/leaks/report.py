@@ -30,6 +30,7 @@ class LeakReport:
         rows_compared: The largest number of rows that were compared at one cut.
         notes: Differences that were tolerated, and cuts that were skipped.
         has_failures: Whether the code failed on a part of the inputs.
+        has_unverified_lookback: Whether rows beyond the lookback may matter; a note says why.
     """
 
     status: Literal["passed", "inconclusive"]
@@ -37,12 +38,13 @@ class LeakReport:
     rows_compared: int = 0
     notes: tuple[str, ...] = ()
     has_failures: bool = False
+    has_unverified_lookback: bool = False
 
     @property
     def summary(self) -> str:
         """The result in one line, without the notes."""
         if self.status == "inconclusive":
             return "leak check inconclusive"
-        rows = "1 row" if self.rows_compared == 1 else f"{self.rows_compared:,} rows"
-        times = "1 past time" if len(self.cuts) == 1 else f"{len(self.cuts)} past times"
-        return f"leak check passed: compared {rows} at {times}"
+        times = f"{len(self.cuts)} sampled past time{'' if len(self.cuts) == 1 else 's'}"
+        caveat = "; lookback not verified" if self.has_unverified_lookback else ""
+        return f"leak check passed: no leak found at {times}{caveat}"

@@ -24,7 +24,7 @@ class Tolerance:
     """The accepted difference in a column: ``absolute`` plus ``relative`` times the value.
 
     Attributes:
-        scale: The typical magnitude of the column's values.
+        scale: The typical magnitude of the column's values, or their spread if that is tiny.
     """
 
     relative: float
@@ -91,6 +91,10 @@ def widen_for_noise(
 def _estimate(values: np.ndarray, is_vector: bool, has_batches: bool) -> Tolerance:
     values = values[np.isfinite(values) & (values != 0)]
     scale = float(np.median(np.abs(values))) if len(values) else 0.0
+    if scale > _MAX_SCORE and not is_vector:
+        spread = float(np.ptp(np.quantile(values, [0.1, 0.9])))
+        if spread < scale / 10 and (tolerance := _for_large_offset(values, spread, has_batches)):
+            return tolerance
     # The lake stores doubles, so the bits have to tell in which precision they were computed.
     # Whole numbers and halves fit any precision, and say nothing.
     with np.errstate(over="ignore"):
@@ -106,6 +110,19 @@ def _estimate(values: np.ndarray, is_vector: bool, has_batches: bool) -> Toleran
         spread = float(np.median(np.abs(values - np.median(values))))
         absolute += (1e-4 if is_vector else 2e-5) * spread
     return Tolerance(1e-10, absolute, scale)
+
+
+def _for_large_offset(values: np.ndarray, spread: float, has_batches: bool) -> Tolerance | None:
+    """Allows only the last bits of values such as epochs and coordinates to differ.
+
+    Zero would be too strict: a window adds its terms in an order that depends on the number of
+    input rows, which no rerun on the same rows shows.
+    """
+    with np.errstate(over="ignore"):
+        if (values * 16 % 1 > 0).any() and np.array_equal(values, values.astype(np.float32)):
+            return None if has_batches else Tolerance(2.5e-7, 1e-5 * spread, spread)
+    floor = min(1e-10 * float(np.median(np.abs(values))), 1e-6)
+    return Tolerance(1e-14, floor + 1e-12 * spread, spread)
 
 
 def _flatten(values: Sequence[Any]) -> np.ndarray:

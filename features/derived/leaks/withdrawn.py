@@ -40,8 +40,11 @@ _RARE_ROWS = 400
 """Below the number of rows that one cut reports, so that a truncated count is never rare."""
 
 
-def check_withdrawn_rows(replay: Replay, rows_by_cut: Mapping[int, pa.Table]) -> None:
-    """Raises LeakFound unless the rows that only a cut produced were unfinished."""
+def check_withdrawn_rows(replay: Replay, rows_by_cut: Mapping[int, pa.Table]) -> int:
+    """Raises LeakFound unless the rows that only a cut produced were unfinished.
+
+    Returns the longest time (µs) after which one of them was superseded.
+    """
     run = replay.run
     rows = pa.concat_tables(
         table.append_column("__cut", pa.repeat(cut, len(table)))
@@ -58,6 +61,7 @@ def check_withdrawn_rows(replay: Replay, rows_by_cut: Mapping[int, pa.Table]) ->
             if len(rows):
                 key = judge.trace(rows.slice(0, 1), len(rows))
                 rows = judge.drop_superseded(rows.slice(1), [key])
+    return judge.longest_wait
 
 
 class _Judge:
@@ -70,6 +74,7 @@ class _Judge:
         margin = -(-self._grace // DAY) * DAY
         self.selection = Selection(run.ranges and widen(run.ranges, margin))
         self.final = run.output
+        self.longest_wait = 0
 
     def drop_by_id(self, rows: pa.Table) -> pa.Table:
         """Drops the rows that are soon superseded by one with the same id or unique value."""
@@ -81,9 +86,11 @@ class _Judge:
         if not len(rows):
             return rows
         delay = self._replay.profile.max_delay
-        return self._replay.read(
+        rows, wait = self._replay.read(
             _drop_superseded, self._inputs, self.final, rows, keys, self._grace, delay
         )
+        self.longest_wait = max(self.longest_wait, wait)
+        return rows
 
     def trace(self, row: pa.Table, unexplained: int) -> Sequence[str]:
         """Returns the key that a row shares with its successors. Raises LeakFound."""
@@ -94,6 +101,7 @@ class _Judge:
         version = row
         for _ in range(_TRACED_VERSIONS):
             withdrawn_at = self._find_withdrawal(version, key)
+            self.longest_wait = max(self.longest_wait, withdrawn_at - values["__available"])
             causes = self._keys_arriving(values, withdrawn_at)
             with replay.recompute(replace(self.selection, cut=withdrawn_at)) as result:
                 version = replay.read(_find_successor, result, row, key, withdrawn_at)
@@ -149,7 +157,8 @@ def _drop_superseded(
     keys: Sequence[Sequence[str]],
     grace: int,
     max_delay: int,
-) -> pa.Table:
+) -> tuple[pa.Table, int]:
+    longest_wait = 0
     with open_tables(inputs, output=final) as db:
         db.register("candidates", rows)
         db.execute(
@@ -171,9 +180,16 @@ def _drop_superseded(
                     ) USING (arrival)
                     WHERE least(arrival, coalesce(happened, arrival - {max_delay})) <= deadline)"""
             )
-        return fetch_table(
+            wait = fetch_value(
+                db,
+                f"""SELECT max(arrival - deadline) + {grace}
+                FROM successors ANTI JOIN withdrawn USING (__id)""",
+            )
+            longest_wait = max(longest_wait, wait or 0)
+        remaining = fetch_table(
             db, "SELECT * EXCLUDE (__id) FROM withdrawn ORDER BY __available - __cut, __cut, __id"
         )
+    return remaining, longest_wait
 
 
 def _count_copies(result: RowFiles, row: pa.Table) -> int:

@@ -52,8 +52,19 @@ DAY = "date_trunc('day', ts)"
 REFUNDED = "basket IN (SELECT basket FROM refunds)"
 TWO_DAYS = """SELECT line, customer, ts, count(*) OVER (ORDER BY ts
     RANGE INTERVAL 2 DAY PRECEDING) AS n FROM clicks"""
+SOON = "PARTITION BY customer ORDER BY ts RANGE BETWEEN {} AND INTERVAL {} FOLLOWING"
+
+
+def keyless_leak(value: str) -> Case:
+    return leak(f"SELECT ts, {value} AS x FROM clicks", "x")
+
 
 LEAKS = {
+    "next_hour": keyless_leak(f"avg(amount) OVER ({SOON.format('CURRENT ROW', '1 HOUR')})"),
+    "past_and_next_hour": keyless_leak(
+        f"avg(amount) OVER ({SOON.format('UNBOUNDED PRECEDING', '1 HOUR')})"
+    ),
+    "epoch_of_last_line": keyless_leak("epoch(max(ts) OVER (PARTITION BY basket))"),
     "whole_table_mean": leak(per_line("amount - avg(amount) OVER () AS x"), "x", "line"),
     "float32_z_score": leak(per_line("(amount / stddev(amount) OVER ())::FLOAT AS x"), "x"),
     "mean_imputation": leak(per_line("coalesce(weight, avg(weight) OVER ()) AS x"), "x"),

@@ -76,3 +76,10 @@ def test_only_rounding_widens_a_tolerance(pairs: list[Any], is_noise: bool) -> N
 
 def test_whole_numbers_do_not_get_the_tolerance_of_float32(tmp_path: Path) -> None:
     assert compare(tmp_path, "float", [1_000_000.0], [1_000_001.0]).missing == 1
+
+
+def test_a_large_offset_does_not_hide_a_difference(tmp_path: Path) -> None:
+    epochs = 1.7e9 + np.arange(50) * 86_400.123
+    changed = np.nextafter(epochs, math.inf)
+    changed[7] += 0.001
+    assert compare(tmp_path, "float", epochs.tolist(), changed.tolist()).missing == 1
