@@ -58,7 +58,7 @@ def test_a_leak_shows_both_values_and_publishes_nothing_until_the_hint_is_follow
     report = shop.check(table(AT_LAST_LINE))
     assert report.status == "passed"
     assert "reveals that nothing followed" in report.notes[0]
-    assert "up to 1m after" in report.notes[0]
+    assert "up to 1min after" in report.notes[0]
     assert shop.check(table(AT_LAST_LINE), full=True) == report
 
 

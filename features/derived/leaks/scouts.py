@@ -106,11 +106,14 @@ def _find_changes(
     if probes is not None:
         times = f"SELECT __cut, min(__gap) AS __gap FROM ({probes}) GROUP BY 1"
         rows = f"FROM expected JOIN ({times}) ON __available = __cut"
-    columns, changes = list(tables["expected"].source.columns), {}
-    hashes = ", ".join(
-        f"hash(__available, __event + 1, {column_list(dict.fromkeys([*ids, name]))}) AS h{index}"
-        for index, name in enumerate(columns)
+    columns, changes = tables["expected"].source.columns, {}
+    # Rounding errors vary with the number of rows, and would make honest rows suspects.
+    values = (
+        f"printf('%.12g', {quote(name)})" if dtype == "float" else quote(name)
+        for name, dtype in columns.items()
     )
+    row = f"hash({', '.join(['__available', '__event + 1', *map(quote, ids)])})"
+    hashes = ", ".join(f"hash({row}, {value}) AS h{index}" for index, value in enumerate(values))
     with open_tables({}, **tables) as db:
         db.execute(
             f"""CREATE TEMP TABLE a AS SELECT __available, __gap, {hashes} FROM ({rows});

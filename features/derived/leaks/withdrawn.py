@@ -1,6 +1,6 @@
 """Judges rows that a cut produces but the full result lacks.
 
-An unfinished basket or session is soon superseded by the finished one, which is harmless. If a
+An unfinished basket or session is soon superseded by the finished one, which gets a note. If a
 row vanishes, or is superseded much later, then the rows that remain reveal the future.
 
 Most rows are cleared by finding their successor by id. For the others, more cuts locate the input
