@@ -226,10 +226,12 @@ def test_a_worker_reports_the_cause_and_serves_other_calls(start: Start, switch:
         worker.start_head(asdict(versions[1]))
         worker.reload()
         streams.clock.advance(f.minutes(2))
-        wait_until(lambda: "function 'double'" in worker.health()["failing"], 60, "the cause")
+        wait_until(
+            lambda: "function 'double'" in str(worker.health()["held_views"]), 60, "the cause"
+        )
         assert (worker.health()["backlog_events"], worker.health()["behind_seconds"]) == (2, 120)
         assert not new_head.done()
         switch.set("")
         assert new_head.result(60)["offset"] == 2
-        wait_until(lambda: not worker.health()["failing"], 60, "the recovery")
+        wait_until(lambda: not worker.health()["held_views"], 60, "the recovery")
     assert streams.read(view).values == [6]
