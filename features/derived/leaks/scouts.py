@@ -43,7 +43,7 @@ def find_suspects(replay: Replay) -> Suspects:
 
     def scout(queries: Sequence[str], probes: str | None = None) -> dict[str, tuple[float, int]]:
         with ExitStack() as stack:
-            results = []
+            results: list[str] = []
             for part in replay.read(_write_parts, input, queries, run.scratch):
                 stack.callback(run.discard, part)
                 selection = Selection(run.ranges, end, replacements={name: part})
