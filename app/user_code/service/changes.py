@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from tondo.features.user_code.listings import BundleListing
 
 _MAX_FILE_NAMES, _MAX_LINE_LENGTH = 5, 200
+_CONSTANT = re.compile(r"^(\w+) = (?!lambda\b)(.*)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,7 @@ def _summary(platform: Platform, change: _CodeChange) -> Iterator[str]:
             yield f"{label}: code, files or requirements changed; the old version is not stored"
             return
         if any(old.manifest[part] != new.manifest[part] for part in ("code", "entry", "load")):
-            yield f"{label}: code changed"
+            yield f"{label}: {_changed_constants(old.code, new.code) or 'code'} changed"
     old_manifest, new_manifest = (each.manifest if each else {} for each in (old, new))
     for text in _file_changes(old_manifest.get("files", {}), new_manifest.get("files", {})):
         yield f"{label}: {text}"
@@ -133,6 +135,15 @@ def _summary(platform: Platform, change: _CodeChange) -> Iterator[str]:
     if old_pins != new_pins:
         text = f"requirements changed: {old_pins} ->" if old else "requires"
         yield f"{label}: {text} {new_pins}"
+
+
+def _changed_constants(old: Mapping[str, str], new: Mapping[str, str]) -> str:
+    """Names the variables with new values, or returns "" if anything else differs."""
+    before, after = ("".join(code[name] for name in sorted(code)) for code in (old, new))
+    if _CONSTANT.sub(r"\1", before) != _CONSTANT.sub(r"\1", after):
+        return ""
+    changes = sorted({*_CONSTANT.findall(after)} - {*_CONSTANT.findall(before)})
+    return f"the value of {', '.join(name for name, _ in changes)}" if changes else ""
 
 
 def _file_changes(old: Mapping[str, str], new: Mapping[str, str]) -> Iterator[str]:
